@@ -20,6 +20,10 @@ impl Keyspaces {
         self.0.store(Arc::new(settings.keyspaces()));
     }
 
+    pub(crate) fn has_linearizable(&self) -> bool {
+        self.0.load().values().any(|settings| settings.linearizable)
+    }
+
     pub(crate) fn get(&self, keyspace: &Keyspace) -> KeyspaceSettings {
         let known = self.0.load();
         known.get(keyspace.as_str()).copied().unwrap_or_default()
@@ -29,8 +33,11 @@ impl Keyspaces {
 /// Checks that clients may use a keyspace with these settings.
 ///
 /// # Errors
-/// [`StorageError::KeyspaceDropped`]
+/// [`StorageError::KeyspaceDropped`] or [`Error::KeyspacePending`].
 pub(crate) fn check(settings: &KeyspaceSettings, keyspace: &Keyspace) -> Result<(), Error> {
+    if settings.pending {
+        return Err(Error::KeyspacePending);
+    }
     let dropped = settings
         .dropped
         .map(|number| StorageError::KeyspaceDropped {

@@ -20,6 +20,8 @@ mod expiry; // hides and deletes expired values
 
 mod keyspaces; // applies the settings of keyspaces to requests
 
+mod registers; // linearizable keyspaces: a majority decides each key
+
 mod tombstone_gc; // deletes tombstones that every member has confirmed
 
 mod recovery; // stale data directories, lost writes, restored and removed nodes
@@ -38,6 +40,7 @@ pub use dynamokv_antientropy as antientropy;
 pub use dynamokv_coordinator as coordinator;
 pub use dynamokv_gossip as gossip;
 pub use dynamokv_handoff as handoff;
+pub use dynamokv_register as register;
 pub use dynamokv_ring as ring;
 pub use dynamokv_rpc as rpc;
 pub use dynamokv_settings as settings;

@@ -65,7 +65,15 @@ pub(crate) fn visible<T: Transport>(core: &NodeCore<T>, state: State) -> Result<
     if next_expiry(&state).is_none() || planted::is(Bug::ExpiredShown) {
         return Ok(state);
     }
-    Ok(hide_expired(state, now_ms(core)?.saturating_add(EARLY_MS)))
+    Ok(hide_expired(state, hidden_until_ms(core)?))
+}
+
+/// Returns the latest time of expiry whose values are hidden now.
+///
+/// # Errors
+/// [`Error::ClockDiffers`] if this node cannot tell.
+pub(crate) fn hidden_until_ms<T: Transport>(core: &NodeCore<T>) -> Result<u64, Error> {
+    Ok(now_ms(core)?.saturating_add(EARLY_MS))
 }
 
 /// As [`visible`], after a write that was [admitted](admit).

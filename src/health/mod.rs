@@ -13,7 +13,7 @@ pub(crate) mod problems;
 pub(crate) mod retries;
 pub(crate) mod store_probe;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::health::problems::{Effect, Kind, Problem};
 use crate::node::core::NodeCore;
+use crate::registers::catch_up;
 use crate::transport::Transport;
 use crate::{NodeConfig, expiry};
 
@@ -117,7 +118,9 @@ fn membership<T: Transport>(core: &NodeCore<T>, view: &View) {
 
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
-    let left = Some(left.count()).filter(|left| *left > 0);
+    let mut left: BTreeSet<_> = left.copied().collect();
+    left.extend(catch_up::behind(core, view));
+    let left = Some(left.len()).filter(|left| *left > 0);
     let left = left.map(|left| format!("{left} are left"));
     problems.replace(Kind::Refill, own(left));
 

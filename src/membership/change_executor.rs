@@ -16,14 +16,14 @@ use dynamokv_handoff::{GainedPartition, TransferConfig, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId};
 use tokio::sync::watch;
 
-use crate::Error;
-use crate::membership::audit;
+use crate::membership::{audit, cluster_settings};
 use crate::node::core::NodeCore;
 use crate::node::saved_state::{self, SavedMembership};
 use crate::node::startup::bootstrap_cluster;
-use crate::rebalance::stream_in::StreamInStatus;
+use crate::rebalance::stream_in::{self, StreamInStatus};
 use crate::recovery::rejoin;
 use crate::transport::Transport;
+use crate::{Error, registers};
 
 /// Interval between attempts to save the membership on a full disk.
 const ROOM_RETRY: Duration = Duration::from_secs(1);
@@ -277,6 +277,9 @@ impl<T: Transport> ChangeExecutor<T> {
     /// Excludes this node's copies of these partitions from reads until they are refilled. Synced
     /// with the next save.
     fn begin_refill(&self, partitions: BTreeSet<PartitionId>) -> Result<(), Error> {
+        for id in &partitions {
+            self.core.registers.acceptor.demote(*id, None)?;
+        }
         self.core.cluster.begin_refill(&partitions);
         saved_state::save_refill(&self.core.store, &self.core.cluster.view().forgotten)
     }
@@ -381,7 +384,19 @@ impl<T: Transport> ChangeExecutor<T> {
                 Ok(true)
             }
             Stage::Streamed => self.stream(facts, step).await,
-            Stage::Announced | Stage::Finished => Ok(true),
+            Stage::Announced => {
+                // Votes of an earlier time must not count in a partition that returns.
+                let released = registers::local::release_unowned(&self.core);
+                // A node that joins must know the linearizable keyspaces.
+                let followed = cluster_settings::follow(&self.core).await;
+                if let Err(error) = released.map_err(Error::from).and(followed) {
+                    tracing::warn!(%error, "membership change not prepared");
+                    tokio::time::sleep(ROOM_RETRY).await;
+                    return Ok(false);
+                }
+                Ok(true)
+            }
+            Stage::Finished => Ok(true),
         }
     }
 
@@ -389,25 +404,35 @@ impl<T: Transport> ChangeExecutor<T> {
     /// another source becomes unavailable, since the plan differs then. It also requests due
     /// replacements: this node may be the only one that can declare a source dead.
     async fn stream(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
-        let unavailable = self.unavailable();
+        let unavailable = self.core.cluster.given_up();
         let gains = self.gains(facts, &unavailable)?;
         let mut changes = self.core.cluster.changes();
         let superseded = async {
             let open = || self.with_gossip(|gossip| gossip.facts().and_then(ClusterFacts::open_id));
             let lost = || self.with_gossip(|gossip| self.lost_stage(gossip)).is_some();
             while open() == Some(step.change)
-                && self.unavailable() == unavailable
+                && self.core.cluster.given_up() == unavailable
                 && !lost()
                 && !self.request_replacements()
             {
                 changes.changed().await;
             }
         };
+        let streamed = async {
+            stream_in::run(
+                &self.core,
+                &self.transfer,
+                step.change,
+                gains,
+                &self.streaming,
+            )
+            .await?;
+            registers::catch_up::with_next_ring(&self.core).await;
+            Ok(true)
+        };
         tokio::select! {
             biased;
-            pulled = crate::rebalance::stream_in::run(&self.core, &self.transfer, step.change, gains, &self.streaming) => {
-                pulled.map(|()| true)
-            }
+            streamed = streamed => streamed,
             () = superseded => Ok(false),
         }
     }
@@ -428,21 +453,6 @@ impl<T: Transport> ChangeExecutor<T> {
             gained_partitions(&current, &next, self.core.me, write_quorum, unavailable)
         });
         Ok(gained.transpose()?.unwrap_or_default())
-    }
-
-    /// The members whose data cannot be read any more: those that the open change removes, and
-    /// those that all others have given up since.
-    fn unavailable(&self) -> BTreeSet<NodeId> {
-        self.with_gossip(|gossip| {
-            let mut unavailable = gossip.change_view().excused;
-            unavailable.extend(
-                gossip
-                    .open_change()
-                    .iter()
-                    .flat_map(|open| open.removing.iter()),
-            );
-            unavailable
-        })
     }
 
     async fn finish(&mut self, mut facts: ClusterFacts, step: StageMark) -> Result<(), Error> {

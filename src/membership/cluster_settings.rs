@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dynamokv_gossip::{ClusterSettings, Feature, GossipHandle};
+use dynamokv_gossip::{ClusterSettings, Feature, Gossip, GossipHandle};
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, ObjectStore};
 use tokio::time::Instant;
@@ -96,15 +96,18 @@ pub(crate) async fn change<T: Transport>(
     Ok(ordered)
 }
 
-/// Makes the names of keyspaces free whose drop is finished.
+/// Applies the settings that `next` returns, if any: a step that the cluster takes by itself.
 ///
 /// # Errors
 /// The failure of the store; nothing has changed then.
-pub(super) async fn finish_drops<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
+pub(super) async fn advance<T: Transport>(
+    core: &NodeCore<T>,
+    next: impl FnOnce(&Gossip) -> Option<ClusterSettings>,
+) -> Result<(), Error> {
     let _saving = core.features.saving.lock().await;
     let gossip = core.cluster.gossip();
-    if let Some(freed) = gossip.with(|gossip| gossip.settings_after_drops()) {
-        save(core, &freed).await?;
+    if let Some(settings) = gossip.with(|gossip| next(gossip)) {
+        save(core, &settings).await?;
         gossip.gossip_now();
     }
     Ok(())
@@ -174,11 +177,12 @@ pub(crate) async fn follow<T: Transport>(core: &NodeCore<T>) -> Result<(), Error
     if let Some(newer) = gossip.with(|gossip| gossip.newer_settings()) {
         let has_missed_drop = gossip.with(|gossip| gossip.has_missed_drop(&newer));
         if has_missed_drop
-            && !core
-                .store
-                .scan(TokenRange::ALL, None, 1, 1)?
-                .entries
-                .is_empty()
+            && (core.store.has_registers(TokenRange::ALL)?
+                || !core
+                    .store
+                    .scan(TokenRange::ALL, None, 1, 1)?
+                    .entries
+                    .is_empty())
         {
             let why = "a keyspace was dropped since";
             saved_state::save_stale_mark(&core.store, why)?;

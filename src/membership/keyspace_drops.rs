@@ -12,14 +12,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_gossip::GossipHandle;
+use dynamokv_gossip::{Gossip, GossipHandle};
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 
-use crate::Error;
 use crate::membership::cluster_settings;
 use crate::node::core::NodeCore;
 use crate::transport::Transport;
+use crate::{Error, registers};
 
 /// The drops whose data this node has deleted.
 const PURGED: &str = "cluster/purged-keyspaces";
@@ -81,7 +81,8 @@ async fn carry_out<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
     let mut due = core.store.dropped_keyspaces();
     due.retain(|keyspace, number| is_due(keyspace, *number));
     for (keyspace, number) in &due {
-        let records = purge(&core.store, keyspace).await?;
+        let records =
+            purge(&core.store, keyspace).await? + registers::local::purge(core, keyspace).await?;
         tracing::info!(%keyspace, number, records, "dropped keyspace deleted");
     }
     if !due.is_empty() {
@@ -98,7 +99,7 @@ async fn carry_out<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
         gossip.gossip_now();
     }
     if gossip.with(|gossip| !gossip.settings().drops().is_empty() && gossip.is_proposer()) {
-        cluster_settings::finish_drops(core).await?;
+        cluster_settings::advance(core, Gossip::settings_after_drops).await?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod change_executor;
 pub(crate) mod cluster_settings;
 pub(crate) mod gossip_events;
+pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
 mod report_throttle;
 pub(crate) mod tokens;

@@ -124,6 +124,21 @@ impl ViewPublisher {
         self.view.load().fence
     }
 
+    /// The members whose data cannot be read any more: those that the open change removes, and
+    /// those that all others have given up since.
+    pub(crate) fn given_up(&self) -> BTreeSet<NodeId> {
+        self.gossip.with(|gossip| {
+            let mut unavailable = gossip.change_view().excused;
+            unavailable.extend(
+                gossip
+                    .open_change()
+                    .iter()
+                    .flat_map(|open| open.removing.iter()),
+            );
+            unavailable
+        })
+    }
+
     /// Applies the rules of a stage from now on. Returns the phase of the new view.
     pub(crate) fn act_on(&self, mark: Option<StageMark>) -> u64 {
         self.inputs.lock().mark = mark;

@@ -23,6 +23,7 @@ use crate::membership::cluster_settings::Features;
 use crate::membership::tokens::ClusterTokens;
 use crate::membership::view_publisher::ViewPublisher;
 use crate::recovery::quarantine::Quarantine;
+use crate::registers::Registers;
 use crate::tombstone_gc::Delays;
 use crate::transport::Transport;
 
@@ -46,6 +47,7 @@ pub(crate) struct NodeCore<T> {
     pub(crate) transport: Arc<T>,
     pub(crate) replica: Arc<Replica<ViewPublisher, Hints>>,
     pub(crate) coordinator: Coordinator<ViewPublisher, T, Hints>,
+    pub(crate) registers: Registers,
     /// Features that the cluster settings have switched on.
     pub(crate) features: Features,
     /// The rules of this node's ports; unset before they open.

@@ -23,8 +23,10 @@
 //! | anti-entropy | `anti_entropy/mod.rs` |
 //! | dropped keyspaces | `membership/keyspace_drops.rs` |
 //! | tombstone garbage collection | `tombstone_gc/mod.rs` |
+//! | creation of linearizable keyspaces | `membership/keyspace_creation.rs` |
+//! | catch-up and repair of registers | `registers/mod.rs` |
 //!
-//! The last six are suspended in quarantine. A task that ends unexpectedly stops the node.
+//! The last eight are suspended in quarantine. A task that ends unexpectedly stops the node.
 
 pub(crate) mod core;
 pub(crate) mod engine;

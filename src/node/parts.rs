@@ -33,6 +33,7 @@ use crate::node::startup::{load_membership, open_store, start_gossip};
 use crate::node::tasks::{self, StopReason};
 use crate::recovery::quarantine::{self, Quarantine};
 use crate::recovery::{engine_restart, power_loss, restart_ticket};
+use crate::registers::{Registers, catch_up};
 use crate::service::Service;
 use crate::tombstone_gc::Delays;
 use crate::transport::Transport;
@@ -238,6 +239,12 @@ impl<T: Transport> Parts<T> {
         Ok(sum)
     }
 
+    /// Number of partitions whose linearizable keys this node must catch up with before it votes.
+    /// O(partitions).
+    pub fn partitions_without_vote(&self) -> usize {
+        catch_up::behind(&self.core, &self.view()).len()
+    }
+
     /// Number of background tasks that run, without those of single operations and exchanges.
     pub fn tasks(&self) -> usize {
         self.tasks.lock().len()
@@ -338,6 +345,7 @@ fn assemble<T: Transport>(
     let tokens = ClusterTokens::open(&store, cluster.gossip())?;
     Ok(Arc::new(NodeCore {
         me,
+        registers: Registers::open(&store, clock.now_ms())?,
         config: config.clone(),
         bootstrap,
         store,

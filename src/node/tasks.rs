@@ -13,7 +13,7 @@ use crate::anti_entropy::{self, hash_trees};
 use crate::health::{self, clock_skew};
 use crate::hints::delivery;
 use crate::membership::change_executor::ChangeExecutor;
-use crate::membership::{cluster_settings, gossip_events, keyspace_drops};
+use crate::membership::{cluster_settings, gossip_events, keyspace_creation, keyspace_drops};
 use crate::node::core::NodeCore;
 use crate::node::saved_state::SavedMembership;
 use crate::rebalance::cleanup;
@@ -21,7 +21,7 @@ use crate::rebalance::stream_in::StreamInStatus;
 use crate::recovery::restart_ticket::Ticket;
 use crate::recovery::{incomplete_keys, quarantine};
 use crate::transport::Transport;
-use crate::{Error, NodeConfig, expiry, tombstone_gc};
+use crate::{Error, NodeConfig, expiry, registers, tombstone_gc};
 
 /// Why the node stops. The first reason counts.
 #[derive(Clone)]
@@ -139,6 +139,11 @@ pub(super) fn spawn<T: Transport>(
     spawn_member("keyspace drops", endless(keyspace_drops::run(shared())));
     spawn_member("expiry", endless(expiry::deletion::run(shared())));
     spawn_member("tombstone collection", endless(tombstone_gc::run(shared())));
+    spawn_member(
+        "keyspace creation",
+        endless(keyspace_creation::run(shared())),
+    );
+    spawn_member("registers", endless(registers::run(shared())));
 }
 
 /// A task that has no reason to stop the node.

@@ -17,6 +17,7 @@ use crate::health::retries::Retries;
 use crate::hints::damage;
 use crate::hints::delivery::send_to_recipients;
 use crate::node::core::NodeCore;
+use crate::registers;
 use crate::transport::Transport;
 
 const PAGE_ITEMS: usize = 128;
@@ -92,7 +93,7 @@ async fn clean_up<T: Transport>(
     let unowned = ring.partition_ids().filter(|id| !ring.owns(core.me, *id));
     // Neighbouring ranges are read together: there may be many partitions with few keys each.
     let unowned = Ranges::union(unowned.map(|id| ring.range_of(id)).collect());
-    let mut cleaned_up = Ok(());
+    let mut cleaned_up = registers::local::release_unowned(core).map_err(Into::into);
     for range in unowned.iter() {
         cleaned_up = clean_up_range(core, ring, range, retries)
             .await

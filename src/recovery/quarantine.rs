@@ -380,6 +380,7 @@ pub(crate) fn adopt_later_start<T: Transport>(
         %why, generation,
         "data directory was emptied or is an older copy: all partitions are refilled"
     );
+    core.registers.acceptor.demote_all();
     saved_state::save_full_refill(&core.store)?;
     core.store.raise_generation(generation)?;
     core.store.void_positions()?;

@@ -262,7 +262,7 @@ pub(super) fn settings(gossip: &Gossip) -> pb::SettingsResponse {
     });
     let is_known = |name: &str| Definition::ALL.iter().any(|known| known.name == name);
     let others = settings.iter().filter(|(name, _)| !is_known(name));
-    let drops = settings.drops();
+    let (drops, pending) = (settings.drops(), settings.pending_keyspaces());
     let others = others.map(|(name, value)| {
         let keyspace = KeyspaceSettings::keyspace_of(name);
         let drop = keyspace.and_then(|keyspace| Some((keyspace, drops.number(keyspace)?)));
@@ -277,9 +277,13 @@ pub(super) fn settings(gossip: &Gossip) -> pb::SettingsResponse {
                 }
                 None => String::new(),
             },
-            unaware: drop.map_or_else(Vec::new, |(keyspace, number)| {
-                names(gossip.drop_waits_for(keyspace, number))
-            }),
+            unaware: match drop {
+                Some((keyspace, number)) => names(gossip.drop_waits_for(keyspace, number)),
+                None if pending.iter().any(|name| Some(name.as_str()) == keyspace) => {
+                    names(gossip.creation_waits_for())
+                }
+                None => Vec::new(),
+            },
         }
     });
     let mut all: Vec<pb::ClusterSetting> = known.chain(others).collect();

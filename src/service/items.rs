@@ -45,6 +45,9 @@ pub(super) async fn range<T: Transport>(
     }
     let settings = core.features.keyspaces.get(request.key.keyspace());
     keyspaces::check(&settings, request.key.keyspace())?;
+    if settings.linearizable {
+        return Err(Error::Linearizable { field: "range" });
+    }
     let began = Instant::now();
     let timeout = Duration::from_millis(core.config.timeout_ms);
     let reading = Reading {

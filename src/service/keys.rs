@@ -19,7 +19,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use super::ranges;
 use crate::node::core::NodeCore;
 use crate::transport::Transport;
-use crate::{expiry, keyspaces};
+use crate::{expiry, keyspaces, registers};
 
 /// Returns a page of the existing keys, in the order of their tokens. A key whose state is the same
 /// on `quorum` owners is taken from them; any other key is read.
@@ -118,11 +118,17 @@ pub(super) fn scan<T: Transport>(
         core.replica.check_complete(view, *partition)
     };
     let partitions = ranges::accepted(scan.partition, &scan.further, tells)?;
+    let settings = core.features.keyspaces.get(&scan.keyspace);
+    if settings.linearizable {
+        let states = registers::local::keys(core, ring, &partitions, scan)?;
+        let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
+        let further = ranges::further(ring, &partitions, end);
+        return Ok(KeyStates { further, ..states });
+    }
     let items_max = scan.limit.clamp(1, SCAN_ITEMS_MAX);
     let snapshot = core.store.snapshot();
     let mut states = KeyStates::default();
     let (mut items, mut bytes, mut last, mut end) = (0, 0, None, Token::MIN);
-    let settings = core.features.keyspaces.get(&scan.keyspace);
     let mut failure = None;
     // Values may be large: each is dropped as soon as its hash is known.
     for range in Ranges::union(partitions.iter().map(|id| ring.range_of(*id)).collect()).iter() {
@@ -314,8 +320,12 @@ impl<T: Transport> Listing<'_, T> {
             key: key.clone(),
             options: Options::default(),
         };
-        let reply = self.core.coordinator.get(request).await?;
         let settings = self.core.features.keyspaces.get(&self.keyspace);
+        let reply = if settings.linearizable {
+            registers::requests::get(self.core, request).await?
+        } else {
+            self.core.coordinator.get(request).await?
+        };
         let state = keyspaces::resolve(&settings, reply.state);
         let state = expiry::visible(self.core, state)?;
         Ok((key, !visible_values(&state).is_empty()))

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Membership, PutReply, PutRequest};
-use dynamokv_rpc::{ItemPage, ItemsRequest, KeyPage, KeysRequest, KvService, Topology};
+use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, KvService, Topology};
 use tokio::time::Instant;
 
 use super::topology::describe;
 use super::{Service, items, keys};
 use crate::metrics::Operation;
 use crate::transport::Transport;
-use crate::{expiry, keyspaces};
+use crate::{expiry, keyspaces, registers};
 
 impl<T: Transport> KvService for Service<T> {
     async fn get(&self, mut request: GetRequest) -> Result<GetReply, Error> {
@@ -19,10 +19,17 @@ impl<T: Transport> KvService for Service<T> {
         let keyspace = self.core.features.keyspaces.get(request.key.keyspace());
         let began = Instant::now();
         let answer = match keyspaces::complete_read(&keyspace, &mut request) {
+            // Boxed, so that the future of an ordinary request stays small.
+            Ok(()) if keyspace.linearizable => {
+                Box::pin(registers::requests::get(&self.core, request)).await
+            }
             Ok(()) => self.core.coordinator.get(request).await,
             Err(error) => Err(error),
         };
         let answer = answer.and_then(|reply| {
+            if keyspace.linearizable {
+                return Ok(reply);
+            }
             // The value that was written last may have expired: an older one does not come back.
             let state = keyspaces::resolve(&keyspace, reply.state);
             let state = expiry::visible(&self.core, state)?;
@@ -32,7 +39,15 @@ impl<T: Transport> KvService for Service<T> {
         answer
     }
 
-    async fn put(&self, mut request: PutRequest) -> Result<PutReply, Error> {
+    async fn put(&self, request: PutRequest) -> Result<PutReply, Error> {
+        self.put_if(request, Condition::default()).await
+    }
+
+    async fn put_if(
+        &self,
+        mut request: PutRequest,
+        condition: Condition,
+    ) -> Result<PutReply, Error> {
         self.await_start().await?;
         items::admit(&self.core, &request.key)?;
         let operation = match request.value {
@@ -44,6 +59,10 @@ impl<T: Transport> KvService for Service<T> {
         let prepared = keyspaces::complete_write(&keyspace, &mut request)
             .and_then(|()| expiry::admit(&self.core, &mut request));
         let answer = match prepared {
+            Ok(()) if keyspace.linearizable => {
+                Box::pin(registers::requests::put(&self.core, request, condition)).await
+            }
+            Ok(()) if condition.if_version.is_some() => Err(Error::NotLinearizable),
             Ok(()) => self.core.coordinator.put(request).await,
             Err(error) => Err(error),
         };

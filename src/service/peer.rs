@@ -2,6 +2,7 @@
 
 use std::num::NonZeroUsize;
 
+use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
@@ -11,14 +12,16 @@ use dynamokv_gossip::{Feature, Message};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, PageLimits, RangeRequest};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
+use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
+use futures_util::future::join_all;
 use std::sync::Arc;
 
 use super::ranges::{self, Wanted};
 use super::{Service, items, keys};
 use crate::recovery::restart_ticket;
 use crate::transport::Transport;
-use crate::{anti_entropy, expiry, tombstone_gc};
+use crate::{anti_entropy, expiry, registers, tombstone_gc};
 
 /// Limits of one page, whatever the request asks for.
 const PAGE_ITEMS_MAX: usize = 4_096;
@@ -27,6 +30,7 @@ const PAGE_BYTES_MAX: usize = 4 << 20;
 impl<T: Transport> PeerService for Service<T> {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
         self.admit_once_started().await?;
+        self.check_ordinary(&write.key)?;
         self.core.replica.write(write).await
     }
 
@@ -34,16 +38,32 @@ impl<T: Transport> PeerService for Service<T> {
         if let Err(error) = self.admit_once_started().await {
             return vec![Err(error); writes.len()];
         }
+        if writes
+            .iter()
+            .any(|write| self.check_ordinary(&write.key).is_err())
+        {
+            return join_all(writes.into_iter().map(|write| self.internal_put(write))).await;
+        }
         self.core.replica.write_all(writes).await
     }
 
     async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
         self.admit_once_started().await?;
+        if !read.as_fallback {
+            self.check_ordinary(&read.key)?;
+        }
         self.core.replica.read(&read)
+    }
+
+    async fn ask_acceptor(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        self.admit_once_started().await?;
+        registers::answer::encoded(&self.core, fence, request).await
     }
 
     async fn forward_put(&self, mut forwarded: Forwarded) -> Result<PutReply, Error> {
         self.await_start().await?;
+        self.check_ordinary(&forwarded.put.key)
+            .map_err(|_| Error::KeyspacePending)?;
         expiry::check_clock(&self.core, &mut forwarded.put)?;
         self.core.coordinator.put_forwarded(forwarded).await
     }
@@ -186,6 +206,22 @@ impl<T: Transport> Service<T> {
         } else {
             Err(ReplicaError::Failed(QUARANTINED.to_owned()))
         }
+    }
+
+    /// Refuses a coordinator that does not know yet that the keyspace is linearizable.
+    fn check_ordinary(&self, key: &ObjectKey) -> Result<(), ReplicaError> {
+        if self
+            .core
+            .features
+            .keyspaces
+            .get(key.keyspace())
+            .linearizable
+        {
+            return Err(ReplicaError::Failed(
+                "the keyspace is linearizable".to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     fn admit(&self, fence: &Fence) -> Result<Arc<View>, ReplicaError> {

@@ -9,6 +9,7 @@ mod hinted_handoff;
 mod items;
 mod joining_and_leaving;
 mod keyspace_drops;
+mod linearizable;
 mod quorums;
 mod refused_nodes;
 mod restarts;

@@ -54,6 +54,12 @@ impl<T: Transport> Shared<T> {
         }
         let timeout = options.timeout.unwrap_or(self.config.timeout);
         let (seed, random) = (state.random.u64(..), state.random.u64(..));
+        // The owner that wrote a linearizable key last saves a round trip.
+        let random = if prepared.is_conditional() {
+            prepared.token.0
+        } else {
+            random
+        };
         let size = (kind, prepared.request.bytes());
         Started {
             operation: RetryState::new(size, &self.config, now.into(), timeout, hedge_after, seed),
@@ -67,7 +73,7 @@ impl<T: Transport> Shared<T> {
     pub(crate) async fn run(
         self: &Arc<Self>,
         mut started: Started,
-        prepared: Prepared,
+        mut prepared: Prepared,
     ) -> Result<Completed> {
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -83,6 +89,9 @@ impl<T: Transport> Shared<T> {
                         continue;
                     };
                     self.sent(&mut started, node);
+                    if started.operation.is_uncertain() {
+                        prepared.mark_repeated();
+                    }
                     let (request, timeout) = (prepared.request.clone(), attempt.timeout);
                     let is_first = started.operation.attempts() == 1;
                     in_flight.push(async move {

@@ -58,6 +58,12 @@ pub enum Error {
         /// The number of merges and writes.
         rounds: u32,
     },
+    /// The key has another version than the write requires. Nothing was done: read it again.
+    #[error("{}", dynamokv_quorum::Error::VersionDiffers { present: *.present })]
+    VersionDiffers {
+        /// Its version; 0 if it does not exist.
+        present: u64,
+    },
 }
 
 /// Details of a failed call.
@@ -100,7 +106,9 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Config { .. } | Self::Invalid(_) => ErrorKind::Invalid,
-            Self::Precondition(_) | Self::Contended { .. } => ErrorKind::Precondition,
+            Self::Precondition(_) | Self::Contended { .. } | Self::VersionDiffers { .. } => {
+                ErrorKind::Precondition
+            }
             Self::NoSeed { .. } | Self::NotApplied(_) => ErrorKind::NotApplied,
             Self::Unknown(_) => ErrorKind::Unknown,
             Self::Overloaded(_) => ErrorKind::Overloaded,
@@ -121,7 +129,10 @@ impl Error {
             | Self::Damaged(details)
             | Self::Internal(details)
             | Self::Denied(details) => Some(details),
-            Self::Config { .. } | Self::NoSeed { .. } | Self::Contended { .. } => None,
+            Self::Config { .. }
+            | Self::NoSeed { .. }
+            | Self::Contended { .. }
+            | Self::VersionDiffers { .. } => None,
         }
     }
 

@@ -4,6 +4,7 @@ mod batch;
 mod budget;
 mod call;
 mod client;
+mod conditional;
 mod config;
 mod error;
 mod grpc;

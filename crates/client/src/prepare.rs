@@ -63,6 +63,8 @@ impl<T: Transport> Client<T> {
                 timeout_ms: None,
                 return_values,
                 idempotency_key,
+                if_version: None,
+                repeated: false,
                 ttl_ms: self
                     .ttl
                     .map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
@@ -86,6 +88,8 @@ impl<T: Transport> Client<T> {
                 mode: mode(self.options.mode),
                 timeout_ms: None,
                 idempotency_key,
+                if_version: None,
+                repeated: false,
                 item,
             }),
         }
@@ -125,6 +129,7 @@ pub(crate) fn versions(reply: Reply, attempts: u32) -> Result<Versions> {
             values: reply.values.into_iter().map(Value::from).collect(),
             context: Context::from_bytes(reply.context),
             more: reply.more,
+            version: reply.version,
             siblings: reply.siblings,
             answers: answers(reply.answers),
             coordinator: node(&reply.coordinator),
@@ -135,15 +140,26 @@ pub(crate) fn versions(reply: Reply, attempts: u32) -> Result<Versions> {
 }
 
 pub(crate) fn written(reply: Reply, attempts: u32) -> Result<Written> {
-    let (context, list, coordinator) = match reply {
-        Reply::Put(reply) => (reply.context, reply.answers, reply.coordinator),
-        Reply::Delete(reply) => (reply.context, reply.answers, reply.coordinator),
+    let (context, list, coordinator, version) = match reply {
+        Reply::Put(reply) => (
+            reply.context,
+            reply.answers,
+            reply.coordinator,
+            reply.version,
+        ),
+        Reply::Delete(reply) => (
+            reply.context,
+            reply.answers,
+            reply.coordinator,
+            reply.version,
+        ),
         _ => return Err(mismatched_response(attempts)),
     };
     Ok(Written {
         context: Context::from_bytes(context),
         answers: answers(list),
         coordinator: node(&coordinator),
+        version,
         attempts,
     })
 }

@@ -198,6 +198,11 @@ impl RetryState {
         });
     }
 
+    /// Returns whether an attempt may have been applied.
+    pub(crate) fn is_uncertain(&self) -> bool {
+        self.uncertain
+    }
+
     /// The nodes tried in this round.
     pub(crate) fn tried(&self) -> &[NodeId] {
         &self.tried

@@ -28,6 +28,9 @@ impl<T: Transport> Client<T> {
     /// So concurrent updates lose nothing and end in one value. If coordinators learn of each
     /// other's writes too late, siblings remain until the next update.
     ///
+    /// In a linearizable keyspace the write requires the version that was read, and so is atomic. The
+    /// error is [`Error::VersionDiffers`] if another client was faster each time.
+    ///
     /// # Errors
     /// Those of a read, with nothing written; those of [`put_with`](Self::put_with);
     /// [`Error::Contended`].
@@ -40,13 +43,17 @@ impl<T: Transport> Client<T> {
         let seed = self.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.shared.config, seed);
         let read = self.read(key.clone(), &Context::new()).await?;
-        let (mut values, mut context) = (read.values, read.context);
+        let (mut values, mut context, mut version) = (read.values, read.context, read.version);
         let rounds_max = self.shared.config.update_rounds_max;
         for rounds in 1..=rounds_max {
             if rounds > 1 {
                 // Other clients merge too. After a random pause, one of them usually finds the
                 // merge done.
                 tokio::time::sleep(pauses.next()).await;
+                if version.is_some() {
+                    let read = self.read(key.clone(), &Context::new()).await?;
+                    (values, context, version) = (read.values, read.context, read.version);
+                }
             }
             let Some(merged) = merge(&values) else {
                 let rounds = rounds - 1;
@@ -57,6 +64,17 @@ impl<T: Transport> Client<T> {
                     rounds,
                 });
             };
+            if let Some(version) = version {
+                let context = match self.replace(key.clone(), version, merged.clone()).await {
+                    Err(Error::VersionDiffers { .. }) if rounds < rounds_max => continue,
+                    written => written?.context,
+                };
+                return Ok(Updated {
+                    value: Some(merged),
+                    context,
+                    rounds,
+                });
+            }
             let prepared = self.prepare_put(key.clone(), merged.clone(), &context, true);
             let completed = self.shared.call(prepared, &self.options).await?;
             let Reply::Put(reply) = completed.reply else {

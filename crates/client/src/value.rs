@@ -135,6 +135,8 @@ pub struct Versions {
     pub coordinator: NodeId,
     /// How often the request was sent, including hedges.
     pub attempts: u32,
+    /// In a linearizable keyspace: the version of the key, or 0 if it does not exist.
+    pub version: Option<u64>,
 }
 
 impl Versions {
@@ -187,4 +189,6 @@ pub struct Written {
     pub coordinator: NodeId,
     /// How often the request was sent.
     pub attempts: u32,
+    /// In a linearizable keyspace: the version that the write made. Versions of a key only grow.
+    pub version: Option<u64>,
 }

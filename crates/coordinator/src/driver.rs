@@ -134,6 +134,20 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         self.shared.report(node, result);
     }
 
+    /// Admits a request that the caller coordinates itself, within the limits of all others. Returns
+    /// its deadline, and a guard to hold while it is in progress.
+    ///
+    /// # Errors
+    /// [`Error::NotMember`], [`Error::Timeout`] or [`Error::Overloaded`].
+    pub fn reserve(
+        &self,
+        timeout: Option<Duration>,
+    ) -> Result<(Instant, OwnedSemaphorePermit), Error> {
+        self.member_view()?;
+        self.check_timeout(timeout)?;
+        Ok((self.deadline(timeout), self.admit()?))
+    }
+
     /// Gossips with a peer that has a newer view. Returns whether the view changed before the
     /// deadline.
     async fn catch_up_with(&self, peer: NodeId, fence: Fence, deadline: Instant) -> bool {

@@ -25,5 +25,5 @@ pub use deprecated::*;
 pub use dynamokv_quorum::{
     Answer, AnswerKind, Error, ErrorKind, Fallbacks, Fence, GetAction, GetOp, GetVerdict,
     LocalRole, PutAction, PutOp, PutVerdict, QuorumMode, RECOVERING, ReadPlan, Refusal,
-    ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, View, WritePlan,
+    ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, View, WritePlan, present_version,
 };

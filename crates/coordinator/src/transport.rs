@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Batch, ObjectKey};
 
@@ -64,6 +65,18 @@ pub trait ReplicaTransport: Send + Sync + 'static {
         request: Forwarded,
         timeout: Duration,
     ) -> impl Future<Output = Result<Result<PutReply, Error>, ReplicaError>> + Send;
+
+    /// Sends an encoded request of `dynamokv-register` to `to`, and returns its encoded response.
+    fn ask_acceptor(
+        &self,
+        _to: NodeId,
+        _fence: Fence,
+        _request: Bytes,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
+        let reason = "linearizable keyspaces are not supported";
+        std::future::ready(Err(ReplicaError::Failed(reason.to_owned())))
+    }
 }
 
 /// The hint log: durable markers "this node holds `key` for `target`".

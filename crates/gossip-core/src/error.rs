@@ -218,6 +218,16 @@ pub enum Error {
     /// The facts do not describe a valid ring.
     #[error(transparent)]
     Ring(#[from] dynamokv_ring::Error),
+    /// The removal could lose acknowledged writes to linearizable keys. Bring a node back, or accept
+    /// the loss.
+    #[error(
+        "without {id} some linearizable keys lose a majority of their owners, and so perhaps their last writes: bring one of the \
+         nodes back, or accept the loss with `dynamokv remove --without-majority`"
+    )]
+    OwnersLost {
+        /// The node to be removed.
+        id: NodeId,
+    },
 }
 
 impl Error {

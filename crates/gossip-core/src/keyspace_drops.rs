@@ -184,7 +184,7 @@ impl Gossip {
     /// The members of both rings, except those that are being removed, and the live nodes that have
     /// left the ring but may still deliver data. Those that are down are mostly gone for good; one
     /// that returns notices that it [has missed the drop](Self::has_missed_drop).
-    fn needed(&self) -> Vec<NodeId> {
+    pub(crate) fn needed(&self) -> Vec<NodeId> {
         let mut members = self.facts().map(ClusterFacts::needed).unwrap_or_default();
         let leaving = self
             .members()

@@ -27,6 +27,10 @@ pub struct KeyspaceSettings {
     pub dropped: Option<u64>,
     /// Reads return only the value that was written last, by the clocks of the nodes.
     pub last_writer: bool,
+    /// Each key is a register that a majority of its owners decides. It stays so until a drop.
+    pub linearizable: bool,
+    /// The linearizable keyspace waits for all members, and refuses requests. No operator sets it.
+    pub pending: bool,
     /// R.
     pub read_quorum: Option<NonZeroU32>,
     /// Stand-ins never count, whatever a request says.
@@ -56,6 +60,37 @@ impl KeyspaceSettings {
 }
 
 impl KeyspaceSettings {
+    /// Returns the settings that an order makes of those `before`; `None` stands for no settings.
+    /// The error says why the order is refused.
+    pub(crate) fn ordered(
+        before: Option<Self>,
+        order: Option<Self>,
+    ) -> Result<Option<Self>, &'static str> {
+        let was_linearizable = before.is_some_and(|before| before.linearizable);
+        let Some(mut order) = order else {
+            let stays = "a keyspace stays linearizable until it is dropped";
+            return if was_linearizable {
+                Err(stays)
+            } else {
+                Ok(None)
+            };
+        };
+        if order.linearizable && before.is_some() && !was_linearizable {
+            return Err(
+                "only a new keyspace can be linearizable; use another name, or drop this one",
+            );
+        }
+        order.linearizable |= was_linearizable;
+        order.pending = before.map_or(order.linearizable, |before| before.pending);
+        let has_quorum = order.read_quorum.or(order.write_quorum).is_some();
+        if order.linearizable && (has_quorum || order.last_writer) {
+            return Err(
+                "a linearizable keyspace has one value for each key, which a majority decides; leave out the quorums and `last-writer`",
+            );
+        }
+        Ok(Some(order))
+    }
+
     /// Returns why requests could not follow these settings in a cluster that keeps so many copies
     /// of each key; `None` if they can.
     pub(crate) fn obstacle(
@@ -73,6 +108,11 @@ impl KeyspaceSettings {
                 "a drop needs `keyspace-drops=on`, which `dynamokv settings` shows with the members that prevent it",
             );
         }
+        if self.linearizable && !cluster.is_on(Feature::Linearizable) {
+            return Some(
+                "this kind of keyspace needs `linearizable=on`, which `dynamokv settings` shows with the members that prevent it",
+            );
+        }
         (self.ttl_s.is_some() && !cluster.is_on(Feature::Expiry)).then_some(
             "`ttl-s` needs `expiry=on`, which `dynamokv settings` shows with the members that prevent it",
         )
@@ -86,6 +126,8 @@ impl fmt::Display for KeyspaceSettings {
         let words = [
             number(DROPPED, self.dropped),
             self.last_writer.then(|| LAST_WRITER.to_owned()),
+            self.linearizable.then(|| LINEARIZABLE.to_owned()),
+            self.pending.then(|| PENDING.to_owned()),
             number(READ_QUORUM, quorum(self.read_quorum)),
             self.strict.then(|| STRICT.to_owned()),
             number(TTL, self.ttl_s),
@@ -123,6 +165,8 @@ impl FromStr for KeyspaceSettings {
                         Some(version.ok_or_else(|| wrong("`dropped` has a version"))?);
                 }
                 LAST_WRITER if value.is_empty() => settings.last_writer = true,
+                LINEARIZABLE if value.is_empty() => settings.linearizable = true,
+                PENDING if value.is_empty() => settings.pending = true,
                 STRICT if value.is_empty() => settings.strict = true,
                 READ_QUORUM | WRITE_QUORUM => {
                     let quorum = quorum().ok_or_else(|| wrong("a quorum must be 1 to 16"))?;
@@ -143,7 +187,7 @@ impl FromStr for KeyspaceSettings {
                 }
                 _ => {
                     return Err(wrong(
-                        "known are `last-writer`, `read-quorum`, `strict`, `ttl-s`, `value-bytes-max` and `write-quorum`",
+                        "known are `last-writer`, `linearizable`, `read-quorum`, `strict`, `ttl-s`, `value-bytes-max` and `write-quorum`",
                     ));
                 }
             }
@@ -167,6 +211,8 @@ impl ClusterSettings {
 const PREFIX: &str = "keyspace/";
 const DROPPED: &str = "dropped";
 const LAST_WRITER: &str = "last-writer";
+const LINEARIZABLE: &str = "linearizable";
+const PENDING: &str = "pending";
 const READ_QUORUM: &str = "read-quorum";
 const STRICT: &str = "strict";
 const TTL: &str = "ttl-s";

@@ -11,6 +11,7 @@ mod event;
 mod facts;
 mod gossip;
 mod ids;
+mod keyspace_creation;
 mod keyspace_drops;
 mod keyspaces;
 mod message;

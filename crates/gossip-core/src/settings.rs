@@ -107,12 +107,24 @@ impl ClusterSettings {
                     };
                     values.insert(name.to_owned(), dropped.to_string());
                 }
-                (_, Some(value)) => {
+                (Some(keyspace), value) => {
+                    let order = value.map(|value| check_keyspace(keyspace, value));
+                    let before = self.get(name).and_then(|text| text.parse().ok());
+                    let wrong = |reason| Error::BadSetting {
+                        name: name.to_owned(),
+                        reason,
+                    };
+                    match KeyspaceSettings::ordered(before, order.transpose()?).map_err(wrong)? {
+                        Some(settings) => values.insert(name.to_owned(), settings.to_string()),
+                        None => values.remove(name),
+                    };
+                }
+                (None, Some(value)) => {
                     check(name, value)?;
                     values.insert(name.to_owned(), value.to_owned());
                 }
-                (_, None) => {
-                    if values.remove(name).is_none() && keyspace.is_none() {
+                (None, None) => {
+                    if values.remove(name).is_none() {
                         definition(name)?;
                     }
                 }
@@ -153,13 +165,24 @@ impl ClusterSettings {
     /// Returns the next record, in which the names of these keyspaces are free again.
     #[must_use]
     pub(crate) fn freed(&self, writer: NodeId, finished: &KeyspaceDrops) -> Self {
+        self.next(writer, |values| {
+            for (keyspace, _) in finished.iter() {
+                values.remove(&KeyspaceSettings::name_of(keyspace));
+            }
+            let last = finished.iter().map(|(_, number)| number).max();
+            let last = last.max(self.last_drop()).unwrap_or_default();
+            values.insert(Self::LAST_DROP.to_owned(), last.to_string());
+        })
+    }
+
+    /// Returns the next record, after a change that the cluster makes by itself.
+    pub(crate) fn next(
+        &self,
+        writer: NodeId,
+        change: impl FnOnce(&mut BTreeMap<String, String>),
+    ) -> Self {
         let mut values = self.values.clone();
-        for (keyspace, _) in finished.iter() {
-            values.remove(&KeyspaceSettings::name_of(keyspace));
-        }
-        let last = finished.iter().map(|(_, number)| number).max();
-        let last = last.max(self.last_drop()).unwrap_or_default();
-        values.insert(Self::LAST_DROP.to_owned(), last.to_string());
+        change(&mut values);
         Self {
             version: self.version.saturating_add(1),
             writer,
@@ -235,16 +258,19 @@ pub enum Feature {
     KeyspaceDrops,
     /// A partition key can have items.
     Items,
+    /// Keyspaces can be linearizable.
+    Linearizable,
 }
 
 impl Feature {
     /// All features of this release.
-    pub const ALL: [Feature; 5] = [
+    pub const ALL: [Feature; 6] = [
         Feature::NamedMessages,
         Feature::Replicas,
         Feature::Expiry,
         Feature::KeyspaceDrops,
         Feature::Items,
+        Feature::Linearizable,
     ];
 
     /// Returns the name in the record, which never changes.
@@ -254,6 +280,7 @@ impl Feature {
             Feature::Replicas => REPLICAS,
             Feature::Expiry => "expiry",
             Feature::Items => "items",
+            Feature::Linearizable => "linearizable",
             Feature::KeyspaceDrops => "keyspace-drops",
         }
     }
@@ -285,7 +312,7 @@ pub struct Definition {
 
 impl Definition {
     /// All settings of this release, sorted by name.
-    pub const ALL: [Definition; 6] = [
+    pub const ALL: [Definition; 7] = [
         Definition {
             name: "expiry",
             feature: Some(Feature::Expiry),
@@ -311,6 +338,12 @@ impl Definition {
             meaning: "on: keyspaces can be dropped; switched on by itself as soon as all members support it",
         },
         Definition {
+            name: "linearizable",
+            feature: Some(Feature::Linearizable),
+            default: OFF,
+            meaning: "on: keyspaces can be linearizable; switched on by itself as soon as all members support it",
+        },
+        Definition {
             name: "named-messages",
             feature: Some(Feature::NamedMessages),
             default: OFF,
@@ -334,9 +367,6 @@ fn definition(name: &str) -> Result<&'static Definition> {
 }
 
 fn check(name: &str, value: &str) -> Result<()> {
-    if let Some(keyspace) = KeyspaceSettings::keyspace_of(name) {
-        return check_keyspace(keyspace, value);
-    }
     let definition = definition(name)?;
     let (fits, reason) = match definition.feature {
         Some(Feature::Replicas) => {
@@ -362,7 +392,7 @@ fn check(name: &str, value: &str) -> Result<()> {
 }
 
 /// Each record has one text form, so the value must be as it is written.
-fn check_keyspace(keyspace: &str, value: &str) -> Result<()> {
+fn check_keyspace(keyspace: &str, value: &str) -> Result<KeyspaceSettings> {
     check_keyspace_name(keyspace)?;
     let settings: KeyspaceSettings = value.parse()?;
     let reason = if settings.dropped.is_some() {
@@ -370,7 +400,7 @@ fn check_keyspace(keyspace: &str, value: &str) -> Result<()> {
     } else if settings.to_string() != value {
         "write each setting once, sorted by name, with one space between two"
     } else {
-        return Ok(());
+        return Ok(settings);
     };
     Err(Error::BadSetting {
         name: value.chars().take(SHOWN_MAX).collect(),
@@ -476,6 +506,7 @@ impl Gossip {
                 // Releases without expiry ignore the settings of keyspaces.
                 Feature::Expiry => ordered.keyspaces() != known.keyspaces(),
                 Feature::KeyspaceDrops => ordered.drops() != known.drops(),
+                Feature::Linearizable => ordered.pending_keyspaces() != known.pending_keyspaces(),
                 _ => false,
             };
             if !begins && !needed {

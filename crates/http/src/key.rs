@@ -17,10 +17,10 @@ use tokio::time::Instant;
 
 use crate::accept::preferred;
 use crate::api::Shared;
-use crate::context;
 use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
+use crate::{condition, context};
 
 /// Which replicas count towards the quorum.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -112,7 +112,10 @@ pub(crate) async fn get_key(
             context::add_to(response.headers_mut(), &reply.context);
             Ok(response)
         }
-        1 => Ok(one(reply.values.swap_remove(0), &reply.context)),
+        1 => Ok(condition::tagged(
+            one(reply.values.swap_remove(0), &reply.context),
+            reply.version,
+        )),
         _ => siblings_response(&headers, reply).await,
     }
 }
@@ -161,6 +164,7 @@ pub(crate) async fn put_key(
         let text = value.to_str();
         text.map_err(|_| Problem::bad_request("content-type: not visible ASCII"))
     });
+    let if_version = condition::of_request(&headers)?;
     let mut request = pb::PutRequest {
         keyspace,
         key,
@@ -171,14 +175,20 @@ pub(crate) async fn put_key(
         timeout_ms: timeout_ms(options.timeout_ms)?,
         return_values: false,
         idempotency_key: idempotency_key(&headers)?,
+        if_version,
+        repeated: false,
         value: value(body, shared.limits.value_bytes_max).await?,
         ttl_ms: options.ttl_ms,
         item,
     };
     // The time for the body counts towards the timeout.
     request.timeout_ms = time_left(request.timeout_ms, received.elapsed())?;
-    let reply = shared.store.put(request).await?;
-    Ok(written(&reply.context))
+    let reply = match shared.store.put(request).await {
+        Ok(reply) => reply,
+        Err(failure) => return Ok(condition::failed(failure, if_version)),
+    };
+    condition::check_heeded(if_version, reply.version)?;
+    Ok(condition::tagged(written(&reply.context), reply.version))
 }
 
 /// Delete a key.
@@ -200,7 +210,8 @@ pub(crate) async fn delete_key(
         item,
     } = KeyPath::of_object(&uri)?;
     let context = context::of_request(&headers)?;
-    if context.is_empty() {
+    let if_version = condition::of_request(&headers)?;
+    if context.is_empty() && if_version.is_none() {
         let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read";
         return Err(Problem::new(StatusCode::PRECONDITION_REQUIRED, detail));
     }
@@ -212,9 +223,15 @@ pub(crate) async fn delete_key(
         mode: options.mode.into(),
         timeout_ms: timeout_ms(options.timeout_ms)?,
         idempotency_key: idempotency_key(&headers)?,
+        if_version,
+        repeated: false,
         item,
     };
-    let reply = shared.store.delete(request).await?;
+    let reply = match shared.store.delete(request).await {
+        Ok(reply) => reply,
+        Err(failure) => return Ok(condition::failed(failure, if_version)),
+    };
+    condition::check_heeded(if_version, reply.version)?;
     Ok(written(&reply.context))
 }
 

@@ -6,6 +6,7 @@ mod admin;
 mod admission;
 mod api;
 mod authorize;
+mod condition;
 mod context;
 mod deprecated;
 mod items;

@@ -26,8 +26,9 @@ pub(crate) async fn refuse(request: Request, next: Next) -> Result<Response, Pro
 fn check_conditions(is_read: bool, headers: &HeaderMap) -> Result<(), Problem> {
     let counts = |name: &&HeaderName| match headers.get(*name) {
         None => false,
-        // Caches send the tag or date of an earlier response. Responses have neither, so the whole
-        // value is correct.
+        // See `condition`.
+        Some(_) if !is_read && [IF_MATCH, IF_NONE_MATCH].contains(name) => false,
+        // Caches send the tag or date of an earlier response. The whole value is correct for them.
         Some(value) if is_read && **name == IF_NONE_MATCH => value == "*",
         Some(_) => !is_read || **name != IF_MODIFIED_SINCE,
     };

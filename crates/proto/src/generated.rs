@@ -59,6 +59,9 @@ pub struct GetResponse {
     /// replaced while the pages are read may appear beside its replacement.
     #[prost(bool, tag = "6")]
     pub more: bool,
+    /// In a linearizable keyspace: the version of the key, or 0 if it does not exist.
+    #[prost(uint64, optional, tag = "7")]
+    pub version: ::core::option::Option<u64>,
 }
 /// A write.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -107,6 +110,15 @@ pub struct PutRequest {
     /// Names an item instead of an ordinary key; `key` is then empty.
     #[prost(message, optional, tag = "12")]
     pub item: ::core::option::Option<ItemKey>,
+    /// Applies the write only if the key has this version; 0 means that it must not exist. Otherwise
+    /// the error is FAILED_PRECONDITION, and its message has `present_version=` and the number. Needs a
+    /// linearizable keyspace.
+    #[prost(uint64, optional, tag = "13")]
+    pub if_version: ::core::option::Option<u64>,
+    /// Whether an earlier attempt with this idempotency key has an unknown outcome. A linearizable
+    /// keyspace then answers UNKNOWN if it cannot tell whether that attempt was applied.
+    #[prost(bool, tag = "14")]
+    pub repeated: bool,
 }
 /// The response to a write that was applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -128,6 +140,9 @@ pub struct PutResponse {
     /// Number of concurrent writes; 0 unless `values` was requested.
     #[prost(uint32, tag = "5")]
     pub siblings: u32,
+    /// In a linearizable keyspace: the version that the write made. Versions of a key only grow.
+    #[prost(uint64, optional, tag = "6")]
+    pub version: ::core::option::Option<u64>,
 }
 /// A delete.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -158,6 +173,12 @@ pub struct DeleteRequest {
     /// Names an item instead of an ordinary key; `key` is then empty.
     #[prost(message, optional, tag = "8")]
     pub item: ::core::option::Option<ItemKey>,
+    /// As for a put. No context is needed in a linearizable keyspace.
+    #[prost(uint64, optional, tag = "9")]
+    pub if_version: ::core::option::Option<u64>,
+    /// As for a put.
+    #[prost(bool, tag = "10")]
+    pub repeated: bool,
 }
 /// The response to a delete that was applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -171,6 +192,9 @@ pub struct DeleteResponse {
     /// The coordinator, 16 hexadecimal digits.
     #[prost(string, tag = "3")]
     pub coordinator: ::prost::alloc::string::String,
+    /// In a linearizable keyspace: the version that the write made. Versions of a key only grow.
+    #[prost(uint64, optional, tag = "4")]
+    pub version: ::core::option::Option<u64>,
 }
 /// One of the concurrent values of a key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

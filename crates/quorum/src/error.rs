@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
+use crate::version::PRESENT;
 use crate::{Answer, Refusal};
 
 fn list(answers: &[Answer]) -> String {
@@ -128,6 +129,35 @@ pub enum Error {
         /// Its message.
         message: String,
     },
+    /// The key has another version than the condition names. Nothing was done; read it again.
+    #[error("not applied: the key {} ({PRESENT}{present})", if *.present == 0 { "does not exist" } else { "exists with another version" })]
+    VersionDiffers {
+        /// Its version; 0 if it does not exist.
+        present: u64,
+    },
+    /// The write has a condition, but its keyspace is an ordinary one. Nothing was done.
+    #[error(
+        "if_version: conditions need a linearizable keyspace; make one with `dynamokv keyspace create NAME --kind linearizable`"
+    )]
+    NotLinearizable,
+    /// The request has a field that linearizable keyspaces do not support. Nothing was done.
+    #[error("{field}: not possible in a linearizable keyspace; leave it out")]
+    Linearizable {
+        /// The field.
+        field: &'static str,
+    },
+    /// Not all members have agreed on the new keyspace yet. Nothing was done; retry later.
+    #[error("the keyspace is being created; `dynamokv keyspace list` shows what that waits for")]
+    KeyspacePending,
+    /// No majority of the owners of a linearizable key has voted. **Not applied**; retry later.
+    #[error("not applied: a majority of the key's owners must vote ({}); retry later", list(.answers))]
+    NoMajority {
+        /// The answers of the nodes.
+        answers: Vec<Answer>,
+    },
+    /// A write to a linearizable key was interrupted. **Unknown**; read the key before retrying.
+    #[error("unknown: the write was interrupted and may be applied; read before retrying")]
+    Interrupted,
 }
 
 /// Why a replica did not carry out a request.
@@ -178,15 +208,21 @@ impl Error {
             Self::Quorum { .. }
             | Self::Timeout { .. }
             | Self::ContextRequired
+            | Self::NotLinearizable
+            | Self::Linearizable { .. }
             | Self::IdempotencyKeyReused => ErrorKind::Invalid,
             Self::TooLate
             | Self::Unavailable { .. }
             | Self::Unreadable { .. }
             | Self::ClockDiffers
             | Self::NotMember
+            | Self::KeyspacePending
+            | Self::NoMajority { .. }
             | Self::Refused(_) => ErrorKind::NotApplied,
-            Self::ExpiryOff | Self::ItemsOff => ErrorKind::Precondition,
-            Self::Unknown { .. } => ErrorKind::Unknown,
+            Self::ExpiryOff | Self::ItemsOff | Self::VersionDiffers { .. } => {
+                ErrorKind::Precondition
+            }
+            Self::Unknown { .. } | Self::Interrupted => ErrorKind::Unknown,
             Self::Overloaded { .. } => ErrorKind::Overloaded,
             #[cfg(feature = "storage")]
             Self::Storage(error) => storage_kind(error),
@@ -199,6 +235,7 @@ impl Error {
         match self {
             Self::Unavailable { answers, .. }
             | Self::Unknown { answers, .. }
+            | Self::NoMajority { answers }
             | Self::Unreadable { answers, .. } => answers,
             _ => &[],
         }

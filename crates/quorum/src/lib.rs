@@ -10,6 +10,7 @@ mod plan;
 mod put;
 mod request_id;
 mod retry;
+mod version;
 mod view;
 
 pub use answer::{Answer, AnswerKind, QuorumMode};
@@ -21,4 +22,5 @@ pub use plan::{Fallbacks, LocalRole, ReadPlan, WritePlan};
 pub use put::{PutAction, PutOp, PutVerdict};
 pub use request_id::RequestId;
 pub use retry::Retry;
+pub use version::present_version;
 pub use view::{Fence, RECOVERING, Refusal, View};

@@ -44,17 +44,22 @@ mod tests {
             | Error::ContextRequired
             | Error::IdempotencyKeyReused
             | Error::ExpiryOff
+            | Error::NotLinearizable
+            | Error::Linearizable { .. }
+            | Error::VersionDiffers { .. }
             | Error::ItemsOff => Retry::Never,
             Error::TooLate
             | Error::Unavailable { .. }
             | Error::Unreadable { .. }
             | Error::Overloaded { .. }
             | Error::NotMember
+            | Error::KeyspacePending
+            | Error::NoMajority { .. }
             | Error::ClockDiffers
             | Error::Refused(
                 Refusal::StaleRing { .. } | Refusal::NotOwner | Refusal::OtherCluster,
             ) => Retry::Safe,
-            Error::Unknown { .. } => Retry::IfIdempotent,
+            Error::Unknown { .. } | Error::Interrupted => Retry::IfIdempotent,
             Error::Storage(error) => meaning_of_storage(error),
             Error::Relayed { kind, .. } => kind.retry(),
         }

@@ -261,6 +261,10 @@ pub struct ReplicaRequest {
     /// the whole copy.
     #[prost(uint64, tag = "11")]
     pub part_bytes_max: u64,
+    /// Whether `delta` is an encoded request for a linearizable key instead. The key is empty, and the
+    /// result has the encoded response in place of a state.
+    #[prost(bool, tag = "12")]
+    pub for_acceptor: bool,
 }
 /// A 128-bit hash of keyspace, key and idempotency key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

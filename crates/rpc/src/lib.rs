@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod clock;
+mod condition;
 mod connection;
 mod convert;
 mod deadline;
@@ -17,6 +18,7 @@ mod status;
 mod visible;
 
 pub use clock::machine_clock;
+pub use condition::{Condition, version_dot};
 pub use connection::{Connection, Connector, Listener, channel_over};
 pub use convert::{decode_facts, encode_facts};
 pub use deadline::time_left;
@@ -32,7 +34,7 @@ pub use server::{
 pub use service::{AdminError, AdminService, KvService, PeerService};
 pub use visible::{local_copy, values};
 
-pub use dynamokv_coordinator::{PauseDetector, RequestId};
+pub use dynamokv_coordinator::{PauseDetector, RequestId, present_version};
 pub use dynamokv_proto::{
     AddressError, Error, KeyValue, Proxy, REQUEST_ID_HEADER, RequestIds, Result, Topology,
     attach_request_id, endpoint, failure_in, host_port, request_id, status_of, topology_version,

@@ -4,6 +4,7 @@
 use std::future::{Future, ready};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, GetReply, GetRequest, PutReply, PutRequest, ReplicaAnswer,
@@ -14,7 +15,7 @@ use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 
 use crate::{
-    Envelope, ItemPage, ItemScan, ItemStates, ItemsRequest, KeyPage, KeyScan, KeyStates,
+    Condition, Envelope, ItemPage, ItemScan, ItemStates, ItemsRequest, KeyPage, KeyScan, KeyStates,
     KeysRequest, Topology, WrongNode, pb,
 };
 
@@ -25,6 +26,20 @@ pub trait KvService: Send + Sync + 'static {
 
     /// Writes or deletes a key.
     fn put(&self, request: PutRequest) -> impl Future<Output = Result<PutReply, Error>> + Send;
+
+    /// Writes or deletes a key if the condition holds. By default no keyspace is linearizable.
+    fn put_if(
+        &self,
+        request: PutRequest,
+        condition: Condition,
+    ) -> impl Future<Output = Result<PutReply, Error>> + Send {
+        async move {
+            match condition.if_version {
+                Some(_) => Err(Error::NotLinearizable),
+                None => self.put(request).await,
+            }
+        }
+    }
 
     /// Returns a page of the keys of a keyspace, without deleted ones.
     fn list_keys(
@@ -77,6 +92,16 @@ pub trait PeerService: Send + Sync + 'static {
         &self,
         read: ReplicaRead,
     ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send;
+
+    /// Answers an encoded request of `dynamokv-register`.
+    fn ask_acceptor(
+        &self,
+        _fence: Fence,
+        _request: Bytes,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
+        let reason = "linearizable keyspaces are not supported";
+        ready(Err(ReplicaError::Failed(reason.to_owned())))
+    }
 
     /// Coordinates a client's write that another node forwarded.
     fn forward_put(

@@ -33,6 +33,7 @@ mod panics;
 mod phone;
 pub mod plan;
 pub mod record;
+mod registers;
 pub mod rest;
 mod run;
 mod shrink;

@@ -222,6 +222,7 @@ impl Nemesis {
             | Fault::BlindWrites
             | Fault::ManyPartitions
             | Fault::Expiry
+            | Fault::Registers
             | Fault::KeyspaceDrop => {}
             Fault::RivalOrders => {
                 let loss = Loss::Contested;

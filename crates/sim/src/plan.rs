@@ -100,6 +100,8 @@ pub enum Fault {
     Expiry,
     /// The operator drops a keyspace now and then.
     KeyspaceDrop,
+    /// Further clients use a linearizable keyspace.
+    Registers,
 }
 
 impl Fault {
@@ -177,7 +179,13 @@ impl Fault {
         } else if Self::IDENTITY.contains(&self) {
             150
         } else if self.loses_a_disk()
-            || [Self::MoreReplicas, Self::Expiry, Self::KeyspaceDrop].contains(&self)
+            || [
+                Self::MoreReplicas,
+                Self::Expiry,
+                Self::KeyspaceDrop,
+                Self::Registers,
+            ]
+            .contains(&self)
         {
             250
         } else {

@@ -1,6 +1,7 @@
 //! Whether the cluster is at rest, and how it stands then.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use dynamokv::coordinator::View;
 use dynamokv::gossip::WaitReason;
@@ -87,6 +88,12 @@ pub fn at_rest<T: Transport>(
         let refilled = |partition| !view.current.owns(parts.id(), partition);
         if !view.forgotten.iter().copied().all(refilled) {
             restless.push(format!("n{place} has not all of its data again"));
+        }
+        let damage = parts
+            .store()
+            .walk_registers([TokenRange::ALL], None, |_, _| ControlFlow::Continue(()));
+        if parts.partitions_without_vote() > 0 || !matches!(damage, Ok(None)) {
+            restless.push(format!("n{place} has not all of its registers again"));
         }
         let incomplete = parts.store().incomplete_keys().len();
         if incomplete > 0 {

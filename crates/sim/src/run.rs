@@ -22,6 +22,7 @@ use crate::panics;
 use crate::phone::Phone;
 use crate::plan::Plan;
 use crate::record::Record;
+use crate::registers::Registers;
 use crate::workload::Client;
 use crate::world::World;
 
@@ -71,7 +72,11 @@ async fn play(world: &Arc<World>) -> Report {
     let mut end = match formed {
         Ok(()) => {
             let mut nemesis = Nemesis::new(world);
-            let mut beside = (Expiring::new(world), Dropping::new(world));
+            let mut beside = (
+                Expiring::new(world),
+                Dropping::new(world),
+                Registers::new(world).await,
+            );
             work(world, &mut nemesis, &mut beside).await;
             settle(world, &mut nemesis, &mut beside).await
         }
@@ -124,7 +129,7 @@ async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
 async fn work(
     world: &Arc<World>,
     nemesis: &mut Nemesis,
-    (expiring, dropping): &mut (Expiring, Dropping),
+    (expiring, dropping, registers): &mut (Expiring, Dropping, Registers),
 ) {
     let plan = world.plan();
     let mut clients = JoinSet::new();
@@ -155,6 +160,7 @@ async fn work(
         () = nemesis.rage() => {}
         () = expiring.work() => {}
         () = dropping.work() => {}
+        () = registers.work() => {}
         () = gauge => {}
     }
 }
@@ -168,7 +174,7 @@ fn client(world: &Arc<World>, number: u32) -> Client<Phone> {
 async fn settle(
     world: &Arc<World>,
     nemesis: &mut Nemesis,
-    (expiring, dropping): &mut (Expiring, Dropping),
+    (expiring, dropping, registers): &mut (Expiring, Dropping, Registers),
 ) -> End {
     let began = world.now();
     let mended = timeout(SETTLING_MAX, nemesis.mend()).await.is_ok();
@@ -181,6 +187,7 @@ async fn settle(
     let settled_after = world.now() - began;
     expiring.end().await;
     dropping.end().await;
+    registers.end().await;
     let merged = merge(world).await;
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;
     failed_probes.extend(merged.err());

@@ -1,5 +1,6 @@
 //! How many bytes a message takes, and who refuses one of too many.
 
+use bytes::Bytes;
 use dynamokv::antientropy::ExchangeResponse;
 use dynamokv::coordinator::{PutReply, ReplicaAnswer};
 use dynamokv::gossip::Message as Gossip;
@@ -30,6 +31,12 @@ impl<M: Message> Reply for Response<M> {
 impl Reply for () {
     fn bytes(&self) -> usize {
         0
+    }
+}
+
+impl Reply for Bytes {
+    fn bytes(&self) -> usize {
+        self.len()
     }
 }
 

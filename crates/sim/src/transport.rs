@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv::coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
@@ -169,6 +170,18 @@ impl ReplicaTransport for Wires {
             self.world.see(&key, &copy.state);
         }
         Ok(answer)
+    }
+
+    async fn ask_acceptor(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        let asked = Request::new("register".to_owned(), request.len());
+        let serve = serve!(request => ask_acceptor(fence, request));
+        self.ask(to, asked, timeout, serve).await?
     }
 
     async fn forward(

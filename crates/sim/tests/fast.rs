@@ -140,7 +140,7 @@ fn what_was_wrong_once_is_right() {
         let mut plan = Plan::new(seed, 500)
             .without(&Fault::EXTREMES)
             .without(&Fault::IDENTITY)
-            .without(&[Fault::MoreReplicas, Fault::KeyspaceDrop]);
+            .without(&[Fault::MoreReplicas, Fault::KeyspaceDrop, Fault::Registers]);
         plan.engine = EngineKind::Memory;
         let report = elsewhere(plan, false);
         assert_eq!(report.violation, None, "{name}: {}", report.plan);
@@ -170,6 +170,7 @@ fn what_was_wrong_once_is_right() {
             Fault::MoreReplicas,
             Fault::Expiry,
             Fault::KeyspaceDrop,
+            Fault::Registers,
         ]);
         let report = elsewhere(plan, false);
         assert_eq!(report.violation, None, "{name}: {}", report.plan);
@@ -181,7 +182,8 @@ fn what_was_wrong_once_is_right() {
         ("damaged_and_replaced", 11000553),
     ];
     for (name, seed) in with_all_faults {
-        let plan = Plan::new(seed, 500).without(&[Fault::Expiry, Fault::KeyspaceDrop]);
+        let plan =
+            Plan::new(seed, 500).without(&[Fault::Expiry, Fault::KeyspaceDrop, Fault::Registers]);
         let report = elsewhere(plan, false);
         assert_eq!(report.violation, None, "{name}: {}", report.plan);
     }
@@ -192,6 +194,11 @@ fn what_was_wrong_once_is_right() {
 
 #[test]
 fn a_drop_of_a_keyspace_waits_for_no_node_that_has_left_and_is_down() {
-    let report = elsewhere(Plan::new(1013, 500).with(&[Fault::KeyspaceDrop]), false);
+    let report = elsewhere(
+        Plan::new(1013, 500)
+            .with(&[Fault::KeyspaceDrop])
+            .without(&[Fault::Registers]),
+        false,
+    );
     assert_eq!(report.violation, None, "{}", report.plan);
 }

@@ -62,7 +62,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],
     };
-    let mut plan = Plan::new(seed, 500).without(&[Fault::KeyspaceDrop]);
+    let mut plan = Plan::new(seed, 500).without(&[Fault::KeyspaceDrop, Fault::Registers]);
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log
     } else {

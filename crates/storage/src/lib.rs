@@ -34,8 +34,9 @@ pub use part::Part;
 pub use raw::{RawOptions, RawPage, RawStore};
 pub use store::{
     Applied, Change, Counters, Cursor, DamagedRecord, Expired, ItemRange, Joined, LockedUpdate,
-    ObjectStore, Observer, Opened, Page, Purged, RangeStatistics, ScannedRecord, Scrubbed,
-    StoreOptions, StoreSnapshot, Tombstone, TombstoneConfirmation, UpdateOutcome, VerifyReport,
+    ObjectStore, Observer, Opened, Page, Purged, RangeStatistics, RegisterSpan, ScannedRecord,
+    Scrubbed, StoreOptions, StoreSnapshot, Tombstone, TombstoneConfirmation, UpdateOutcome,
+    VerifyReport,
 };
 pub use sync::{Durability, SyncMode, SyncWait, WriteSeq};
 pub use value::{State, Value, decode_state, encode_state, keep_last_write, visible_values};

@@ -91,6 +91,20 @@ bugs! {
     LogChecksumIgnored = "log-checksum-ignored",
     /// The log engine removes a compacted file before the copies of its values are durable.
     LogRemovedEarly = "log-removed-early",
+    /// An owner of a register answers before its promise or its accepted value is synced.
+    VoteNotSynced = "vote-not-synced",
+    /// An owner that may have lost promises or values counts towards a majority.
+    LearnerCounted = "learner-counted",
+    /// A learner becomes a voter without a round for each register that it lacks.
+    CatchUpSkipped = "catch-up-skipped",
+    /// While two rings differ, a register needs a majority in the older one only.
+    NextRingIgnored = "next-ring-ignored",
+    /// A read returns the latest value of a register although no majority has it.
+    UndecidedValueRead = "undecided-value-read",
+    /// An interrupted write to a register does not notice that it was applied.
+    OwnWriteOverlooked = "own-write-overlooked",
+    /// A deleted register is forgotten together with its promise.
+    FloorNotRaised = "floor-not-raised",
 }
 
 thread_local! {

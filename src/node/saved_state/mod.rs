@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 
 use dynamokv_gossip::{ChangeId, ClusterFacts, KnownNode, StageMark};
 use dynamokv_handoff::Positions;
+use dynamokv_register::Acceptor;
 use dynamokv_ring::{NodeId, PartitionId, Zone};
 use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::{Batch, Engine, ObjectStore};
@@ -259,6 +260,7 @@ pub(crate) fn save_refill(
 pub(crate) fn save_full_refill(store: &ObjectStore) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta_removal(&mut batch, REFILL_LATEST_ONLY);
+    Acceptor::stage_loss(&mut batch);
     store.write(batch)?;
     // `meta_put` syncs, and so makes the batch before it durable as well.
     Ok(store.meta_put(REFILL, ALL)?)
@@ -290,6 +292,7 @@ pub(crate) fn save_refill_after_loss(engine: &dyn Engine) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, REFILL, ALL);
     ObjectStore::stage_meta_removal(&mut batch, REFILL_LATEST_ONLY);
+    Acceptor::stage_loss(&mut batch);
     engine.write(batch)?;
     Ok(engine.sync()?)
 }
@@ -304,6 +307,8 @@ pub(crate) fn save_restored_cluster(
     ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
     stage_nodes(&mut batch, &BTreeMap::new());
     ObjectStore::stage_meta(&mut batch, REFILL, "");
+    // The snapshots of the members are of different moments.
+    Acceptor::stage_loss(&mut batch);
     store.write(batch)?;
     // `meta_put` syncs, and so makes the batch before it durable as well.
     Ok(store.meta_put(REMOVALS, "")?)
@@ -331,6 +336,7 @@ pub(crate) fn load_removed(store: &ObjectStore) -> Result<Option<u64>, Error> {
 pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
+    Acceptor::stage_loss(&mut batch);
     for entry in [
         MARK,
         REMOVALS,

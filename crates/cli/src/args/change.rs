@@ -40,7 +40,7 @@ pub(crate) struct RemoveArgs {
     /// The dead node: its name, its id, or the first digits of the id
     pub(crate) target: String,
     /// Remove it, and all nodes whose removal is pending, even if at most half of the members
-    /// remain
+    /// remain, or linearizable keys may lose writes
     #[arg(long)]
     pub(crate) without_majority: bool,
     #[command(flatten)]

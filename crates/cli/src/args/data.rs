@@ -88,6 +88,12 @@ pub(crate) struct PutArgs {
     /// Replace the values that this context of an earlier response covers, instead of reading first
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,
+    /// Write only if the key does not exist; needs a linearizable keyspace
+    #[arg(long, conflicts_with_all = ["if_version", "context", "blind"])]
+    pub(crate) if_absent: bool,
+    /// Write only if the key has this version; needs a linearizable keyspace
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["context", "blind"])]
+    pub(crate) if_version: Option<u64>,
     /// Media type, stored with the value
     #[arg(long, value_name = "TYPE")]
     pub(crate) content_type: Option<String>,
@@ -105,6 +111,9 @@ pub(crate) struct DeleteArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) key: Key,
+    /// Delete only if the key has this version; needs a linearizable keyspace
+    #[arg(long, value_name = "VERSION", conflicts_with = "context")]
+    pub(crate) if_version: Option<u64>,
     /// Delete the values that this context of an earlier response covers, instead of reading first
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,

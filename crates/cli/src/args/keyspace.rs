@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use dynamokv::gossip::KeyspaceSettings;
 
 use super::ConfirmArgs;
@@ -30,6 +30,9 @@ pub(crate) struct KeyspaceArgs {
     pub(crate) connect: Connect,
     /// Name of the keyspace: a-z, 0-9, `_` and `-`
     pub(crate) name: String,
+    /// How writes are ordered; only a new, empty keyspace can choose [default: ordinary]
+    #[arg(long)]
+    pub(crate) kind: Option<KeyspaceKind>,
     /// Let values expire after this time, such as `30m`, unless a write says otherwise
     #[arg(long, value_name = "TIME", value_parser = time)]
     ttl: Option<Duration>,
@@ -50,9 +53,18 @@ pub(crate) struct KeyspaceArgs {
     value_bytes_max: Option<u64>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum KeyspaceKind {
+    /// Always writable; concurrent values are kept
+    Ordinary,
+    /// A majority decides each key; writes can have conditions
+    Linearizable,
+}
+
 impl KeyspaceArgs {
     pub(crate) fn settings(&self) -> KeyspaceSettings {
         let mut settings = KeyspaceSettings::default();
+        settings.linearizable = self.kind == Some(KeyspaceKind::Linearizable);
         settings.ttl_s = self.ttl.map(|ttl| ttl.as_secs());
         settings.read_quorum = self.read_quorum;
         settings.write_quorum = self.write_quorum;

@@ -33,8 +33,10 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     }
     let read = Read::new(&args.quorum.keyspace.name, &args.key, versions);
     // Standard output has only the value, for scripts.
-    if let (Format::Table, Some(left)) = (screen.format, read.expires_in()) {
-        eprintln!("{}", screen.error_ink.paint(Tone::Dim, &left));
+    if let Format::Table = screen.format {
+        for note in read.notes() {
+            eprintln!("{}", screen.error_ink.paint(Tone::Dim, &note));
+        }
     }
     printed(screen.show(&read))
 }
@@ -45,15 +47,19 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
     if let Some(ttl) = args.ttl {
         client = client.expiring_after(ttl);
     }
+    let condition = args.if_version.or(args.if_absent.then_some(0));
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
-        None if args.blind => (Context::new(), None),
+        None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
             let seen = seen(&client, &args.quorum, key).await?;
             (seen.context, Some(seen.values))
         }
     };
-    let written = client.put_with(key.to_owned(), value, &context).await;
+    let written = match condition {
+        Some(version) => client.replace(key.to_owned(), version, value).await,
+        None => client.put_with(key.to_owned(), value, &context).await,
+    };
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
@@ -65,6 +71,7 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
+        None if args.if_version.is_some() => (Context::new(), None),
         None => {
             let seen = seen(&client, &args.quorum, key).await?;
             if seen.values == 0 {
@@ -73,7 +80,10 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
             (seen.context, Some(seen.values))
         }
     };
-    let written = client.delete_with(key.to_owned(), &context).await;
+    let written = match args.if_version {
+        Some(version) => client.compare_and_set(key.to_owned(), version, None).await,
+        None => client.delete_with(key.to_owned(), &context).await,
+    };
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
@@ -228,6 +238,8 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     match error {
         Cause::Config { .. } | Cause::Invalid(_) => Error::Usage(message),
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message),
+        Cause::VersionDiffers { .. } => Error::Refused(message)
+            .with_hint("`dynamokv get` shows the present value and its version"),
         Cause::Denied(_) => Error::denied(message),
         Cause::NoSeed { .. } | Cause::NotApplied(_) | Cause::Overloaded(_) => {
             Error::NotDone(message)

@@ -24,10 +24,13 @@ struct Keyspace {
     write_quorum: Option<u32>,
     strict: bool,
     last_writer: bool,
+    linearizable: bool,
+    /// Whether the keyspace is being created.
+    pending: bool,
     value_bytes_max: Option<u64>,
     /// Number of the drop, if the keyspace is being dropped.
     dropped: Option<u64>,
-    /// Members that the drop waits for.
+    /// Members that the drop or the creation waits for.
     waits_for: Vec<String>,
     #[serde(skip)]
     waits_for_names: String,
@@ -45,6 +48,8 @@ impl Keyspaces {
                 write_quorum: settings.write_quorum.map(Into::into),
                 strict: settings.strict,
                 last_writer: settings.last_writer,
+                linearizable: settings.linearizable,
+                pending: settings.pending,
                 value_bytes_max: settings.value_bytes_max,
                 dropped: settings.dropped,
                 waits_for_names: names_of(members, &setting.unaware),
@@ -72,18 +77,31 @@ impl View for Keyspaces {
             "VALUES",
             "LARGEST",
         ]);
-        let (dropped, others): (Vec<&Keyspace>, Vec<&Keyspace>) = self
+        let (waiting, others): (Vec<&Keyspace>, Vec<&Keyspace>) = self
             .keyspaces
             .iter()
-            .partition(|keyspace| keyspace.dropped.is_some());
+            .partition(|keyspace| keyspace.dropped.is_some() || keyspace.pending);
         for keyspace in &others {
             let set = |value: Option<String>| match value {
                 Some(value) => ink.cell(Tone::Plain, value),
                 None => ink.cell(Tone::Dim, "default"),
             };
-            let quorum = |quorum: Option<u32>| set(quorum.map(|quorum| quorum.to_string()));
-            let stand_ins = if keyspace.strict { "no" } else { "yes" };
-            let values = if keyspace.last_writer { "last" } else { "all" };
+            let quorum = |quorum: Option<u32>| {
+                let majority = keyspace.linearizable.then(|| "majority".to_owned());
+                set(quorum.map(|quorum| quorum.to_string()).or(majority))
+            };
+            let stand_ins = if keyspace.strict || keyspace.linearizable {
+                "no"
+            } else {
+                "yes"
+            };
+            let values = if keyspace.linearizable {
+                "linearizable"
+            } else if keyspace.last_writer {
+                "last"
+            } else {
+                "all"
+            };
             table.add_row([
                 ink.cell(Tone::Plain, &keyspace.name),
                 match keyspace.ttl_s {
@@ -97,7 +115,7 @@ impl View for Keyspaces {
                 set(keyspace.value_bytes_max.map(bytes)),
             ]);
         }
-        let mut text = if others.is_empty() && !dropped.is_empty() {
+        let mut text = if others.is_empty() && !waiting.is_empty() {
             String::new()
         } else {
             lines(table)
@@ -105,10 +123,12 @@ impl View for Keyspaces {
         for Keyspace {
             name,
             waits_for_names,
+            pending,
             ..
-        } in dropped
+        } in waiting
         {
-            let _ = writeln!(text, "{name} is being dropped: waits for {waits_for_names}");
+            let what = if *pending { "created" } else { "dropped" };
+            let _ = writeln!(text, "{name} is being {what}: waits for {waits_for_names}");
         }
         text
     }

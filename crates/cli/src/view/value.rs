@@ -26,6 +26,8 @@ pub(crate) struct Read {
     /// Whether there are more values; read them with `--after` and this context.
     more: bool,
     coordinator: String,
+    /// `None` unless the keyspace is linearizable.
+    version: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -61,11 +63,18 @@ impl Read {
             context: to_base64(versions.context.as_bytes()),
             more: versions.more,
             coordinator: versions.coordinator.to_string(),
+            version: versions.version,
         }
     }
 
+    /// Says which version the value has and when it expires, as far as it does.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+        let version = self.version.map(|version| format!("version {version}"));
+        version.into_iter().chain(self.expires_in())
+    }
+
     /// Says when the only value expires; `None` if it does not.
-    pub(crate) fn expires_in(&self) -> Option<String> {
+    fn expires_in(&self) -> Option<String> {
         let [only] = self.values.as_slice() else {
             return None;
         };
@@ -149,6 +158,8 @@ pub(crate) struct Wrote {
     replaced: Option<usize>,
     context: String,
     coordinator: String,
+    /// `None` unless the keyspace is linearizable.
+    version: Option<u64>,
     copies: usize,
 }
 
@@ -173,6 +184,7 @@ impl Wrote {
             replaced,
             context: context(&written.context),
             coordinator: written.coordinator.to_string(),
+            version: written.version,
             copies: copies.count(),
         }
     }
@@ -190,8 +202,12 @@ fn context(context: &Context) -> String {
 impl View for Wrote {
     fn human(&self, ink: Ink) -> String {
         let copies = counted(self.copies as u64, "copy", "copies");
+        let version = self
+            .version
+            .map(|version| format!(" as version {version}"))
+            .unwrap_or_default();
         let mut text = format!(
-            "{}, {copies}, coordinated by {}\n",
+            "{}{version}, {copies}, coordinated by {}\n",
             self.what, self.coordinator
         );
         if let Some(replaced @ 2..) = self.replaced {
@@ -228,6 +244,7 @@ impl Read {
             context: to_base64(b"opaque"),
             more: false,
             coordinator: "8e01c6d9f2a35b70".to_owned(),
+            version: None,
         }
     }
 }
@@ -244,6 +261,7 @@ impl Wrote {
             replaced: Some(2),
             context: to_base64(b"opaque"),
             coordinator: "8e01c6d9f2a35b70".to_owned(),
+            version: None,
             copies: 2,
         }
     }

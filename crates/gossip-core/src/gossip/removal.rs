@@ -4,11 +4,22 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use dynamokv_ring::NodeId;
+use dynamokv_ring::{NodeId, Placement};
 
 use super::Gossip;
 use crate::change_planner::removable;
 use crate::{ClusterFacts, Error, Event, KEY_REMOVE, Result, format_ids, parse_ids};
+
+/// Returns whether most owners of one of the partitions of `id` are among `removed`.
+fn loses_owners(ring: &dyn Placement, id: NodeId, removed: &BTreeSet<NodeId>) -> bool {
+    let mut lists = ring
+        .partition_ids()
+        .map(|partition| ring.owners_of(partition));
+    lists.any(|owners| {
+        let lost = owners.iter().filter(|owner| removed.contains(owner));
+        owners.contains(&id) && lost.count() * 2 > owners.len()
+    })
+}
 
 impl Gossip {
     /// Requests the removal of a node that an operator declares dead for good. This cannot be
@@ -25,7 +36,8 @@ impl Gossip {
     /// # Errors
     /// [`Error::OwnNode`] for this node, [`Error::UnknownNode`] for an unknown one,
     /// [`Error::BadFacts`] before this node was admitted, [`Error::NoMajority`] if too few members
-    /// would remain, [`Error::TooLong`] for more than about 240 requests at once.
+    /// would remain, [`Error::OwnersLost`] if too few owners of linearizable keys would,
+    /// [`Error::TooLong`] for more than about 240 requests at once.
     pub fn request_removal(&mut self, id: NodeId) -> Result<()> {
         self.ask_to_remove(id, false)
     }
@@ -64,6 +76,12 @@ impl Gossip {
                         remaining: members.ids().filter(remain).collect(),
                         members: members.members.len(),
                     });
+                }
+                let mut keyspaces = self.settings().keyspaces().into_values();
+                if keyspaces.any(|keyspace| keyspace.linearizable)
+                    && loses_owners(&facts.current_ring()?, id, &removals.asked)
+                {
+                    return Err(Error::OwnersLost { id });
                 }
             }
             self.local

@@ -256,7 +256,7 @@ async fn unsupported_headers_are_refused() {
     let date = "Sat, 29 Oct 1994 19:43:31 GMT";
     let table = [
         ("PUT", "if-match", tag, 501),
-        ("PUT", "if-none-match", "*", 501),
+        ("PUT", "if-none-match", tag, 501),
         ("PUT", "if-unmodified-since", date, 501),
         ("PUT", "content-range", "bytes 2-3/4", 400),
         ("PUT", "content-encoding", "gzip", 415),

@@ -10,6 +10,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
@@ -386,6 +387,28 @@ impl ReplicaTransport for Peers {
                 }
                 outcome => copy_of(outcome),
             }
+        }
+    }
+
+    async fn ask_acceptor(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        let request = pb::ReplicaRequest {
+            delta: Some(request),
+            for_acceptor: true,
+            ..Default::default()
+        };
+        match self.replicate(to, fence, request, timeout).await? {
+            Some(replica_result::Outcome::State(response)) => Ok(response.state),
+            Some(replica_result::Outcome::Failure(failure)) => Err(failure.into()),
+            _ => Err(unreadable(Error::field(
+                "outcome",
+                "no response of an acceptor",
+            ))),
         }
     }
 

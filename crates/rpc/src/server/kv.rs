@@ -21,6 +21,7 @@ use super::authorize::check_key;
 use super::freshness::stop_if_cancelled;
 use super::pipeline::Pipeline;
 use super::{ServerConfig, Stopping, batch, keys, never};
+use crate::condition::{Condition, read_version, written_version};
 use crate::convert::{mode_from, saturating_u32, some_bytes};
 use crate::status::invalid;
 use crate::visible::{seal, values};
@@ -111,6 +112,7 @@ impl<S: KvService> KvHandler<S> {
         };
         let reply = self.service.get(request).await;
         let reply = reply.map_err(|error| failure_of(&error))?;
+        let version = read_version(&reply.state);
         let page = Part::after(reply.state, &after, Part::BYTES_MAX);
         Ok(pb::GetResponse {
             values: values(&page.state),
@@ -119,6 +121,7 @@ impl<S: KvService> KvHandler<S> {
             coordinator: reply.coordinator.to_string(),
             siblings: saturating_u32(page.state.len()),
             more: page.more,
+            version,
         })
     }
 
@@ -143,11 +146,16 @@ impl<S: KvService> KvHandler<S> {
             options,
             key: key.clone(),
         };
-        let reply = self.service.put(request).await;
+        let condition = Condition {
+            if_version: message.if_version,
+            repeated: message.repeated,
+        };
+        let reply = self.service.put_if(request, condition).await;
         let reply = reply.map_err(|error| failure_of(&error))?;
         let state = reply.state.as_ref();
         Ok(pb::PutResponse {
             context: seal(&reply.context, &key),
+            version: written_version(&reply.context),
             values: state.map(values).unwrap_or_default(),
             siblings: state
                 .map(|state| saturating_u32(state.len()))
@@ -173,10 +181,15 @@ impl<S: KvService> KvHandler<S> {
             options: self.options(message.w, message.mode, message.timeout_ms, carried)?,
             key: key.clone(),
         };
-        let reply = self.service.put(request).await;
+        let condition = Condition {
+            if_version: message.if_version,
+            repeated: message.repeated,
+        };
+        let reply = self.service.put_if(request, condition).await;
         let reply = reply.map_err(|error| failure_of(&error))?;
         Ok(pb::DeleteResponse {
             context: seal(&reply.context, &key),
+            version: written_version(&reply.context),
             answers: reply.answers.iter().map(Into::into).collect(),
             coordinator: reply.coordinator.to_string(),
         })

@@ -4,7 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use dynamokv_coordinator::{ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
+use bytes::Bytes;
+use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
@@ -63,6 +64,12 @@ impl<S: PeerService, I> Replication<S, I> {
             if tracing::enabled!(tracing::Level::DEBUG) && !request.request_id.is_empty() {
                 let span = tracing::debug_span!("request", id = %request.request_id);
                 tracing::debug!(parent: &span, is_write = request.delta.is_some(), "taken");
+            }
+            if request.for_acceptor {
+                let request = request.delta.unwrap_or_default();
+                let answered = ask_acceptor(Arc::clone(&self.service), id, fence, request);
+                self.reads.push(holding(Arc::clone(&permit), answered));
+                continue;
             }
             match replicated_from(fence, request) {
                 Ok(Replicated::Write(write)) => {
@@ -158,6 +165,25 @@ async fn read_one<S: PeerService>(
     pb::ReplicaResult {
         id,
         outcome: Some(outcome),
+    }
+}
+
+async fn ask_acceptor<S: PeerService>(
+    service: Arc<S>,
+    id: u64,
+    fence: Fence,
+    request: Bytes,
+) -> pb::ReplicaResult {
+    match service.ask_acceptor(fence, request).await {
+        Ok(state) => {
+            let response = pb::ReplicaState {
+                state,
+                ..Default::default()
+            };
+            let outcome = Some(Outcome::State(response));
+            pb::ReplicaResult { id, outcome }
+        }
+        Err(error) => failure(id, error),
     }
 }
 

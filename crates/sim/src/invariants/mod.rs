@@ -30,6 +30,7 @@ mod no_acknowledged_write_lost;
 mod no_value_from_nowhere;
 mod nothing_is_left;
 pub mod owners_have_acknowledged_writes;
+pub(crate) mod registers_are_linearizable;
 mod repeated_writes_are_one;
 mod replicas_converge;
 mod settles_in_time;

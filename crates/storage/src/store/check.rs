@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynamokv_ring::TokenRange;
 
-use super::range::{Bounds, Cursor};
-use super::{ObjectStore, identity, meta};
+use super::range::{BEYOND_ALL, Bounds, Cursor};
+use super::{ObjectStore, identity, meta, registers};
 use crate::Result;
 use crate::engine::{EVERYTHING, Engine, Family};
 use crate::error::Damage;
@@ -143,7 +143,18 @@ impl VerifyReport {
         if *family == Family::OBJECTS {
             self.records += 1;
             self.bytes += (key.len() + value.len()) as u64;
-            if let Err(damaged) = read(key, value) {
+            let damaged = if key.starts_with(&BEYOND_ALL) {
+                registers::read(key, value)
+                    .err()
+                    .map(|reason| DamagedRecord {
+                        key: None,
+                        engine_key: key.clone(),
+                        reason,
+                    })
+            } else {
+                read(key, value).err()
+            };
+            if let Some(damaged) = damaged {
                 self.damaged_records += 1;
                 if self.damaged.len() < DAMAGED_LISTED_MAX {
                     self.damaged.push(damaged);

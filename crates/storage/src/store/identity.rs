@@ -11,8 +11,10 @@ use crate::{Error, Result};
 const FIRST_FORMAT: u64 = 1;
 /// Format of a store that may have values that expire.
 pub(super) const EXPIRY_FORMAT: u64 = 2;
-/// Format of a store that may have items. The newest that this release can read.
+/// Format of a store that may have items.
 pub(super) const ITEMS_FORMAT: u64 = 3;
+/// Format of a store that may have registers. The newest that this release can read.
+pub(super) const REGISTERS_FORMAT: u64 = 4;
 
 const FORMAT_ENTRY: &str = "format";
 const NODE_ENTRY: &str = "node";
@@ -83,10 +85,10 @@ pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
 /// clean-stop mark. The batch must be durable before the store is used.
 pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Result<Identity> {
     let format = meta::read_number(engine, FORMAT_ENTRY)?;
-    if let Some(found) = format.filter(|format| *format > ITEMS_FORMAT) {
+    if let Some(found) = format.filter(|format| *format > REGISTERS_FORMAT) {
         return Err(Error::NewerFormat {
             found,
-            supported: ITEMS_FORMAT,
+            supported: REGISTERS_FORMAT,
         });
     }
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {

@@ -30,10 +30,16 @@ pub(super) fn open(key: &[u8], entry: &Bytes) -> Option<Bytes> {
 
 pub(super) fn stage(batch: &mut Batch, owner: Owner, name: &str, value: &[u8]) {
     let key = entry_key(owner, name);
+    let entry = seal(&key, value);
+    batch.put(&Family::META, key, entry);
+}
+
+/// Returns the entry to store: a checksum, then the value.
+pub(super) fn seal(key: &[u8], value: &[u8]) -> Bytes {
     let mut entry = BytesMut::with_capacity(4 + value.len());
-    entry.put_u32_le(checksum(&key, value));
+    entry.put_u32_le(checksum(key, value));
     entry.put_slice(value);
-    batch.put(&Family::META, key, entry.freeze());
+    entry.freeze()
 }
 
 pub(super) fn stage_removal(batch: &mut Batch, owner: Owner, name: &str) {

@@ -228,7 +228,7 @@ impl Bounds {
         )
     }
 
-    fn for_deletion(&self) -> (Bytes, Bytes) {
+    pub(super) fn for_deletion(&self) -> (Bytes, Bytes) {
         let end = match &self.beyond {
             Some(beyond) => Bytes::copy_from_slice(beyond),
             None => Bytes::from_static(&BEYOND_ALL),

@@ -341,7 +341,11 @@ impl ObjectStore {
         }
     }
 
-    fn check_value(&self, value: &Value) -> Result<()> {
+    /// Checks the size of a value and of its content type.
+    ///
+    /// # Errors
+    /// [`Error::ValueLength`] or [`Error::ContentTypeLength`].
+    pub fn check_value(&self, value: &Value) -> Result<()> {
         let bytes = body_bytes(value);
         if bytes > self.options.value_bytes_max {
             return Err(Error::ValueLength {

@@ -1,0 +1,104 @@
+//! Writes that only one client can win, in linearizable keyspaces.
+
+use bytes::Bytes;
+
+use crate::prepare::{Prepared, written};
+use crate::{Client, Context, Details, Error, NewValue, Request, Result, Transport, Written};
+
+impl<T: Transport> Client<T> {
+    /// Writes a key if it does not exist.
+    ///
+    /// # Errors
+    /// As for [`compare_and_set`](Self::compare_and_set).
+    pub async fn create(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<NewValue>,
+    ) -> Result<Written> {
+        self.compare_and_set(key, 0, Some(value.into())).await
+    }
+
+    /// Writes a key if it has this version.
+    ///
+    /// # Errors
+    /// As for [`compare_and_set`](Self::compare_and_set).
+    pub async fn replace(
+        &self,
+        key: impl Into<Bytes>,
+        version: u64,
+        value: impl Into<NewValue>,
+    ) -> Result<Written> {
+        self.compare_and_set(key, version, Some(value.into())).await
+    }
+
+    /// Writes a key, or deletes it if `value` is `None`, if it has this version. A key that does not
+    /// exist has version 0. The result has the new [version](Written::version).
+    ///
+    /// # Errors
+    /// [`Error::VersionDiffers`] if the condition does not hold, [`Error::Invalid`] if the keyspace
+    /// is not linearizable, and those of [`put_with`](Self::put_with).
+    pub async fn compare_and_set(
+        &self,
+        key: impl Into<Bytes>,
+        version: u64,
+        value: Option<NewValue>,
+    ) -> Result<Written> {
+        let mut prepared = match value {
+            Some(value) => self.prepare_put(key.into(), value, &Context::new(), false),
+            None => self.prepare_delete(key.into(), &Context::new()),
+        };
+        prepared.require(version);
+        let completed = self
+            .shared
+            .call(prepared, &self.options)
+            .await
+            .map_err(refusal)?;
+        let written = written(completed.reply, completed.attempts)?;
+        if written.version.is_none() {
+            return Err(Error::Unknown(Details {
+                message:
+                    "a node or gateway of an earlier release has ignored the condition; upgrade it"
+                        .to_owned(),
+                answers: written.answers,
+                attempts: written.attempts,
+            }));
+        }
+        Ok(written)
+    }
+}
+
+impl Prepared {
+    fn require(&mut self, version: u64) {
+        match &mut self.request {
+            Request::Put(put) => put.if_version = Some(version),
+            Request::Delete(delete) => delete.if_version = Some(version),
+            _ => {}
+        }
+    }
+
+    /// Returns whether the request is a write with a condition.
+    pub(crate) fn is_conditional(&self) -> bool {
+        match &self.request {
+            Request::Put(put) => put.if_version.is_some(),
+            Request::Delete(delete) => delete.if_version.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Tells the nodes that an earlier attempt may have been applied.
+    pub(crate) fn mark_repeated(&mut self) {
+        match &mut self.request {
+            Request::Put(put) => put.repeated = true,
+            Request::Delete(delete) => delete.repeated = true,
+            _ => {}
+        }
+    }
+}
+
+fn refusal(error: Error) -> Error {
+    let present = match &error {
+        Error::Precondition(details) => dynamokv_quorum::present_version(&details.message),
+        _ => None,
+    };
+    present.map_or(error, |present| Error::VersionDiffers { present })
+}

@@ -1,0 +1,62 @@
+//! Conditional writes: the version of a linearizable key is its entity tag.
+
+use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use dynamokv_rpc::{pb, present_version};
+
+use crate::problem::Problem;
+
+/// Returns the version that a write requires; 0 if the key must not exist.
+pub(crate) fn of_request(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+    let all = |name| headers.get_all(name).iter().collect::<Vec<_>>();
+    let (name, version) = match (all(IF_MATCH).as_slice(), all(IF_NONE_MATCH).as_slice()) {
+        ([], []) => return Ok(None),
+        ([tag], []) => (IF_MATCH, version_in(tag)),
+        ([], tags) => (IF_NONE_MATCH, (tags == ["*"]).then_some(0)),
+        _ => (IF_MATCH, None),
+    };
+    version.map(Some).ok_or_else(|| {
+        let detail = format!(
+            "{name}: a linearizable keyspace supports `if-none-match: *`, or `if-match` with one etag in its quotes; in other keyspaces send the dynamokv-context of a read"
+        );
+        Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
+    })
+}
+
+/// Adds the entity tag of a version to a response, if the key has one.
+pub(crate) fn tagged(mut response: Response, version: Option<u64>) -> Response {
+    let tag = version.filter(|version| *version > 0);
+    if let Some(tag) = tag.and_then(|version| format!("\"{version}\"").parse().ok()) {
+        response.headers_mut().insert(ETAG, tag);
+    }
+    response
+}
+
+/// Returns the response to a failed write: 412 with the present tag if its condition does not hold.
+pub(crate) fn failed(failure: pb::Failure, condition: Option<u64>) -> Response {
+    let is_refused = condition.is_some() && failure.kind() == pb::ErrorKind::Precondition;
+    let present = present_version(&failure.message).filter(|_| is_refused);
+    let problem = match present {
+        Some(_) => Problem::new(StatusCode::PRECONDITION_FAILED, failure.message),
+        None => failure.into(),
+    };
+    tagged(problem.into_response(), present)
+}
+
+/// Checks that the node has seen the condition of a write that it has applied.
+pub(crate) fn check_heeded(condition: Option<u64>, version: Option<u64>) -> Result<(), Problem> {
+    if condition.is_none() || version.is_some() {
+        return Ok(());
+    }
+    Err(Problem::from(pb::Failure {
+        kind: pb::ErrorKind::Internal.into(),
+        message: "a node of an earlier release has ignored the condition; upgrade it".to_owned(),
+        answers: Vec::new(),
+    }))
+}
+
+fn version_in(tag: &HeaderValue) -> Option<u64> {
+    let digits = tag.to_str().ok()?.strip_prefix('"')?.strip_suffix('"')?;
+    digits.parse().ok().filter(|version| *version > 0)
+}

@@ -1,0 +1,339 @@
+//! The slots and standings of one node, on disk.
+//!
+//! A node is a learner in every partition until it is promoted there, so an empty disk never votes.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use dynamokv_ring::{NodeId, PartitionId, Placement};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{Batch, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq};
+use parking_lot::Mutex;
+use prost::Message;
+
+use crate::{Listed, Response, Slot, Standing, Survey};
+
+/// A random number. Promotions count only with it, so that one deletion ends all of them.
+const ERA: &str = "registers/era";
+const STRIPES: usize = 256;
+/// Limits of a page: its registers, their keys, and the bytes that are read for it.
+const PAGE_ITEMS: usize = 512;
+const PAGE_KEY_BYTES: usize = 128 << 10;
+const PAGE_READ_BYTES: usize = 4 << 20;
+
+/// The acceptor of one node. Calls block for reads and writes of the engine, not for syncs: the
+/// caller waits for the returned write before it answers.
+pub struct Acceptor {
+    store: Arc<ObjectStore>,
+    era: AtomicU64,
+    losses: AtomicU64,
+    stripes: Vec<Mutex<BTreeMap<PartitionId, Partition>>>,
+}
+
+#[derive(Default)]
+struct Partition {
+    saved: Saved,
+    /// The last write since the opening.
+    written: Option<WriteSeq>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Saved {
+    #[prost(fixed64, tag = "1")]
+    era: u64,
+    #[prost(message, required, tag = "2")]
+    standing: Standing,
+}
+
+impl Acceptor {
+    /// Opens the acceptor of a store. Writes nothing.
+    ///
+    /// # Errors
+    /// The failure of the store, here and in all other functions.
+    pub fn open(store: Arc<ObjectStore>) -> Result<Self> {
+        let era = store.meta_get(ERA)?;
+        let era = era.and_then(|era| era.as_ref().try_into().ok());
+        Ok(Self {
+            era: era
+                .map_or(store.options().random_seed, u64::from_be_bytes)
+                .into(),
+            store,
+            losses: AtomicU64::new(0),
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+        })
+    }
+
+    /// Adds to `batch` that the node is a learner in all partitions from its next opening on.
+    pub fn stage_loss(batch: &mut Batch) {
+        ObjectStore::stage_meta_removal(batch, ERA);
+    }
+
+    /// Makes the node a learner in all partitions now. [`stage_loss`](Self::stage_loss) must follow.
+    pub fn demote_all(&self) {
+        let _all: Vec<_> = self.stripes.iter().map(Mutex::lock).collect();
+        self.losses.fetch_add(1, SeqCst);
+        self.era.fetch_add(1, SeqCst);
+    }
+
+    /// Makes the node a learner in a partition, and deletes the registers of `span`. Not synced.
+    pub fn demote(&self, id: PartitionId, span: Option<RegisterSpan>) -> Result<()> {
+        self.locked(id, |partition| {
+            if !partition.saved.standing.is_voter && span.is_none() {
+                return Ok(());
+            }
+            self.lose(partition, |batch| match span {
+                Some(span) => self.store.purge_registers(span, batch),
+                None => self.store.write(batch),
+            })
+        })
+    }
+
+    /// Counts the demotions since the opening.
+    pub fn losses(&self) -> u64 {
+        self.losses.load(SeqCst)
+    }
+
+    /// Makes the node a voter after it has caught up, unless its generation or the number of
+    /// [`losses`](Self::losses) has changed meanwhile. Returns whether it did. Not synced.
+    pub fn promote(&self, id: PartitionId, generation: u64, losses: u64) -> Result<bool> {
+        self.locked(id, |partition| {
+            let mut saved = partition.saved.clone();
+            if saved.standing.generation(self.me()) != generation || self.losses() != losses {
+                return Ok(false);
+            }
+            (saved.era, saved.standing.is_voter) = (self.era.load(SeqCst), true);
+            let era = saved.era.to_be_bytes();
+            partition.save(saved, |mut batch| {
+                ObjectStore::stage_meta(&mut batch, ERA, era);
+                self.store.write(batch)
+            })?;
+            Ok(true)
+        })
+    }
+
+    /// The standing of this node in a partition.
+    pub fn standing(&self, id: PartitionId) -> Result<Standing> {
+        self.locked(id, |partition| Ok(partition.saved.standing.clone()))
+    }
+
+    /// Reads a slot, and stores what `step` changes. `step` runs under the lock of the partition,
+    /// and returns whether it has granted the request.
+    pub fn update<E: From<Error>>(
+        &self,
+        id: PartitionId,
+        key: &ObjectKey,
+        step: impl FnOnce(&mut Slot) -> Result<bool, E>,
+    ) -> Result<(Response, Option<WriteSeq>), E> {
+        self.locked(id, |partition| {
+            let mut slot = self.slot(partition, key)?;
+            let before = (slot.promised, slot.accepted);
+            let is_granted = step(&mut slot)?;
+            if (slot.promised, slot.accepted) != before {
+                let record = slot.encode_to_vec();
+                let seq = self
+                    .store
+                    .write_register(key, Some(&record), Batch::new())?;
+                partition.written = Some(seq);
+            }
+            let response = Response {
+                is_outbid: !is_granted,
+                slot,
+                standings: vec![partition.saved.standing.clone()],
+                ..Response::default()
+            };
+            Ok((response, partition.written))
+        })
+    }
+
+    /// Merges the standings of a survey, and then lists a page.
+    pub fn survey(
+        &self,
+        ring: &dyn Placement,
+        survey: &Survey,
+    ) -> Result<(Response, Option<WriteSeq>)> {
+        let (mut ids, mut were_voters) = (Vec::new(), Vec::new());
+        for theirs in &survey.standings {
+            let id = PartitionId(theirs.partition);
+            self.locked(id, |partition| {
+                let mut saved = partition.saved.clone();
+                saved.standing.merge(self.me(), theirs);
+                were_voters.push(saved.standing.is_voter);
+                if saved == partition.saved {
+                    return Ok(());
+                }
+                partition.save(saved, |batch| self.store.write(batch))
+            })?;
+            ids.push(id);
+        }
+        let after = survey.after.as_ref().map(ObjectKey::decode).transpose()?;
+        let mut response = self.list(ring, &ids, after.as_ref())?;
+        let mut written = None;
+        // Read after the page, so that the floor covers every register that it lacks.
+        for (id, was_voter) in ids.into_iter().zip(were_voters) {
+            let mut standing = self.locked(id, |partition| {
+                written = written.max(partition.written);
+                Ok::<_, Error>(partition.saved.standing.clone())
+            })?;
+            standing.is_voter &= was_voter;
+            response.standings.push(standing);
+        }
+        Ok((response, written))
+    }
+
+    /// Lists a page of ascending partitions. Damaged records are deleted, and demote the node.
+    pub fn list(
+        &self,
+        ring: &dyn Placement,
+        ids: &[PartitionId],
+        after: Option<&ObjectKey>,
+    ) -> Result<Response> {
+        loop {
+            let (mut records, mut more) = (Vec::new(), false);
+            let (mut key_bytes, mut read_bytes) = (0, 0);
+            let ranges = ids.iter().map(|id| ring.range_of(*id));
+            let damaged = self.store.walk_registers(ranges, after, |key, record| {
+                key_bytes += key.key().len();
+                read_bytes += record.len();
+                records.push((key, record));
+                more = records.len() >= PAGE_ITEMS
+                    || key_bytes >= PAGE_KEY_BYTES
+                    || read_bytes >= PAGE_READ_BYTES;
+                if more {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            })?;
+            if let Some((index, span)) = damaged {
+                tracing::warn!(partition = %ids[index], "damaged register");
+                self.demote(ids[index], Some(span))?;
+                continue;
+            }
+            let listed = records.into_iter().map(|(key, record)| {
+                let Slot {
+                    promised,
+                    accepted,
+                    register,
+                } = decode(record)?;
+                Ok(Listed {
+                    key: key.encode(),
+                    promised,
+                    accepted,
+                    deleted_ms: register.body.is_none().then_some(register.time_ms),
+                    expires_ms: register.expires_ms,
+                })
+            });
+            return Ok(Response {
+                listed: listed.collect::<Result<_>>()?,
+                more,
+                ..Response::default()
+            });
+        }
+    }
+
+    /// Deletes a register unless it has accepted another ballot since it was listed. The same batch
+    /// raises the floor above it, so its versions never fall, and a late message cannot revive it.
+    pub fn forget(&self, ring: &dyn Placement, listed: &Listed) -> Result<()> {
+        let key = ObjectKey::decode(&listed.key)?;
+        self.locked(ring.partition_of(key.token()), |partition| {
+            let promised = match self.slot(partition, &key) {
+                Ok(slot) if slot.accepted != listed.accepted => return Ok(()),
+                Ok(slot) => slot.promised,
+                // Nothing changes in such a keyspace.
+                Err(Error::KeyspaceDropped { .. }) => listed.promised,
+                Err(error) => return Err(error),
+            };
+            // Also if the write fails: it may reappear after a crash.
+            if !planted::is(Bug::FloorNotRaised) {
+                let floor = &mut partition.saved.standing.floor;
+                *floor = promised.saturating_add(1).max(*floor);
+            }
+            let saved = partition.saved.clone();
+            partition.save(saved, |batch| self.store.write_register(&key, None, batch))
+        })
+    }
+
+    /// Waits for the changes that are in progress.
+    pub fn barrier(&self) {
+        self.stripes.iter().for_each(|stripe| drop(stripe.lock()));
+    }
+
+    fn slot(&self, partition: &mut Partition, key: &ObjectKey) -> Result<Slot> {
+        match self.store.register(key) {
+            Ok(Some(record)) => return decode(record),
+            Ok(None) => {}
+            Err(Error::Damaged { reason, .. }) => {
+                tracing::warn!(%key, %reason, "damaged register");
+                self.lose(partition, |batch| {
+                    self.store.write_register(key, None, batch)
+                })?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(Slot::vacant(partition.saved.standing.floor))
+    }
+
+    /// Demotes the node, atomically with what `write` adds.
+    fn lose(
+        &self,
+        partition: &mut Partition,
+        write: impl FnOnce(Batch) -> Result<WriteSeq>,
+    ) -> Result<()> {
+        self.losses.fetch_add(1, SeqCst);
+        let mut saved = partition.saved.clone();
+        saved.standing.is_voter = false;
+        partition.save(saved, write)
+    }
+
+    fn locked<R, E: From<Error>>(
+        &self,
+        id: PartitionId,
+        work: impl FnOnce(&mut Partition) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let mut stripe = self.stripes[id.0 as usize % STRIPES].lock();
+        let partition = match stripe.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(vacant) => {
+                let mut saved: Saved = match self.store.meta_get(&entry_name(id.0)) {
+                    // The node is then a learner, and gets the rest from the other owners.
+                    Err(Error::DamagedMeta { .. }) => Saved::default(),
+                    saved => decode(saved?.unwrap_or_default())?,
+                };
+                saved.standing.partition = id.0;
+                vacant.insert(Partition {
+                    saved,
+                    written: None,
+                })
+            }
+        };
+        partition.saved.standing.is_voter &= partition.saved.era == self.era.load(SeqCst);
+        work(partition)
+    }
+
+    fn me(&self) -> NodeId {
+        NodeId(self.store.options().node)
+    }
+}
+
+impl Partition {
+    fn save(&mut self, saved: Saved, write: impl FnOnce(Batch) -> Result<WriteSeq>) -> Result<()> {
+        let (mut batch, name) = (Batch::new(), entry_name(saved.standing.partition));
+        ObjectStore::stage_meta(&mut batch, &name, saved.encode_to_vec());
+        self.written = Some(write(batch)?);
+        self.saved = saved;
+        Ok(())
+    }
+}
+
+fn entry_name(partition: u32) -> String {
+    format!("registers/{partition}")
+}
+
+fn decode<M: Message + Default>(record: bytes::Bytes) -> Result<M> {
+    M::decode(record).map_err(|error| Error::InvalidState {
+        reason: error.to_string().into(),
+    })
+}

@@ -1,0 +1,110 @@
+//! Messages to an acceptor, and its answers. Keys are [encoded](dynamokv_storage::ObjectKey::encode).
+
+use bytes::Bytes;
+use prost::{Message, Oneof};
+
+use crate::{Register, Slot, Standing};
+
+/// A request to an owner.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Request {
+    /// Grows whenever quorums change. An owner in a later epoch refuses the request.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// `None` for an action of a later release.
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
+    pub action: Option<Action>,
+}
+
+/// What an owner is asked to do.
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub enum Action {
+    /// Returns the slot; without its value if that was accepted at the given ballot.
+    #[prost(message, tag = "2")]
+    Read(Proposal),
+    /// Phase 1.
+    #[prost(message, tag = "3")]
+    Prepare(Proposal),
+    /// Phase 2.
+    #[prost(message, tag = "4")]
+    Accept(Proposal),
+    /// Exchanges standings and lists registers.
+    #[prost(message, tag = "5")]
+    Survey(Survey),
+    /// Deletes records.
+    #[prost(message, tag = "6")]
+    Forget(Forget),
+}
+
+/// A ballot for a key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Proposal {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// The ballot.
+    #[prost(uint64, tag = "2")]
+    pub ballot: u64,
+    /// The value, in phase 2.
+    #[prost(message, required, tag = "3")]
+    pub register: Register,
+}
+
+/// Requests a page of the registers of some partitions.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Survey {
+    /// What the sender knows of each partition, ascending. The receiver merges it first.
+    #[prost(message, repeated, tag = "1")]
+    pub standings: Vec<Standing>,
+    /// The page begins after this key.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub after: Option<Bytes>,
+}
+
+/// Deleted registers that all owners have at the same ballot.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Forget {
+    /// One that has accepted another ballot since is kept.
+    #[prost(message, repeated, tag = "1")]
+    pub registers: Vec<Listed>,
+}
+
+/// A slot without its value.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Listed {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// See [`Slot::promised`].
+    #[prost(uint64, tag = "2")]
+    pub promised: u64,
+    /// See [`Slot::accepted`].
+    #[prost(uint64, tag = "3")]
+    pub accepted: u64,
+    /// If the key does not exist: see [`Register::time_ms`].
+    #[prost(uint64, optional, tag = "4")]
+    pub deleted_ms: Option<u64>,
+    /// See [`Register::expires_ms`].
+    #[prost(uint64, optional, tag = "5")]
+    pub expires_ms: Option<u64>,
+}
+
+/// The answer of an owner.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Response {
+    /// Whether it has promised a higher ballot, and has done nothing.
+    #[prost(bool, tag = "1")]
+    pub is_outbid: bool,
+    /// The slot of the key; with its value only where the proposer needs that.
+    #[prost(message, required, tag = "2")]
+    pub slot: Slot,
+    /// Its standing in each partition of the request.
+    #[prost(message, repeated, tag = "3")]
+    pub standings: Vec<Standing>,
+    /// The page of a survey, ascending.
+    #[prost(message, repeated, tag = "4")]
+    pub listed: Vec<Listed>,
+    /// Whether further pages may follow.
+    #[prost(bool, tag = "5")]
+    pub more: bool,
+}

@@ -1,0 +1,100 @@
+//! Which votes are a quorum, and which value they report.
+
+use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
+
+use crate::{Slot, Standing};
+
+/// The answer of an owner that has granted a request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Vote {
+    /// The owner.
+    pub node: NodeId,
+    /// Its standing in the partition.
+    pub standing: Standing,
+    /// Its slot of the key.
+    pub slot: Slot,
+}
+
+/// The owners of a partition. While two rings differ, a quorum is needed in each.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owners {
+    /// The owners in each ring that has all values.
+    pub deciding: Vec<Vec<NodeId>>,
+    /// The owners in a ring that is still being filled; empty if there is none. Learners count there.
+    pub filling: Vec<NodeId>,
+    /// Owners that all members have given up.
+    pub removed: Vec<NodeId>,
+}
+
+impl Owners {
+    /// Returns each owner once.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let all = self.deciding.iter().flatten().chain(&self.filling);
+        let mut nodes: Vec<NodeId> = all.copied().collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
+
+    /// Returns whether these nodes are a quorum if all of them are voters.
+    pub fn could_decide(&self, nodes: &[NodeId]) -> bool {
+        let has = |node| nodes.contains(&node);
+        self.suffice(has, has)
+    }
+
+    /// Returns whether the votes are a quorum: in each ring a majority of voters, or all owners that
+    /// are not removed, since no other node could know more.
+    pub fn is_quorum(&self, votes: &[Vote]) -> bool {
+        self.is_quorum_of(votes, |_| true)
+    }
+
+    /// Returns the slot whose value a quorum has accepted, if the votes show one.
+    pub fn chosen<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
+        let latest = self.latest(votes)?;
+        let agrees = |vote: &Vote| {
+            vote.slot.accepted == latest.accepted || planted::is(Bug::UndecidedValueRead)
+        };
+        self.is_quorum_of(votes, agrees).then_some(latest)
+    }
+
+    /// Returns the slot from which phase 2 must continue, if the votes are a quorum.
+    ///
+    /// A learner may have a value whose delete the others have forgotten. So learners count only
+    /// where the voters are too few to meet every majority.
+    pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
+        let voters_know = self.deciding.iter().all(|ring| {
+            let voters = ring.iter().filter(|node| is_voter(votes, **node));
+            voters.count() * 2 >= ring.len()
+        });
+        let trusted = |vote: &&Vote| !voters_know || is_voter(votes, vote.node);
+        let slots = votes.iter().filter(trusted).map(|vote| &vote.slot);
+        slots.max_by_key(|slot| (slot.accepted, slot.register.horizon))
+    }
+
+    fn is_quorum_of(&self, votes: &[Vote], counts: impl Fn(&Vote) -> bool) -> bool {
+        let has = |node| votes.iter().any(|vote| vote.node == node && counts(vote));
+        self.suffice(has, |node| has(node) && is_voter(votes, node))
+    }
+
+    fn suffice(&self, has: impl Fn(NodeId) -> bool, votes: impl Fn(NodeId) -> bool) -> bool {
+        let suffice = |ring: &[NodeId], counts: &dyn Fn(NodeId) -> bool| {
+            ring.iter().filter(|node| counts(**node)).count() * 2 > ring.len()
+                || ring
+                    .iter()
+                    .all(|node| has(*node) || self.removed.contains(node))
+        };
+        self.deciding.iter().all(|ring| suffice(ring, &votes)) && suffice(&self.filling, &has)
+    }
+}
+
+/// Returns whether the node has answered as a voter, and no other one knows that it has lost its
+/// memory since.
+fn is_voter(votes: &[Vote], node: NodeId) -> bool {
+    let own = votes.iter().find(|vote| vote.node == node);
+    own.is_some_and(|Vote { standing, .. }| {
+        let knows_later =
+            |other: &Vote| other.standing.generation(node) > standing.generation(node);
+        (standing.is_voter && !votes.iter().any(knows_later)) || planted::is(Bug::LearnerCounted)
+    })
+}

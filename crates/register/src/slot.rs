@@ -1,0 +1,106 @@
+//! The value of a register, and one owner's promise and vote for it.
+//!
+//! A ballot is a plain number. An owner promises each number once, so at most one proposer gets a
+//! quorum for it.
+
+use bytes::Bytes;
+use prost::Message;
+
+/// The value on which the owners of a key agree.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Register {
+    /// The ballot of the last write; 0 if none is known.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The bytes; `None` if the key does not exist.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub body: Option<Bytes>,
+    /// Media type of the bytes.
+    #[prost(string, optional, tag = "3")]
+    pub content_type: Option<String>,
+    /// Time of the last write, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    /// When the bytes expire, in milliseconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "5")]
+    pub expires_ms: Option<u64>,
+    /// The last writes, oldest first. An interrupted proposer finds its own write here.
+    #[prost(message, repeated, tag = "6")]
+    pub recent: Vec<RecentWrite>,
+    /// Every write with a greater version is in `recent`.
+    #[prost(uint64, tag = "7")]
+    pub horizon: u64,
+}
+
+/// A write that was applied.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Message)]
+pub struct RecentWrite {
+    /// See [`Write::id`](crate::Write::id).
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The version that it made.
+    #[prost(fixed64, tag = "2")]
+    pub version: u64,
+}
+
+impl Register {
+    /// The version that conditions refer to: 0 if the key does not exist.
+    pub fn present_version(&self) -> u64 {
+        self.body.as_ref().map_or(0, |_| self.version)
+    }
+
+    /// Deletes the bytes if they have expired. Returns whether it did.
+    pub fn expire(&mut self, now_ms: u64) -> bool {
+        let is_expired = self.expires_ms.take_if(|at| *at <= now_ms).is_some();
+        if is_expired {
+            (self.body, self.content_type) = (None, None);
+        }
+        is_expired
+    }
+}
+
+/// What one owner has of one key. It must be synced before any answer that depends on it.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Slot {
+    /// Lower ballots are refused.
+    #[prost(uint64, tag = "1")]
+    pub promised: u64,
+    /// The ballot at which `register` was accepted; 0 if none was.
+    #[prost(uint64, tag = "2")]
+    pub accepted: u64,
+    /// The accepted value.
+    #[prost(message, required, tag = "3")]
+    pub register: Register,
+}
+
+impl Slot {
+    /// The slot of a key without a record, in a partition with this [floor](crate::Standing::floor).
+    pub fn vacant(floor: u64) -> Self {
+        Self {
+            promised: floor,
+            accepted: 0,
+            register: Register {
+                horizon: floor,
+                ..Register::default()
+            },
+        }
+    }
+
+    /// Phase 1. Returns whether the ballot was promised.
+    pub fn prepare(&mut self, ballot: u64) -> bool {
+        let is_higher = ballot > self.promised;
+        self.promised = self.promised.max(ballot);
+        is_higher
+    }
+
+    /// Phase 2. Returns whether the value was accepted. The proposer also gets the promise of the
+    /// next ballot, so its next write needs no phase 1.
+    pub fn accept(&mut self, ballot: u64, register: &Register) -> bool {
+        if ballot >= self.promised {
+            self.promised = ballot.saturating_add(1);
+            self.accepted = ballot;
+            self.register.clone_from(register);
+        }
+        self.accepted == ballot
+    }
+}

@@ -1,0 +1,42 @@
+//! What an owner knows of a whole partition.
+
+use std::collections::BTreeMap;
+
+use dynamokv_ring::NodeId;
+use prost::Message;
+
+/// The state of one owner in one partition. Each vote carries it.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Standing {
+    /// The number of the partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Whether this owner has everything that it ever promised or accepted. Otherwise it is a
+    /// learner.
+    #[prost(bool, tag = "2")]
+    pub is_voter: bool,
+    /// The promise for all keys without a record: above the ballots of all forgotten registers.
+    #[prost(uint64, tag = "3")]
+    pub floor: u64,
+    /// For each node id, a number that grows whenever that node begins to catch up.
+    #[prost(btree_map = "fixed64, uint64", tag = "4")]
+    pub generations: BTreeMap<u64, u64>,
+}
+
+impl Standing {
+    /// The latest known generation of a node.
+    pub fn generation(&self, node: NodeId) -> u64 {
+        self.generations.get(&node.0).copied().unwrap_or_default()
+    }
+
+    /// Adds what another owner knows to the standing of `me`. A later generation of `me` makes it a
+    /// learner.
+    pub fn merge(&mut self, me: NodeId, other: &Self) {
+        self.is_voter &= other.generation(me) <= self.generation(me);
+        self.floor = self.floor.max(other.floor);
+        for (node, generation) in &other.generations {
+            let known = self.generations.entry(*node).or_default();
+            *known = (*known).max(*generation);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Two proposers create one key on three owners, in every order of their messages, while one owner
+//! loses its disk and catches up. At most one of them wins.
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+
+use dynamokv_register::{Decision, Owners, Register, Slot, Standing, Vote, Write};
+use dynamokv_ring::NodeId;
+
+const LOSER: NodeId = NodeId(0);
+
+/// Which parts of a catch-up the model has.
+#[derive(Clone, Copy, PartialEq)]
+enum CatchUp {
+    Whole,
+    WithoutGeneration,
+    WithoutRound,
+}
+
+#[derive(Clone, Hash)]
+struct World {
+    /// Each owner, as the vote that it would give now.
+    owners: Vec<Vote>,
+    /// The third one is the round of the catch-up.
+    rounds: Vec<Round>,
+    /// Steps of the loss: the loss itself, and the survey of each other owner.
+    steps: usize,
+    /// The highest promise in the survey.
+    surveyed: u64,
+}
+
+#[derive(Clone, Default, Hash)]
+struct Round {
+    ballot: u64,
+    /// The value of phase 2.
+    value: Option<Register>,
+    votes: Vec<Vote>,
+    is_done: bool,
+}
+
+impl World {
+    fn new(ballots: [u64; 2]) -> Self {
+        let owner = |node| Vote {
+            node: NodeId(node),
+            standing: Standing {
+                is_voter: true,
+                ..Standing::default()
+            },
+            slot: Slot::default(),
+        };
+        Self {
+            owners: (0..3).map(owner).collect(),
+            rounds: ballots
+                .map(|ballot| Round {
+                    ballot,
+                    ..Round::default()
+                })
+                .to_vec(),
+            steps: 0,
+            surveyed: 0,
+        }
+    }
+
+    /// The present message of a round arrives at an owner. One that is lost never does.
+    fn deliver(mut self, index: usize, to: usize) -> Option<Self> {
+        let ring = self.owners.iter().map(|owner| owner.node).collect();
+        let owners = Owners {
+            deciding: vec![ring],
+            ..Owners::default()
+        };
+        let (round, owner) = (&mut self.rounds[index], &mut self.owners[to]);
+        let at = round
+            .votes
+            .binary_search_by_key(&owner.node, |vote| vote.node)
+            .err()?;
+        let is_granted = match &round.value {
+            None => owner.slot.prepare(round.ballot),
+            Some(value) => owner.slot.accept(round.ballot, value),
+        };
+        is_granted.then(|| round.votes.insert(at, owner.clone()))?;
+        if !owners.is_quorum(&round.votes) {
+            return Some(self);
+        }
+        if round.value.is_some() {
+            round.is_done = true;
+            self.owners[0].standing.is_voter |= index == 2 && round.votes[0].node == LOSER;
+            return Some(self);
+        }
+        let found = owners.latest(&round.votes)?.register.clone();
+        let create = Write {
+            id: index as u64,
+            body: Some("x".into()),
+            if_version: Some(0),
+            ..Write::default()
+        };
+        round.value = Some(match create.decide(&found, round.ballot, None) {
+            Decision::Apply(created) if index < 2 => created,
+            _ => found,
+        });
+        round.votes.clear();
+        Some(self)
+    }
+
+    fn lose_and_catch_up(mut self, catch_up: CatchUp) -> Option<Self> {
+        let mut standing = Standing::default();
+        if catch_up != CatchUp::WithoutGeneration {
+            standing.generations.insert(LOSER.0, 1);
+        }
+        let owner = self.owners.get_mut(self.steps)?;
+        if owner.node == LOSER {
+            (owner.standing, owner.slot) = (standing, Slot::default());
+        } else {
+            owner.standing.merge(owner.node, &standing);
+            self.surveyed = self.surveyed.max(owner.slot.promised);
+        }
+        self.steps += 1;
+        if self.steps == self.owners.len() {
+            if self.surveyed == 0 || catch_up == CatchUp::WithoutRound {
+                self.owners[0].standing.is_voter = true;
+            } else {
+                self.rounds.push(Round {
+                    ballot: self.surveyed + 1,
+                    ..Round::default()
+                });
+            }
+        }
+        Some(self)
+    }
+
+    /// The number of different writes that were chosen.
+    fn winners(&self) -> usize {
+        let done = self.rounds.iter().filter(|round| round.is_done);
+        let writes = done
+            .flat_map(|round| &round.value)
+            .flat_map(|value| &value.recent);
+        writes.collect::<HashSet<_>>().len()
+    }
+}
+
+fn most_winners(ballots: [u64; 2], catch_up: CatchUp) -> usize {
+    let (hasher, mut seen) = (RandomState::new(), HashSet::new());
+    let (mut open, mut most) = (vec![World::new(ballots)], 0);
+    while let Some(world) = open.pop().filter(|_| most < 2) {
+        most = most.max(world.winners());
+        let messages = (0..world.rounds.len()).flat_map(|round| (0..3).map(move |to| (round, to)));
+        let next = messages.filter_map(|(round, to)| world.clone().deliver(round, to));
+        let next = next.chain(world.clone().lose_and_catch_up(catch_up));
+        open.extend(next.filter(|world| seen.insert(hasher.hash_one(world))));
+    }
+    most
+}
+
+#[test]
+fn at_most_one_proposer_wins() {
+    // Equal ballots, one that equals the promise of the next write, and a distant one.
+    for second in [10, 11, 20] {
+        assert_eq!(most_winners([10, second], CatchUp::Whole), 1, "{second}");
+    }
+}
+
+#[test]
+fn both_can_win_if_a_part_of_the_catch_up_is_missing() {
+    for catch_up in [CatchUp::WithoutGeneration, CatchUp::WithoutRound] {
+        assert_eq!(most_winners([10, 20], catch_up), 2);
+    }
+}

@@ -1,0 +1,174 @@
+//! Records of registers: the keys of linearizable keyspaces.
+//!
+//! They are in the family `objects`, behind all objects, so that no hash tree, hint or transfer
+//! meets them. Their content and their locks are those of the caller.
+
+use std::ops::{Bound, ControlFlow};
+
+use bytes::Bytes;
+use dynamokv_ring::TokenRange;
+
+use super::cache::Cached;
+use super::range::{BEYOND_ALL, Bounds};
+use super::{ObjectStore, identity, meta};
+use crate::engine::{Batch, Family};
+use crate::{Damage, Error, ObjectKey, Result, StateHash, WriteSeq};
+
+/// Registers that are to be deleted together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegisterSpan {
+    first: Bytes,
+    end: Bytes,
+}
+
+impl From<TokenRange> for RegisterSpan {
+    fn from(range: TokenRange) -> Self {
+        let (first, end) = Bounds::of(range).for_deletion();
+        Self {
+            first: engine_key(&first),
+            end: engine_key(&end),
+        }
+    }
+}
+
+impl ObjectStore {
+    /// Reads the record of a register. No write of it may be in progress.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`], [`Error::KeyspaceDropped`], or the engine's failure.
+    pub fn register(&self, key: &ObjectKey) -> Result<Option<Bytes>> {
+        self.dropped.check(key)?;
+        let engine_key = key.with_encoded(engine_key);
+        if let Some(cached) = self.cache.get(&engine_key) {
+            return Ok(Some(cached.record));
+        }
+        let record = match self.engine().get(&Family::OBJECTS, &engine_key) {
+            Ok(None) => return Ok(None),
+            Ok(Some(stored)) => meta::open(&engine_key, &stored).ok_or(Damage::Checksum),
+            Err(Error::Corrupted { .. }) => Err(Damage::Disk),
+            Err(error) => return Err(error),
+        };
+        let record = record.map_err(|reason| {
+            self.meters.count_damaged();
+            let key = key.clone();
+            Error::Damaged { key, reason }
+        })?;
+        self.cache_register(&engine_key, record.clone());
+        Ok(Some(record))
+    }
+
+    /// Writes the record of a register, or deletes it, atomically with `batch`.
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn write_register(
+        &self,
+        key: &ObjectKey,
+        record: Option<&[u8]>,
+        mut batch: Batch,
+    ) -> Result<WriteSeq> {
+        let engine_key = key.with_encoded(engine_key);
+        let Some(record) = record else {
+            self.cache.remove(&engine_key);
+            batch.delete(&Family::OBJECTS, engine_key);
+            return self.write(batch);
+        };
+        self.refuse_if_closed()?;
+        self.format.raise(identity::REGISTERS_FORMAT, &self.sync)?;
+        let stored = meta::seal(&engine_key, record);
+        batch.put(&Family::OBJECTS, engine_key.clone(), stored.clone());
+        let seq = self.write(batch)?;
+        self.cache_register(&engine_key, stored.slice(stored.len() - record.len()..));
+        Ok(seq)
+    }
+
+    /// Deletes registers, atomically with `batch`.
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn purge_registers(&self, span: RegisterSpan, mut batch: Batch) -> Result<WriteSeq> {
+        batch.delete_range(&Family::OBJECTS, span.first, span.end);
+        self.cache.clear();
+        self.write(batch)
+    }
+
+    /// Visits the registers of ascending ranges after `after`, at one moment. Stops at damaged
+    /// records, and returns the index of their range and their span.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    pub fn walk_registers(
+        &self,
+        ranges: impl IntoIterator<Item = TokenRange>,
+        after: Option<&ObjectKey>,
+        mut visit: impl FnMut(ObjectKey, Bytes) -> ControlFlow<()>,
+    ) -> Result<Option<(usize, RegisterSpan)>> {
+        let snapshot = self.engine().snapshot();
+        let start = after.map(|key| successor(&key.with_encoded(engine_key)));
+        for (index, range) in ranges.into_iter().enumerate() {
+            let RegisterSpan { first, mut end } = range.into();
+            let first = first.max(start.clone().unwrap_or_default());
+            let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
+            let (mut last, mut is_damaged) = (None, false);
+            for entry in snapshot.range(&Family::OBJECTS, bounds)? {
+                let intact = match entry {
+                    Ok((at, stored)) => read(&at, &stored).ok().map(|read| (at, read)),
+                    Err(Error::Corrupted { .. }) => None,
+                    Err(error) => return Err(error),
+                };
+                let Some((at, (key, record))) = intact else {
+                    is_damaged = true;
+                    continue;
+                };
+                if is_damaged {
+                    end = at;
+                    break;
+                }
+                if visit(key, record).is_break() {
+                    return Ok(None);
+                }
+                last = Some(at);
+            }
+            if is_damaged {
+                self.meters.count_damaged();
+                let first = last.map_or(first, |last| successor(&last));
+                return Ok(Some((index, RegisterSpan { first, end })));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether there is a register in the range. O(log n).
+    ///
+    /// # Errors
+    /// The engine's failure.
+    pub fn has_registers(&self, range: TokenRange) -> Result<bool> {
+        let mut found = false;
+        let damaged = self.walk_registers([range], None, |_, _| {
+            found = true;
+            ControlFlow::Break(())
+        })?;
+        Ok(found || damaged.is_some())
+    }
+
+    fn cache_register(&self, engine_key: &[u8], record: Bytes) {
+        // Registers are compared by their ballots.
+        let hash = StateHash(0);
+        self.cache.put(engine_key, Cached { record, hash });
+    }
+}
+
+/// Checks a stored record, and returns its key and content.
+pub(super) fn read(engine_key: &Bytes, stored: &Bytes) -> Result<(ObjectKey, Bytes), Damage> {
+    let record = meta::open(engine_key, stored).ok_or(Damage::Checksum)?;
+    let key = ObjectKey::decode(&engine_key.slice(BEYOND_ALL.len()..));
+    Ok((key.map_err(|_| Damage::Key)?, record))
+}
+
+fn engine_key(encoded: &[u8]) -> Bytes {
+    [BEYOND_ALL.as_slice(), encoded].concat().into()
+}
+
+fn successor(engine_key: &[u8]) -> Bytes {
+    [engine_key, &[0]].concat().into()
+}

@@ -1,0 +1,103 @@
+//! Answers proposers, as an owner of registers.
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
+use dynamokv_register::{Action, Register, Request, Response};
+use dynamokv_ring::PartitionId;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, WriteSeq};
+use prost::Message;
+
+use super::peers::epoch;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Answers the encoded request of another node.
+pub(crate) async fn encoded<T: Transport>(
+    core: &NodeCore<T>,
+    fence: Fence,
+    request: Bytes,
+) -> Result<Bytes, ReplicaError> {
+    let request =
+        Request::decode(request).map_err(|error| ReplicaError::Failed(error.to_string()))?;
+    Ok(answer(core, fence, &request).await?.encode_to_vec().into())
+}
+
+/// Answers once everything that the response tells is synced, in every durability mode.
+pub(super) async fn answer<T: Transport>(
+    core: &NodeCore<T>,
+    fence: Fence,
+    request: &Request,
+) -> Result<Response, ReplicaError> {
+    let (response, written) = carry_out(core, fence, request)?;
+    if let Some(written) = written.filter(|_| !planted::is(Bug::VoteNotSynced)) {
+        core.store.wait_fsync(written).await?;
+    }
+    Ok(response)
+}
+
+fn carry_out<T: Transport>(
+    core: &NodeCore<T>,
+    fence: Fence,
+    request: &Request,
+) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
+    let (acceptor, view) = (&core.registers.acceptor, core.cluster.view());
+    let ring = view.current.as_ref();
+    let admit = |partition| admit(core, fence, request.epoch, partition);
+    let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
+    let action = request.action.as_ref().ok_or_else(unknown)?;
+    match action {
+        Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
+            let (key, ballot) = (ObjectKey::decode(&proposal.key)?, proposal.ballot);
+            let partition = ring.partition_of(key.token());
+            let (mut response, written) = acceptor.update(partition, &key, |slot| {
+                // Under the lock, so that a survey of a later epoch misses nothing of this one.
+                admit(partition).map(|()| match action {
+                    Action::Prepare(_) => slot.prepare(ballot),
+                    Action::Accept(_) => slot.accept(ballot, &proposal.register),
+                    _ => true,
+                })
+            })?;
+            core.registers.ballots.see(response.slot.promised);
+            if response.is_outbid || response.slot.accepted == ballot {
+                response.slot.register = Register::default();
+            }
+            let written = written.filter(|_| !response.is_outbid);
+            Ok((response, written))
+        }
+        Action::Survey(survey) => {
+            for standing in &survey.standings {
+                admit(PartitionId(standing.partition))?;
+            }
+            Ok(acceptor.survey(ring, survey)?)
+        }
+        Action::Forget(forget) => {
+            for listed in &forget.registers {
+                admit(ring.partition_of(ObjectKey::decode(&listed.key)?.token()))?;
+                acceptor.forget(ring, listed)?;
+            }
+            Ok((Response::default(), None))
+        }
+    }
+}
+
+fn admit<T: Transport>(
+    core: &NodeCore<T>,
+    fence: Fence,
+    theirs: u64,
+    partition: PartitionId,
+) -> Result<(), ReplicaError> {
+    let view = core.cluster.view();
+    view.fence.admit(&fence, view.required)?;
+    if theirs < epoch(&view) {
+        let required = view.required;
+        return Err(Refusal::StaleRing { required }.into());
+    }
+    let mut rings = [Some(&view.current), view.next.as_ref()]
+        .into_iter()
+        .flatten();
+    if core.cluster.is_quarantined() || !rings.any(|ring| ring.owns(core.me, partition)) {
+        return Err(Refusal::NotOwner.into());
+    }
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! Ballots and random numbers of this node's proposers.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Greatest first ballot. Versions stay below 2^53, so every JSON parser reads them exactly.
+const FIRST_MAX: u64 = 1 << 52;
+
+/// Ballots count microseconds, and jump past every ballot that was seen. So the first attempt of a
+/// proposer is usually high enough. A wrong clock costs an attempt, never safety.
+pub(super) struct Ballots {
+    began: Instant,
+    offset: AtomicU64,
+    seed: u64,
+    drawn: AtomicU64,
+}
+
+impl Ballots {
+    pub(super) fn new(now_ms: u64, seed: u64) -> Self {
+        Self {
+            began: Instant::now(),
+            offset: now_ms.saturating_mul(1_000).clamp(2, FIRST_MAX).into(),
+            seed,
+            drawn: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn next(&self) -> u64 {
+        self.offset.load(Relaxed).saturating_add(self.micros())
+    }
+
+    /// Makes later ballots greater than this one.
+    pub(super) fn see(&self, ballot: u64) {
+        let offset = ballot.saturating_add(1).saturating_sub(self.micros());
+        self.offset.fetch_max(offset, Relaxed);
+    }
+
+    pub(super) fn random(&self) -> u64 {
+        xxh3_64_with_seed(&self.drawn.fetch_add(1, Relaxed).to_le_bytes(), self.seed)
+    }
+
+    fn micros(&self) -> u64 {
+        self.began.elapsed().as_micros() as u64
+    }
+}

@@ -1,0 +1,88 @@
+//! Lists and deletes this node's own records of registers.
+
+use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError};
+use dynamokv_ring::{PartitionId, Placement, TokenRange};
+use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
+use dynamokv_storage::{Error, Keyspace, ObjectKey, StateHash};
+
+use crate::expiry;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Returns a page of the keys of a linearizable keyspace, with the ballot in place of a hash.
+pub(crate) fn keys<T: Transport>(
+    core: &NodeCore<T>,
+    ring: &dyn Placement,
+    partitions: &[PartitionId],
+    scan: &KeyScan,
+) -> Result<KeyStates, ReplicaError> {
+    let acceptor = &core.registers.acceptor;
+    let page = acceptor.list(ring, partitions, scan.after.as_ref())?;
+    for id in partitions {
+        if !acceptor.standing(*id)?.is_voter {
+            return Err(ReplicaError::Failed(RECOVERING.to_owned()));
+        }
+    }
+    let now_ms =
+        expiry::hidden_until_ms(core).map_err(|error| ReplicaError::Failed(error.to_string()));
+    let mut states = KeyStates::default();
+    for listed in page.listed {
+        let key = ObjectKey::decode(&listed.key)?;
+        states.next = page.more.then(|| key.clone());
+        if *key.keyspace() == scan.keyspace {
+            let live = match listed.expires_ms {
+                Some(expires_ms) => expires_ms > now_ms.clone()?,
+                None => listed.deleted_ms.is_none(),
+            };
+            let hash = StateHash(listed.accepted.into());
+            states.keys.push(KeyState { key, hash, live });
+        }
+    }
+    Ok(states)
+}
+
+/// Deletes the registers of partitions that this node does not own in the current ring, and makes it
+/// a learner there. Must not run once the node has acknowledged an open change.
+pub(crate) fn release_unowned<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
+    let view = core.cluster.view();
+    let has_any = core.store.has_registers(TokenRange::ALL)?;
+    for id in view
+        .current
+        .partition_ids()
+        .filter(|id| !view.current.owns(core.me, *id))
+    {
+        let range = view.current.range_of(id);
+        let span = (has_any && core.store.has_registers(range)?).then(|| range.into());
+        core.registers.acceptor.demote(id, span)?;
+    }
+    Ok(())
+}
+
+/// Deletes the registers of a dropped keyspace, and returns their number.
+pub(crate) async fn purge<T: Transport>(
+    core: &NodeCore<T>,
+    keyspace: &Keyspace,
+) -> Result<u64, Error> {
+    let (acceptor, view) = (&core.registers.acceptor, core.cluster.view());
+    let ring = view.current.as_ref();
+    // Writes that began before the store refused them.
+    acceptor.barrier();
+    let partitions: Vec<PartitionId> = ring.partition_ids().collect();
+    let (mut records, mut after) = (0, None::<ObjectKey>);
+    loop {
+        let from = after
+            .as_ref()
+            .map_or(0, |key| ring.partition_of(key.token()).0);
+        let page = acceptor.list(ring, &partitions[from as usize..], after.as_ref())?;
+        for listed in &page.listed {
+            if after.insert(ObjectKey::decode(&listed.key)?).keyspace() == keyspace {
+                acceptor.forget(ring, listed)?;
+                records += 1;
+            }
+        }
+        if !page.more {
+            return Ok(records);
+        }
+        tokio::task::yield_now().await;
+    }
+}

@@ -1,0 +1,71 @@
+//! Linearizable keyspaces: each key is a register that a majority of its owners decides.
+//!
+//! `dynamokv_register` has the rules, and `docs/registers.md` the reasons.
+//!
+//! - [`requests`]: reads and writes of clients, which a [`proposer`] decides in rounds.
+//! - [`peers`]: whom a round asks; [`answer`]: the side of an owner.
+//! - [`catch_up`]: an owner that is new or has lost data becomes a voter.
+//! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
+//!
+//! Rule: a register is never copied. Only a round of the protocol writes it.
+
+pub(crate) mod answer;
+mod ballots;
+pub(crate) mod catch_up;
+pub(crate) mod local;
+mod peers;
+mod proposer;
+pub(crate) mod requests;
+mod survey;
+mod sweep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_register::Acceptor;
+use dynamokv_storage::ObjectStore;
+use quick_cache::sync::Cache;
+use tokio::sync::Mutex;
+
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Number of keys whose next ballot this node remembers, about 150 bytes each.
+const PROMISES_MAX: usize = 1 << 17;
+
+/// What a node has for its registers.
+pub(crate) struct Registers {
+    pub(crate) acceptor: Acceptor,
+    ballots: ballots::Ballots,
+    /// By the hash of the key. The lock keeps rounds of this node from interrupting each other.
+    promises: Cache<u128, Arc<Mutex<Option<proposer::Promise>>>>,
+    /// Held during a catch-up, since a second one would void the first.
+    catching_up: Mutex<()>,
+}
+
+impl Registers {
+    pub(crate) fn open(store: &Arc<ObjectStore>, now_ms: u64) -> Result<Self, crate::Error> {
+        Ok(Self {
+            acceptor: Acceptor::open(Arc::clone(store))?,
+            ballots: ballots::Ballots::new(now_ms, store.options().random_seed),
+            promises: Cache::new(PROMISES_MAX),
+            catching_up: Mutex::default(),
+        })
+    }
+}
+
+/// Catches up and sweeps for as long as the node runs.
+pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+    tokio::join!(biased; catch_up::run(&core), sweep::run(&core));
+}
+
+/// Waits for `pause`, and then until this node is a member of a cluster with registers.
+async fn next_turn<T: Transport>(core: &NodeCore<T>, pause: Duration) {
+    loop {
+        tokio::time::sleep(pause).await;
+        if core.features.keyspaces.has_linearizable() && core.cluster.view().has_member(core.me) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The owners of a partition under one view, and calls to them.
+
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Refusal, ReplicaError, View};
+use dynamokv_register::{Action, Owners, Request, Response};
+use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, WriteRings};
+use dynamokv_storage::planted::{self, Bug};
+use prost::Message;
+use tokio::time::Instant;
+
+use super::answer::answer;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
+/// when it has all values.
+pub(super) fn epoch(view: &View) -> u64 {
+    let steps = [
+        view.writes != WriteRings::Current,
+        view.reads == ReadRing::Next,
+    ];
+    2 * view.fence.number + steps.into_iter().map(u64::from).sum::<u64>()
+}
+
+/// Returns the owners of a partition in a ring, in the order of their ids.
+pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec<NodeId> {
+    let mut owners = ring.owners_of(partition).to_vec();
+    owners.sort_unstable();
+    owners
+}
+
+/// The nodes that decide the registers of a partition.
+pub(super) struct Peers<'a, T> {
+    pub(super) core: &'a NodeCore<T>,
+    pub(super) view: Arc<View>,
+    pub(super) owners: Owners,
+}
+
+impl<'a, T: Transport> Peers<'a, T> {
+    pub(super) fn new(core: &'a NodeCore<T>, view: Arc<View>, partition: PartitionId) -> Self {
+        let mut owners = Owners::default();
+        if view.writes != WriteRings::Next {
+            owners
+                .deciding
+                .push(sorted_owners(view.current.as_ref(), partition));
+        }
+        if let Some(next) = view
+            .next
+            .as_deref()
+            .filter(|_| view.writes != WriteRings::Current)
+        {
+            let next = sorted_owners(next, partition);
+            match view.reads {
+                _ if view.writes == WriteRings::Both && planted::is(Bug::NextRingIgnored) => {}
+                ReadRing::Current => owners.filling = next,
+                ReadRing::Next => owners.deciding.push(next),
+            }
+            owners.removed = core.cluster.given_up().into_iter().collect();
+        }
+        Self { core, view, owners }
+    }
+
+    /// The owners that count as live: this node first, and then an order of its own.
+    pub(super) fn live(&self) -> Vec<NodeId> {
+        let (me, mut nodes) = (self.core.me, self.owners.nodes());
+        nodes.retain(|node| *node == me || self.view.live.contains(node));
+        nodes.sort_by_key(|node| node.0.wrapping_sub(me.0));
+        nodes
+    }
+
+    pub(super) fn request(&self, action: Action) -> Request {
+        Request {
+            epoch: epoch(&self.view),
+            action: Some(action),
+        }
+    }
+
+    /// Sends a request to one owner, which may be this node.
+    pub(super) async fn ask(
+        &self,
+        to: NodeId,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<Response, ReplicaError> {
+        let (core, fence) = (self.core, self.view.fence);
+        if to == core.me {
+            let answered = tokio::time::timeout_at(deadline, answer(core, fence, request)).await;
+            return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
+        }
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let message = request.encode_to_vec().into();
+        let answered = core
+            .transport
+            .ask_acceptor(to, fence, message, timeout)
+            .await;
+        core.coordinator.report(to, &answered);
+        if matches!(
+            answered,
+            Err(ReplicaError::Refused(Refusal::StaleRing { .. }))
+        ) {
+            core.cluster.gossip().gossip_now();
+        }
+        Response::decode(answered?).map_err(|error| ReplicaError::Failed(error.to_string()))
+    }
+}

@@ -1,0 +1,338 @@
+//! Reads and writes of one register, in rounds.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
+use dynamokv_register::{Action, Decision, Proposal, Register, Slot, Vote, Write};
+use dynamokv_ring::{NodeId, PartitionId, WriteRings};
+use dynamokv_storage::ObjectKey;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::peers::{Peers, epoch};
+use crate::expiry;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// The pause before another attempt is random, and its limit doubles from the first to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(128);
+
+/// A quorum has accepted this node's ballot, and so has promised it the next one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Promise {
+    accepted: u64,
+    /// The promise ends when the quorums change.
+    quorums: (u64, WriteRings),
+}
+
+/// How many owners a phase asks and waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    /// Asks a quorum, and the others only if that fails or is slow.
+    Fewest,
+    /// Asks all, and waits for a quorum.
+    Quorum,
+    /// Waits for all that are not slow.
+    All,
+}
+
+/// One operation on a register.
+pub(super) struct Proposer<'a, T> {
+    peers: Peers<'a, T>,
+    key: &'a ObjectKey,
+    partition: PartitionId,
+    deadline: Instant,
+    pause: Duration,
+    /// The answers to the last phase.
+    pub(super) answers: Vec<Answer>,
+}
+
+impl<'a, T: Transport> Proposer<'a, T> {
+    pub(super) fn new(core: &'a NodeCore<T>, key: &'a ObjectKey, deadline: Instant) -> Self {
+        let view = core.cluster.view();
+        let partition = view.current.partition_of(key.token());
+        Self {
+            peers: Peers::new(core, view, partition),
+            key,
+            partition,
+            deadline,
+            pause: PAUSE_MIN,
+            answers: Vec::new(),
+        }
+    }
+
+    /// Returns the value. Writes nothing if a quorum has the same one.
+    pub(super) async fn read(&mut self) -> Result<Register, Error> {
+        if let Some(register) = self.read_chosen().await? {
+            return Ok(register);
+        }
+        let mut promise = self.lock().await?;
+        loop {
+            // The owners usually differ because of a write, which should not be interrupted.
+            if let Some(register) = self.read_chosen().await? {
+                return Ok(register);
+            }
+            if let Some((ballot, mut register)) = self.prepare().await {
+                self.expire(&mut register)?;
+                *promise = self.accept(ballot, &register, Reach::Quorum).await;
+                if promise.is_some() {
+                    return Ok(register);
+                }
+            }
+            self.pause().await?;
+        }
+    }
+
+    /// Writes the present value again, to all live owners.
+    pub(super) async fn rewrite(&mut self) -> Result<(), Error> {
+        let mut promise = self.lock().await?;
+        loop {
+            if let Some((ballot, mut register)) = self.prepare().await {
+                // Without a good clock the value is written as it is.
+                let _ = self.expire(&mut register);
+                *promise = self.accept(ballot, &register, Reach::All).await;
+                if promise.is_some() && self.own_slot().is_some_and(|own| own.accepted >= ballot) {
+                    return Ok(());
+                }
+            }
+            self.pause().await?;
+        }
+    }
+
+    /// Applies a write, and returns its version.
+    pub(super) async fn write(&mut self, write: &Write) -> Result<u64, Error> {
+        let mut proposed = None;
+        match self.write_in_rounds(write, &mut proposed).await {
+            Ok(decided) => decided,
+            Err(_) if proposed.is_some() => Err(Error::Interrupted),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The outer error means that no round has decided the write.
+    async fn write_in_rounds(
+        &mut self,
+        write: &Write,
+        proposed: &mut Option<u64>,
+    ) -> Result<Result<u64, Error>, Error> {
+        let is_refused = |found: &Register| write.decide(found, 0, None) == Decision::Refuse;
+        let differs = |found: &Register| Error::VersionDiffers {
+            present: found.present_version(),
+        };
+        let mut promise = self.lock().await?;
+        loop {
+            let own = self.own_slot();
+            // Clients that wait for a lock only read, and so do not interrupt its holder.
+            if write.if_version.is_some()
+                && proposed.is_none()
+                && own.as_ref().is_some_and(|own| is_refused(&own.register))
+                && let Some(found) = Box::pin(self.read_chosen()).await?.filter(is_refused)
+            {
+                return Ok(Err(differs(&found)));
+            }
+            let prepared = match self.redeem(promise.take(), own) {
+                None => Box::pin(self.prepare()).await,
+                prepared => prepared,
+            };
+            if let Some((ballot, mut register)) = prepared {
+                self.expire(&mut register)?;
+                let outcome = match write.decide(&register, ballot, *proposed) {
+                    Decision::Apply(new) => {
+                        register = new;
+                        proposed.get_or_insert(ballot);
+                        Ok(ballot)
+                    }
+                    Decision::Applied(version) => Ok(version),
+                    Decision::Refuse => Err(differs(&register)),
+                    Decision::Unknown => Err(Error::Interrupted),
+                };
+                *promise = self.accept(ballot, &register, Reach::Quorum).await;
+                if promise.is_some() {
+                    return Ok(outcome);
+                }
+            }
+            self.pause().await?;
+        }
+    }
+
+    /// Returns the value if a quorum has accepted it at one ballot, and it has not expired. An
+    /// expiry must be decided by a round, or a node with a slower clock would return the value again.
+    async fn read_chosen(&mut self) -> Result<Option<Register>, Error> {
+        let own = self.own_slot().unwrap_or_default();
+        let action = Action::Read(self.proposal(own.accepted, Register::default()));
+        let votes = self.gather(action, Reach::Fewest).await.unwrap_or_default();
+        let mut register = match self.peers.owners.chosen(&votes) {
+            Some(slot) if slot.accepted == own.accepted => own.register,
+            Some(slot) => slot.register.clone(),
+            None => return Ok(None),
+        };
+        Ok((!self.expire(&mut register)?).then_some(register))
+    }
+
+    /// Phase 1. Returns the ballot, and the value to continue from.
+    async fn prepare(&mut self) -> Option<(u64, Register)> {
+        let ballot = self.peers.core.registers.ballots.next();
+        let action = Action::Prepare(self.proposal(ballot, Register::default()));
+        let votes = self.gather(action, Reach::Quorum).await?;
+        Some((ballot, self.peers.owners.latest(&votes)?.register.clone()))
+    }
+
+    /// Returns what phase 1 would, if no other node is known to have proposed since the promise.
+    fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<(u64, Register)> {
+        let own = own.filter(|own| promise == Some(self.promise(own.accepted)))?;
+        (own.promised - own.accepted == 1 && self.has_live_quorum())
+            .then_some((own.promised, own.register))
+    }
+
+    /// Phase 2. Returns the promise of the next ballot if the value is chosen.
+    async fn accept(&mut self, ballot: u64, register: &Register, reach: Reach) -> Option<Promise> {
+        let action = Action::Accept(self.proposal(ballot, register.clone()));
+        self.gather(action, reach).await?;
+        Some(self.promise(ballot))
+    }
+
+    /// Asks the owners, and returns their votes if they are a quorum.
+    async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
+        let (peers, deadline) = (&self.peers, self.deadline);
+        let (request, live) = (&peers.request(action), peers.live());
+        let unanswered = |node| {
+            let kind = if live.contains(&node) {
+                AnswerKind::Silent
+            } else {
+                AnswerKind::Down
+            };
+            Answer { node, kind }
+        };
+        self.answers = peers.owners.nodes().into_iter().map(unanswered).collect();
+        let fewest = (1..=live.len()).find(|count| peers.owners.could_decide(&live[..*count]))?;
+        let (first, mut rest) = live.split_at(if reach == Reach::Fewest {
+            fewest
+        } else {
+            live.len()
+        });
+        let ask = |&node: &NodeId| async move { (node, peers.ask(node, request, deadline).await) };
+        let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
+        let slow = Duration::from_millis(peers.core.config.slow_ms);
+        let (mut votes, mut is_outbid) = (Vec::new(), false);
+        loop {
+            let is_quorum = peers.owners.is_quorum(&votes);
+            if is_quorum && reach != Reach::All {
+                return Some(votes);
+            }
+            // After a refusal, another attempt is more promising than a slow owner.
+            let next = if is_quorum || is_outbid || !rest.is_empty() {
+                tokio::time::timeout(slow, calls.next())
+                    .await
+                    .ok()
+                    .flatten()
+            } else {
+                calls.next().await
+            };
+            let Some((node, answered)) = next else {
+                if rest.is_empty() {
+                    return is_quorum.then_some(votes);
+                }
+                calls.extend(std::mem::take(&mut rest).iter().map(ask));
+                continue;
+            };
+            let kind = match answered {
+                Ok(mut response) => {
+                    peers.core.registers.ballots.see(response.slot.promised);
+                    is_outbid |= response.is_outbid;
+                    match response.standings.pop().filter(|_| !response.is_outbid) {
+                        Some(standing) => {
+                            let (is_voter, slot) = (standing.is_voter, response.slot);
+                            votes.push(Vote {
+                                node,
+                                standing,
+                                slot,
+                            });
+                            if is_voter {
+                                AnswerKind::Replica
+                            } else {
+                                AnswerKind::Failed(LEARNER.to_owned())
+                            }
+                        }
+                        None => AnswerKind::Failed(OUTBID.to_owned()),
+                    }
+                }
+                Err(error) => AnswerKind::Failed(error.to_string()),
+            };
+            if let Some(answer) = self.answers.iter_mut().find(|answer| answer.node == node) {
+                answer.kind = kind;
+            }
+        }
+    }
+
+    /// Waits before another attempt, which uses the current view. Fails if none can succeed.
+    async fn pause(&mut self) -> Result<(), Error> {
+        let core = self.peers.core;
+        let share = (core.registers.ballots.random() % 1_024) as u32;
+        let until = Instant::now() + self.pause * share / 1_024;
+        if until >= self.deadline || !self.has_live_quorum() {
+            return Err(self.no_majority());
+        }
+        self.pause = PAUSE_MAX.min(self.pause * 2);
+        sleep_until(until).await;
+        self.peers = Peers::new(core, core.cluster.view(), self.partition);
+        Ok(())
+    }
+
+    async fn lock(&mut self) -> Result<OwnedMutexGuard<Option<Promise>>, Error> {
+        let (promises, hash) = (
+            &self.peers.core.registers.promises,
+            xxh3_128(&self.key.encode()),
+        );
+        let Ok(entry) = promises.get_or_insert_with(&hash, || Ok::<_, Infallible>(Arc::default()));
+        let locked = timeout_at(self.deadline, entry.lock_owned()).await;
+        locked.map_err(|_| Error::TooLate)
+    }
+
+    /// This node's slot, which may be unsynced or outdated.
+    fn own_slot(&self) -> Option<Slot> {
+        let core = self.peers.core;
+        if !self.peers.view.stores(core.me, self.key.token()) {
+            return None;
+        }
+        let read = core
+            .registers
+            .acceptor
+            .update(self.partition, self.key, |_| Ok::<_, Error>(true));
+        read.ok().map(|(response, _)| response.slot)
+    }
+
+    fn expire(&self, register: &mut Register) -> Result<bool, Error> {
+        Ok(register.expires_ms.is_some()
+            && register.expire(expiry::hidden_until_ms(self.peers.core)?))
+    }
+
+    fn has_live_quorum(&self) -> bool {
+        self.peers.owners.could_decide(&self.peers.live())
+    }
+
+    fn promise(&self, accepted: u64) -> Promise {
+        let quorums = (epoch(&self.peers.view), self.peers.view.writes);
+        Promise { accepted, quorums }
+    }
+
+    fn proposal(&self, ballot: u64, register: Register) -> Proposal {
+        Proposal {
+            key: self.key.encode(),
+            ballot,
+            register,
+        }
+    }
+
+    fn no_majority(&mut self) -> Error {
+        let answers = std::mem::take(&mut self.answers);
+        Error::NoMajority { answers }
+    }
+}
+
+const LEARNER: &str = "it has not caught up with the other owners yet";
+const OUTBID: &str = "another request for the key came in between";

@@ -1,0 +1,100 @@
+//! Reads and writes of clients in linearizable keyspaces.
+
+use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest};
+use dynamokv_register::Write;
+use dynamokv_rpc::{Condition, version_dot};
+use dynamokv_storage::{ObjectKey, State, Value};
+use dynamokv_vclock::{CausalContext, HybridTime};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::proposer::Proposer;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+pub(crate) async fn get<T: Transport>(
+    core: &NodeCore<T>,
+    request: GetRequest,
+) -> Result<GetReply, Error> {
+    check(&request.key, &request.options, "r")?;
+    let (deadline, _permit) = core.coordinator.reserve(request.options.timeout)?;
+    let mut proposer = Proposer::new(core, &request.key, deadline);
+    let register = proposer.read().await?;
+    let value = Value {
+        time: HybridTime::new(register.time_ms, 0),
+        body: register.body,
+        content_type: register.content_type.map(Into::into),
+        expires_ms: register.expires_ms,
+    };
+    Ok(GetReply {
+        state: state(register.version, value),
+        answers: proposer.answers,
+        coordinator: core.me,
+    })
+}
+
+/// The context of the request has no effect: there are no siblings to tell apart.
+pub(crate) async fn put<T: Transport>(
+    core: &NodeCore<T>,
+    request: PutRequest,
+    condition: Condition,
+) -> Result<PutReply, Error> {
+    check(&request.key, &request.options, "w")?;
+    let (deadline, _permit) = core.coordinator.reserve(request.options.timeout)?;
+    let time_ms = core.clock.now_ms();
+    let ttl = request
+        .options
+        .ttl
+        .filter(|ttl| !ttl.is_zero() && request.value.is_some());
+    let value = Value {
+        time: HybridTime::new(time_ms, 0),
+        body: request.value.clone(),
+        content_type: request.content_type.clone(),
+        expires_ms: ttl.map(|ttl| time_ms.saturating_add(ttl.as_millis() as u64)),
+    };
+    core.store.check_value(&value)?;
+    let write = Write {
+        id: write_id(&request, condition).unwrap_or_else(|| core.registers.ballots.random()),
+        body: value.body.clone(),
+        content_type: value.content_type.as_deref().map(str::to_owned),
+        time_ms,
+        expires_ms: value.expires_ms,
+        if_version: condition.if_version,
+        is_repeated: condition.repeated,
+    };
+    let mut proposer = Proposer::new(core, &request.key, deadline);
+    let state = state(proposer.write(&write).await?, value);
+    Ok(PutReply {
+        context: state.context().clone(),
+        state: request.return_values.then_some(state),
+        answers: proposer.answers,
+        coordinator: core.me,
+    })
+}
+
+fn check(key: &ObjectKey, options: &Options, quorum: &'static str) -> Result<(), Error> {
+    let field = key
+        .sort()
+        .map(|_| "item")
+        .or(options.quorum.map(|_| quorum));
+    field.map_or(Ok(()), |field| Err(Error::Linearizable { field }))
+}
+
+/// Covers value and condition, so that another write with the same idempotency key is not taken for
+/// applied.
+fn write_id(request: &PutRequest, condition: Condition) -> Option<u64> {
+    let parts = [
+        Some(request.idempotency_key.as_ref()?),
+        request.value.as_ref(),
+    ];
+    let seed = condition.if_version.unwrap_or(u64::MAX);
+    Some(
+        parts
+            .into_iter()
+            .flatten()
+            .fold(seed, |id, part| xxh3_64_with_seed(part, id)),
+    )
+}
+
+fn state(version: u64, value: Value) -> State {
+    State::delta(version_dot(version), value, &CausalContext::new())
+}

@@ -1,0 +1,165 @@
+//! Compares the registers of partitions with the same owners, page by page.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{ReplicaError, View};
+use dynamokv_register::{Action, Listed, Response, Slot, Standing, Vote};
+use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_storage::ObjectKey;
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
+use tokio::time::Instant;
+
+use super::peers::{Peers, sorted_owners};
+use super::proposer::Proposer;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Longest time for one request or round.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+const PARTITIONS_MAX: usize = 256;
+const ROUNDS_AT_ONCE: usize = 16;
+
+/// Splits ascending partitions into groups with the same owners, each small enough for one message.
+pub(super) fn groups(
+    view: &View,
+    partitions: impl IntoIterator<Item = PartitionId>,
+) -> Vec<Vec<PartitionId>> {
+    let mut groups: BTreeMap<_, Vec<PartitionId>> = BTreeMap::new();
+    for id in partitions {
+        let rings = [Some(&view.current), view.next.as_ref()];
+        let owners = rings.map(|ring| ring.map(|ring| sorted_owners(ring.as_ref(), id)));
+        groups.entry(owners).or_default().push(id);
+    }
+    let chunks = groups
+        .values()
+        .flat_map(|group| group.chunks(PARTITIONS_MAX));
+    chunks.map(<[_]>::to_vec).collect()
+}
+
+/// A walk over one of the [`groups`].
+pub(super) struct Survey<'a, T> {
+    pub(super) peers: Peers<'a, T>,
+    /// What this node knows of the partitions. Each page tells it to the other owners.
+    pub(super) standings: Vec<Standing>,
+}
+
+/// What a quorum has of some keys.
+pub(super) struct Page {
+    /// Number of owners that have answered.
+    pub(super) owners: usize,
+    /// For each key, the slots of the owners that have one.
+    pub(super) keys: BTreeMap<Bytes, Vec<Listed>>,
+    /// The next page begins after this key; `None` at the end.
+    pub(super) next: Option<Bytes>,
+}
+
+impl Page {
+    /// Returns whether all that have answered have the same ballots.
+    pub(super) fn agree(&self, slots: &[Listed]) -> bool {
+        slots.len() == self.owners && slots.windows(2).all(|pair| pair[0] == pair[1])
+    }
+}
+
+impl<'a, T: Transport> Survey<'a, T> {
+    pub(super) fn new(
+        core: &'a NodeCore<T>,
+        view: &Arc<View>,
+        group: &[PartitionId],
+    ) -> Result<Self, ReplicaError> {
+        let standings = group.iter().map(|id| core.registers.acceptor.standing(*id));
+        Ok(Self {
+            peers: Peers::new(core, Arc::clone(view), group[0]),
+            standings: standings.collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Reads a page from all live owners. Fails unless they are a quorum.
+    pub(super) async fn page(&mut self, after: Option<Bytes>) -> Result<Page, ReplicaError> {
+        let me = self.peers.core.me;
+        let others = self.peers.live().into_iter().filter(|node| *node != me);
+        let asked = join_all(others.map(|node| self.ask(node, &after))).await;
+        let mut responses: Vec<_> = asked.into_iter().flatten().collect();
+        for (_, response) in &responses {
+            for (own, theirs) in self.standings.iter_mut().zip(&response.standings) {
+                own.merge(me, theirs);
+            }
+        }
+        // This node comes last. Once it has the others' floors, no forgotten value can arrive.
+        responses.push(self.ask(me, &after).await?);
+        if !(0..self.standings.len()).all(|index| self.is_quorum(&responses, index)) {
+            return Err(ReplicaError::Failed("too few owners answer".to_owned()));
+        }
+        let cut = responses.iter().filter(|(_, response)| response.more);
+        let ends = cut.filter_map(|(_, response)| response.listed.last());
+        let mut page = Page {
+            owners: responses.len(),
+            keys: BTreeMap::new(),
+            next: ends.map(|listed| listed.key.clone()).min(),
+        };
+        for listed in responses
+            .into_iter()
+            .flat_map(|(_, response)| response.listed)
+        {
+            self.peers.core.registers.ballots.see(listed.promised);
+            if page.next.as_ref().is_none_or(|end| listed.key <= end) {
+                page.keys
+                    .entry(listed.key.clone())
+                    .or_default()
+                    .push(listed);
+            }
+        }
+        Ok(page)
+    }
+
+    /// Runs a round for each key. One that fails does not hold up the others.
+    pub(super) async fn rewrite(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
+        let core = self.peers.core;
+        let rounds = stream::iter(keys).map(|key| async move {
+            let key = ObjectKey::decode(&key)?;
+            if core.store.dropped_keyspaces().contains_key(key.keyspace()) {
+                return Ok(());
+            }
+            let written = Proposer::new(core, &key, Instant::now() + TIMEOUT)
+                .rewrite()
+                .await;
+            written.map_err(|error| ReplicaError::Failed(format!("{key}: {error}")))
+        });
+        let results: Vec<_> = rounds.buffer_unordered(ROUNDS_AT_ONCE).collect().await;
+        results.into_iter().collect()
+    }
+
+    async fn ask(
+        &self,
+        node: NodeId,
+        after: &Option<Bytes>,
+    ) -> Result<(NodeId, Response), ReplicaError> {
+        let request = self
+            .peers
+            .request(Action::Survey(dynamokv_register::Survey {
+                standings: self.standings.clone(),
+                after: after.clone(),
+            }));
+        Ok((
+            node,
+            self.peers
+                .ask(node, &request, Instant::now() + TIMEOUT)
+                .await?,
+        ))
+    }
+
+    fn is_quorum(&self, responses: &[(NodeId, Response)], index: usize) -> bool {
+        let votes = responses.iter().filter_map(|(node, response)| {
+            let standing = response.standings.get(index)?.clone();
+            Some(Vote {
+                node: *node,
+                standing,
+                slot: Slot::default(),
+            })
+        });
+        self.peers.owners.is_quorum(&votes.collect::<Vec<_>>())
+    }
+}

@@ -1,0 +1,94 @@
+//! The first live owner of a partition compares its registers with the others, again and again. It
+//! repairs those that differ, deletes expired ones, and has deleted ones forgotten.
+
+use std::time::Duration;
+
+use dynamokv_coordinator::{Membership, ReplicaError};
+use dynamokv_register::{Action, Forget, Listed};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::next_turn;
+use super::survey::{Page, Survey, TIMEOUT, groups};
+use crate::expiry;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Gossip intervals between two sweeps.
+const EVERY: u32 = 5;
+/// Pause for each register that needs nothing, so that an idle cluster stays nearly idle.
+const PACE: Duration = Duration::from_millis(1);
+
+pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
+    loop {
+        next_turn(core, core.config.gossip_interval() * EVERY).await;
+        let view = core.cluster.view();
+        let led = view.current.partition_ids().filter(|id| {
+            let mut owners = view.current.owners_of(*id).iter();
+            view.next.is_none() && owners.find(|node| view.live.contains(node)) == Some(&core.me)
+        });
+        for group in groups(&view, led) {
+            let swept = async { sweep(Survey::new(core, &view, &group)?).await };
+            if let Err(error) = swept.await {
+                tracing::debug!(%error, "registers not compared");
+            }
+        }
+    }
+}
+
+async fn sweep<T: Transport>(mut survey: Survey<'_, T>) -> Result<(), ReplicaError> {
+    let mut after = None;
+    loop {
+        let page = survey.page(after).await?;
+        let now_ms = expiry::hidden_until_ms(survey.peers.core).ok();
+        let is_expired = |slot: &Listed| slot.expires_ms.is_some_and(|at| Some(at) <= now_ms);
+        let due = page
+            .keys
+            .iter()
+            .filter(|(_, slots)| !page.agree(slots) || slots.iter().any(is_expired));
+        let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
+        let idle = page.keys.len() - due.len() - forget(&survey, &page).await;
+        if let Err(error) = survey.rewrite(due).await {
+            tracing::debug!(%error, "register not repaired");
+        }
+        tokio::time::sleep(PACE * idle as u32).await;
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Has the registers forgotten whose delete all owners have, and returns their number. An owner that
+/// misses this differs in the next sweep.
+async fn forget<T: Transport>(survey: &Survey<'_, T>, page: &Page) -> usize {
+    let (peers, owners) = (&survey.peers, survey.peers.owners.nodes());
+    // A repeated delete should find its first attempt. Safety does not depend on this time.
+    let (now_ms, window) = (
+        peers.core.clock.now_ms(),
+        peers.core.config.idempotency_window(),
+    );
+    let is_old = |at_ms: u64| Duration::from_millis(now_ms.abs_diff(at_ms)) >= window;
+    let agreed = page
+        .keys
+        .values()
+        .filter(|slots| page.owners == owners.len() && page.agree(slots));
+    let deleted = agreed.filter_map(|slots| {
+        slots
+            .first()
+            .filter(|slot| slot.deleted_ms.is_some_and(is_old))
+    });
+    let registers: Vec<Listed> = deleted.cloned().collect();
+    let count = registers.len();
+    if count > 0 {
+        let request = peers.request(Action::Forget(Forget { registers }));
+        let deadline = Instant::now() + TIMEOUT;
+        join_all(
+            owners
+                .into_iter()
+                .map(|node| peers.ask(node, &request, deadline)),
+        )
+        .await;
+    }
+    count
+}

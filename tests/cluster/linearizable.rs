@@ -1,0 +1,330 @@
+//! In a linearizable keyspace only one client wins, whatever happens to a minority of the owners.
+
+use std::fs::File;
+use std::time::{Duration, Instant};
+
+use dynamokv::rpc::pb::{ChangeSettingsRequest, RemoveRequest, SettingChange, SettingsRequest};
+use dynamokv::storage::Family;
+use dynamokv::storage::engine::EVERYTHING;
+use dynamokv_client::{Client, Error, NewValue, Value};
+use futures_util::TryStreamExt;
+use futures_util::future::join_all;
+use tonic::Status;
+
+use crate::support::{
+    self, TestNode, cluster, cluster_with, eventually, forgetful, grow, http, is_recovering,
+    memory, process,
+};
+
+async fn order(address: &str, value: Option<&str>) -> Result<(), Status> {
+    let (name, value) = ("keyspace/locks".to_owned(), value.map(str::to_owned));
+    let request = ChangeSettingsRequest {
+        changes: vec![SettingChange { name, value }],
+    };
+    support::Client::new(address)
+        .admin()
+        .change_settings(request)
+        .await
+        .map(drop)
+}
+
+async fn await_settings(address: &str, expected: Option<&str>) {
+    let mut admin = support::Client::new(address).admin();
+    eventually("the keyspace has its settings", async || {
+        let all = admin
+            .settings(SettingsRequest {})
+            .await
+            .unwrap()
+            .into_inner()
+            .settings;
+        let found = all.iter().find(|setting| setting.name == "keyspace/locks");
+        found.map(|setting| setting.value.as_str()) == expected
+    })
+    .await;
+}
+
+async fn order_creation(address: &str) {
+    eventually("the feature is on", async || {
+        order(address, Some("linearizable")).await.is_ok()
+    })
+    .await;
+}
+
+async fn create(addresses: Vec<&str>) -> Client {
+    order_creation(addresses[0]).await;
+    for address in &addresses {
+        await_settings(address, Some("linearizable")).await;
+    }
+    Client::connect(addresses)
+        .await
+        .unwrap()
+        .in_keyspace("locks")
+}
+
+async fn locks(nodes: &[TestNode]) -> Client {
+    create(nodes.iter().map(TestNode::address).collect()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_client_wins_and_the_others_get_its_version() {
+    let nodes = cluster(3).await;
+    let client = locks(&nodes).await;
+    let results = join_all((0..10).map(|number| client.create("key", number.to_string()))).await;
+    let read = client.get("key").await.unwrap();
+    let present = read.version.unwrap();
+    for (number, result) in results.into_iter().enumerate() {
+        let has_won = read.values[0].bytes == number.to_string();
+        let expected = has_won
+            .then_some(read.version)
+            .ok_or(Error::VersionDiffers { present });
+        assert_eq!(result.map(|written| written.version), expected);
+    }
+    // From the owner that wrote last, the next ballot needs no first phase.
+    let mut version = present;
+    eventually("a write takes one round trip", async || {
+        let before = version;
+        version = client
+            .replace("key", before, "next")
+            .await
+            .unwrap()
+            .version
+            .unwrap();
+        version == before + 1
+    })
+    .await;
+
+    let longer = |values: &[Value]| Some(NewValue::new([&values[0].bytes[..], b"+"].concat()));
+    for updated in join_all((0..4).map(|_| client.update("key", longer))).await {
+        updated.unwrap();
+    }
+    assert_eq!(client.get("key").await.unwrap().values[0].bytes, "next++++");
+    let item = client.items_of("room").put("1", "x").await;
+    assert!(matches!(item, Err(Error::Invalid(_))), "{item:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_drop() {
+    let nodes = forgetful(3).await;
+    let address = nodes[0].address();
+    let client = Client::connect([address])
+        .await
+        .unwrap()
+        .in_keyspace("locks");
+    let refused = client.create("key", "x").await.unwrap_err().to_string();
+    assert!(refused.contains("--kind linearizable"), "{refused}");
+    client.put("key", "ordinary").await.unwrap();
+    order_creation(address).await;
+    for node in &nodes {
+        await_settings(node.address(), None).await;
+    }
+    eventually("the key is still there", async || {
+        client.get("key").await.is_ok_and(|read| !read.is_empty())
+    })
+    .await;
+
+    let mut version = None;
+    for _ in 0..2 {
+        order(address, Some("drop")).await.unwrap();
+        await_settings(address, None).await;
+        let created = locks(&nodes).await.create("key", "x").await.unwrap();
+        assert!(created.version > version);
+        version = created.version;
+    }
+    assert!(order(address, None).await.is_err());
+    assert!(order(address, Some("write-quorum=1")).await.is_err());
+    order(address, Some("ttl-s=60")).await.unwrap();
+    await_settings(address, Some("linearizable ttl-s=60")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_owner_votes_only_after_it_has_caught_up() {
+    let mut nodes = cluster(3).await;
+    let client = locks(&nodes).await;
+    nodes[2].stop().await;
+    let version = client.create("key", "x").await.unwrap().version;
+    nodes[1].config.id = Some(nodes[1].id());
+    nodes[1].config.seeds.clear();
+    let seed = nodes[2].config.listen.clone();
+    nodes[1].config.seeds.push(seed);
+    nodes[1].stop().await;
+    assert!(client.get("key").await.is_err(), "a minority has answered");
+
+    nodes[0].stop().await;
+    nodes[1].replace_disk(memory());
+    nodes[2].restart().await.unwrap();
+    nodes[1].restart().await.unwrap();
+    await_settings(nodes[1].address(), Some("linearizable")).await;
+    assert!(client.create("key", "y").await.is_err());
+
+    nodes[0].restart().await.unwrap();
+    eventually("it has caught up", async || !is_recovering(&nodes[1]).await).await;
+    nodes[0].stop().await;
+    eventually("the two others answer", async || {
+        client.get("key").await.is_ok()
+    })
+    .await;
+    assert_eq!(client.get("key").await.unwrap().version, version);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident() {
+    const KEYS: usize = 600;
+    let mut nodes = cluster(3).await;
+    let client = locks(&nodes).await;
+    let mut versions = Vec::new();
+    for key in 0..KEYS {
+        versions.push(client.create(key.to_string(), "x").await.unwrap().version);
+    }
+    client.put("deleted", "x").await.unwrap();
+    client.delete("deleted").await.unwrap();
+    let listed: Vec<_> = client.keys_with_prefix("").try_collect().await.unwrap();
+    assert_eq!(listed.len(), KEYS);
+
+    grow(&mut nodes, 5).await;
+    let (first, second) = (nodes[0].id(), nodes[1].id());
+    nodes[0].kill().await;
+    for (key, version) in versions.into_iter().enumerate() {
+        assert_eq!(client.get(key.to_string()).await.unwrap().version, version);
+    }
+
+    nodes[1].kill().await;
+    nodes[2].client().remove(&first).await;
+    let mut admin = nodes[2].client().admin();
+    let request = |without_majority| RemoveRequest {
+        node: second.clone(),
+        without_majority,
+    };
+    let refused = admin.remove(request(false)).await.unwrap_err();
+    assert!(refused.message().contains("linearizable"), "{refused}");
+    admin.remove(request(true)).await.unwrap();
+    support::settle(&nodes, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_and_expired_keys_leave_no_record_and_their_versions_go_on() {
+    let disks = [memory(), memory(), memory()];
+    let nodes = cluster_with(3, |number, config| {
+        config.idempotency_window_s = Some(1);
+        disks[number - 1].clone()
+    })
+    .await;
+    let client = locks(&nodes).await;
+    let expiring = client.expiring_after(Duration::from_secs(5));
+    let first = expiring.create("expired", "x").await.unwrap();
+    assert!(
+        client.get("expired").await.unwrap().values[0]
+            .expires_ms
+            .is_some()
+    );
+    client.put("deleted", "x").await.unwrap();
+    client.delete("deleted").await.unwrap();
+    for disk in disks {
+        let records = || {
+            disk.snapshot()
+                .range(&Family::OBJECTS, EVERYTHING)
+                .unwrap()
+                .count()
+        };
+        eventually("no record is left", async || records() == 0).await;
+    }
+    assert_eq!(client.get("expired").await.unwrap().version, Some(0));
+    assert!(client.create("expired", "y").await.unwrap().version > first.version);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_are_entity_tags() {
+    let nodes = cluster_with(3, |_, config| {
+        config.http_listen = Some("127.0.0.1:0".to_owned());
+        memory()
+    })
+    .await;
+    locks(&nodes).await;
+    let address = nodes[0].running().http_address().unwrap().to_string();
+    let send = async |method, keyspace, header: (&str, &str)| {
+        let path = format!("/v1/keyspaces/{keyspace}/keys/key");
+        http::send(&address, method, &path, &[header], "").await
+    };
+    let absent = ("if-none-match", "*");
+    let created = send("PUT", "locks", absent).await;
+    let tag = created.header("etag");
+    let second = send("PUT", "locks", absent).await;
+    assert_eq!(
+        (created.status, second.status, second.header("etag")),
+        (204, 412, tag)
+    );
+    assert_eq!(
+        send("GET", "locks", ("accept", "*/*")).await.header("etag"),
+        tag
+    );
+    let replaced = send("PUT", "locks", ("if-match", tag)).await;
+    assert_eq!(send("DELETE", "locks", ("if-match", tag)).await.status, 412);
+    assert_eq!(
+        send("DELETE", "locks", ("if-match", replaced.header("etag")))
+            .await
+            .status,
+        204
+    );
+
+    for (condition, status) in [
+        (absent, 400),
+        (("if-match", tag), 400),
+        (("if-match", "AQID"), 501),
+    ] {
+        let refused = send("PUT", "default", condition).await;
+        assert_eq!(refused.status, status);
+        assert!(refused.body.contains("linearizable"), "{}", refused.body);
+    }
+    assert!(nodes[0].client().values("key").await.is_empty());
+}
+
+/// `LOCK_SECONDS` sets the duration.
+#[tokio::test(flavor = "multi_thread")]
+async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
+    let seconds = std::env::var("LOCK_SECONDS").unwrap_or_else(|_| "8".to_owned());
+    let folder = tempfile::tempdir().unwrap();
+    let mut nodes = process::three(folder.path(), &[]).await;
+    let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
+    create(addresses.clone()).await;
+    let journal = folder.path().join("journal");
+    let start = |holder: u32| {
+        tokio::process::Command::new(process::program().with_file_name("lock"))
+            .args(["--node", &addresses.join(","), "--seconds", &seconds])
+            .args(["--holder", &holder.to_string()])
+            .stdout(
+                File::options()
+                    .create(true)
+                    .append(true)
+                    .open(&journal)
+                    .unwrap(),
+            )
+            .kill_on_drop(true)
+            .spawn()
+            .expect("`cargo build --example lock` first")
+    };
+    let holders: Vec<_> = (0..20).map(start).collect();
+    let (end, mut kills) = (
+        Instant::now() + Duration::from_secs(seconds.parse().unwrap()),
+        0,
+    );
+    while Instant::now() < end {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        nodes[kills % 3].kill().await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        nodes[kills % 3].restart().await;
+        kills += 1;
+    }
+    for mut holder in holders {
+        assert!(holder.wait().await.unwrap().success());
+    }
+
+    let journal = std::fs::read_to_string(journal).unwrap();
+    let (lines, mut last) = (journal.lines().collect::<Vec<_>>(), 0);
+    for turn in lines.chunks(2) {
+        let number: u64 = turn[0].strip_suffix(" acquired").unwrap().parse().unwrap();
+        assert_eq!(turn[1], format!("{number} released"));
+        assert!(number > last, "{number} after {last}");
+        last = number;
+    }
+    println!("{} turns, {kills} kills", lines.len() / 2);
+    assert!(lines.len() / 2 > kills);
+}
