@@ -7,6 +7,7 @@
 #   benches/cluster.sh --nodes 3,5,9 --instructions
 #   benches/cluster.sh --memory
 #   benches/cluster.sh --tls
+#   benches/cluster.sh --linearizable [--beside]
 #
 # Pure put, pure get, 50/50 and 95/5; 1, 16, 64 and 256 in flight; unary and pipelined; durability `sync` and `os`: three times, each
 # time on new nodes, interleaved. CPU time is the operating system's account of the nodes' processes. Writes the medians into
@@ -15,7 +16,7 @@
 # With --nodes: clusters of so many nodes at equal load, so many requests a second; into the same page. With --instructions the nodes
 # run under callgrind, which counts theirs, at two rates: what a request adds. With --memory: what an idle node takes, and what a key
 # takes beyond the engine's own memory; both likewise. With --tls: pipelined puts and lone gets with TLS between all parties and
-# without, on clusters that take turns.
+# without, on clusters that take turns. With --linearizable: a linearizable keyspace in turn with an ordinary one, and with etcd.
 #
 #   --quick     one time, 10,000 keys, 64 in flight only, two seconds each; prints the medians and writes nothing
 #   --beside    the same load on three Redis servers (a write waits for one of two replicas) and on three etcd members, in turn with ours:
@@ -38,6 +39,7 @@ rate=1000
 instructions=
 memory=
 tls=
+linearizable=
 engine=rocksdb
 beside=
 in_flight=1,16,64,256
@@ -54,6 +56,7 @@ while [ $# -gt 0 ]; do
         --instructions) instructions=yes; shift; continue ;;
         --memory) memory=yes; shift; continue ;;
         --tls) tls=yes; shift; continue ;;
+        --linearizable) linearizable=yes; shift; continue ;;
         --nodes) sizes=${2//,/ } ;;
         --rate) rate=$2 ;;
         --engine) engine=$2 ;;
@@ -230,6 +233,10 @@ measure_peers() { # TIME
         start_redis "$appendfsync"
         measure_peer redis "redis_$appendfsync-$1"
     done
+    measure_etcd "$1"
+}
+
+measure_etcd() { # TIME
     say "time $1 of $times, etcd"
     start_etcd
     measure_peer etcd "etcd-$1"
@@ -310,6 +317,18 @@ measure_tls() { # TIME
     done
 }
 
+measure_linearizable() { # TIME
+    local kind
+    for kind in ordinary linearizable; do
+        say "time $1 of $times, $kind"
+        start_cluster sync
+        until_so 60 "the keyspace is created" ask keyspace create bench --kind "$kind" --node "${addresses[0]}"
+        bench "$kind-$1" put,get --keyspace bench --mode unary --in-flight 1,64
+        stop_cluster
+    done
+    [ -z "$beside" ] || measure_etcd "$1"
+}
+
 # A tool: that beside the program of --bin, if there is one.
 example() {
     local built
@@ -339,6 +358,12 @@ elif [ -n "$sizes" ]; then
     what=scale
 elif [ -n "$memory" ]; then
     what=memory
+elif [ -n "$linearizable" ]; then
+    what=linearizable
+    if [ -n "$beside" ]; then
+        command -v etcd >/dev/null || { say "--beside needs etcd"; exit 2; }
+        peers=$(example peers)
+    fi
 elif [ -n "$tls" ]; then
     what=tls
     "$bin" certs create --dir "$work/certs" >/dev/null
@@ -357,6 +382,7 @@ for time in $(seq "$times"); do
         instructions) measure_instructions ;;
         memory) measure_memory "$time" ;;
         tls) measure_tls "$time" ;;
+        linearizable) measure_linearizable "$time" ;;
         matrix)
             "$baseline" "$work" "$seconds" >"$results/baseline-$time.json"
             for durability in sync os; do

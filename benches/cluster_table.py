@@ -27,6 +27,7 @@ DURABILITIES = ["sync", "os"]
 MIXES = {"put": "put", "get": "get", "a": "50/50", "b": "95/5"}
 AT = 64
 # Other stores, by the name of their results, and when they acknowledge a write.
+KINDS = ("ordinary", "linearizable")
 PEERS = {
     "redis_everysec": ("Redis, `WAIT 1`, `appendfsync everysec`", "2 of 3, fsync each second"),
     "redis_always": ("Redis, `WAIT 1`, `appendfsync always`", "fsync by 2 of 3"),
@@ -46,7 +47,7 @@ class Results:
                 self.baselines.append(json.loads(path.read_text()))
             elif match:
                 self.take(json.loads(path.read_text())["runs"], *match.groups())
-            elif peer in PEERS:
+            elif peer in PEERS or peer in KINDS:
                 self.take(json.loads(path.read_text())["runs"], peer, "peer")
         self.times = max((len(runs) for runs in self.runs.values()), default=0)
 
@@ -277,6 +278,20 @@ def tls(folder):
     return f"{made(len(paths))}\n\n{table(['', 'without TLS', 'with TLS', 'quotient'], rows)}\n"
 
 
+def linearizable(folder):
+    """A linearizable keyspace beside an ordinary one and etcd."""
+    results, rows = Results(folder), []
+    for workload, action in (("put", "update"), ("get", "read")):
+        ordinary, ours, etcd = (results.cpu(kind, "peer", workload, 64) for kind in (*KINDS, "etcd"))
+        cells = [number(ours), number(ordinary), quotient(ours, ordinary), number(etcd), quotient(ours, etcd)]
+        rows.append([f"CPU ms of all servers for a {workload}, 64 in flight", *cells])
+        lone = [(kind, "peer", workload, 1) for kind in KINDS]
+        ordinary, ours = (results.latency(*key, action=action, quantile="p50") for key in lone)
+        rows.append([f"median of a lone {workload}, ms", number(ours), number(ordinary), quotient(ours, ordinary), "", ""])
+    head = ["", "linearizable", "ordinary", "quotient", "etcd", "quotient"]
+    return "\n\n".join([made(results.times), table(head, rows), *results.failed]) + "\n"
+
+
 def made(times):
     how = f"Medians of {times}" if times > 1 else "One run"
     return f"{machine()} {how}; {datetime.date.today()}, commit {commit()}."
@@ -295,7 +310,7 @@ def commit():
 
 def write(page, what, text):
     path = Path(page)
-    option = {"matrix": "", "scale": " --nodes", "instructions": " --nodes --instructions", "memory": " --memory", "tls": " --tls"}[what]
+    option = {"matrix": "", "scale": " --nodes", "instructions": " --nodes --instructions"}.get(what, f" --{what}")
     begins, ends = (mark.format(option) for mark in MARKS)
     before, rest = path.read_text().split(begins)
     after = rest.split(ends)[1]
@@ -343,7 +358,7 @@ def engine_bytes(admin):
     return float(found[1]) if found else 0
 
 
-TABLES = {"matrix": matrix_tables, "scale": scale, "instructions": instructions, "memory": memory, "tls": tls}
+TABLES = {"matrix": matrix_tables, "scale": scale, "instructions": instructions, "memory": memory, "tls": tls, "linearizable": linearizable}
 
 
 def main(command, *args):

@@ -15,10 +15,11 @@ use dynamokv::coordinator::{
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
 use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
-use dynamokv::ring::NodeId;
+use dynamokv::register::{Acceptor, Register, Slot};
+use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::{KeyScan, KeyStates, KvService, PeerService};
 use dynamokv::storage::planted::{self, Bug};
-use dynamokv::storage::{Family, MemoryEngine, ObjectKey, SyncMode};
+use dynamokv::storage::{Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode};
 use dynamokv::vclock::CausalContext;
 use dynamokv::{
     EngineKind, ExchangeTransport, HandoverTransport, ListingTransport, NodeConfig, Parts, Service,
@@ -261,4 +262,25 @@ fn a_ticket_is_redeemed_once_unless_it_is_not_struck_out() {
     assert!(run(None, a_ticket_is_redeemed_once()));
     let bug = Some(Bug::TicketRedeemedTwice);
     assert!(!run(bug, a_ticket_is_redeemed_once()));
+}
+
+#[test]
+fn a_late_message_revives_a_forgotten_register_only_without_the_floor() {
+    let is_revived = || {
+        let disk = Arc::new(MemoryEngine::new(Family::CLUSTER));
+        let acceptor =
+            Acceptor::open(ObjectStore::open(disk, StoreOptions::new(1, 1)).unwrap()).unwrap();
+        let (ring, partition) = (PartitionRing::new(1, 1, []).unwrap(), PartitionId(0));
+        let key = ObjectKey::new("locks", "key").unwrap();
+        let accepts = |ballot| {
+            let step = |slot: &mut Slot| Ok::<_, Error>(slot.accept(ballot, &Register::default()));
+            !acceptor.update(partition, &key, step).unwrap().0.is_outbid
+        };
+        assert!(accepts(20));
+        let page = acceptor.list(&ring, &[partition], None).unwrap();
+        acceptor.forget(&ring, &page.listed[0]).unwrap();
+        accepts(10)
+    };
+    assert!(!is_revived());
+    assert!(planted::with(Some(Bug::FloorNotRaised), is_revived));
 }

@@ -385,6 +385,8 @@ impl<T: Transport> ChangeExecutor<T> {
             }
             Stage::Streamed => self.stream(facts, step).await,
             Stage::Announced => {
+                // The view may still have the ring from before the last change.
+                self.core.cluster.refresh();
                 // Votes of an earlier time must not count in a partition that returns.
                 let released = registers::local::release_unowned(&self.core);
                 // A node that joins must know the linearizable keyspaces.

@@ -45,6 +45,7 @@ pub(crate) fn keys<T: Transport>(
 /// a learner there. Must not run once the node has acknowledged an open change.
 pub(crate) fn release_unowned<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
     let view = core.cluster.view();
+    let removals = core.cluster.gossip().with(|gossip| gossip.removals());
     let has_any = core.store.has_registers(TokenRange::ALL)?;
     for id in view
         .current
@@ -52,7 +53,13 @@ pub(crate) fn release_unowned<T: Transport>(core: &NodeCore<T>) -> Result<(), Er
         .filter(|id| !view.current.owns(core.me, *id))
     {
         let range = view.current.range_of(id);
-        let span = (has_any && core.store.has_registers(range)?).then(|| range.into());
+        // If all new owners were given up, this copy is needed when the partition returns.
+        let has_heir = view
+            .current
+            .owners_of(id)
+            .iter()
+            .any(|owner| !removals.contains(owner));
+        let span = (has_any && has_heir && core.store.has_registers(range)?).then(|| range.into());
         core.registers.acceptor.demote(id, span)?;
     }
     Ok(())

@@ -138,14 +138,16 @@ async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_dro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_owner_votes_only_after_it_has_caught_up() {
-    let mut nodes = cluster(3).await;
+    let mut nodes = cluster_with(3, |_, config| {
+        config.exchange_interval_ms = 50;
+        memory()
+    })
+    .await;
     let client = locks(&nodes).await;
     nodes[2].stop().await;
     let version = client.create("key", "x").await.unwrap().version;
     nodes[1].config.id = Some(nodes[1].id());
-    nodes[1].config.seeds.clear();
-    let seed = nodes[2].config.listen.clone();
-    nodes[1].config.seeds.push(seed);
+    nodes[1].config.seeds = vec![nodes[2].config.listen.clone()];
     nodes[1].stop().await;
     assert!(client.get("key").await.is_err(), "a minority has answered");
 

@@ -35,9 +35,10 @@ impl<T: Transport> Shared<T> {
     /// that is safe.
     pub(crate) async fn call(
         self: &Arc<Self>,
-        prepared: Prepared,
+        mut prepared: Prepared,
         options: &Options,
     ) -> Result<Completed> {
+        prepared.protect_condition();
         let _counted = self.sharing.begin();
         let started = self.begin(&prepared, options, Instant::now());
         self.run(started, prepared).await
@@ -54,8 +55,8 @@ impl<T: Transport> Shared<T> {
         }
         let timeout = options.timeout.unwrap_or(self.config.timeout);
         let (seed, random) = (state.random.u64(..), state.random.u64(..));
-        // The owner that wrote a linearizable key last saves a round trip.
-        let random = if prepared.is_conditional() {
+        // The writes of a key go to one owner, which saves a linearizable key a round trip.
+        let random = if kind != Kind::Read {
             prepared.token.0
         } else {
             random

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::prepare::{Prepared, written};
-use crate::{Client, Context, Details, Error, NewValue, Request, Result, Transport, Written};
+use crate::{Client, Context, Error, NewValue, Request, Result, Transport, Written};
 
 impl<T: Transport> Client<T> {
     /// Writes a key if it does not exist.
@@ -53,17 +53,7 @@ impl<T: Transport> Client<T> {
             .call(prepared, &self.options)
             .await
             .map_err(refusal)?;
-        let written = written(completed.reply, completed.attempts)?;
-        if written.version.is_none() {
-            return Err(Error::Unknown(Details {
-                message:
-                    "a node or gateway of an earlier release has ignored the condition; upgrade it"
-                        .to_owned(),
-                answers: written.answers,
-                attempts: written.attempts,
-            }));
-        }
-        Ok(written)
+        written(completed.reply, completed.attempts)
     }
 }
 
@@ -76,13 +66,15 @@ impl Prepared {
         }
     }
 
-    /// Returns whether the request is a write with a condition.
-    pub(crate) fn is_conditional(&self) -> bool {
-        match &self.request {
-            Request::Put(put) => put.if_version.is_some(),
-            Request::Delete(delete) => delete.if_version.is_some(),
-            _ => false,
-        }
+    /// Gives a conditional write an invalid context. Releases that know conditions ignore it, and the
+    /// others refuse the write instead of ignoring its condition.
+    pub(crate) fn protect_condition(&mut self) {
+        let context = match &mut self.request {
+            Request::Put(put) if put.if_version.is_some() => &mut put.context,
+            Request::Delete(delete) if delete.if_version.is_some() => &mut delete.context,
+            _ => return,
+        };
+        *context = Bytes::from_static(b"if");
     }
 
     /// Tells the nodes that an earlier attempt may have been applied.

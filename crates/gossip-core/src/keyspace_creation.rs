@@ -9,6 +9,12 @@ use crate::{ClusterSettings, Gossip, KEY_SETTINGS, KeyspaceSettings, Result};
 const KEY_CHECKED: &str = "checked-settings";
 
 impl ClusterSettings {
+    pub(crate) fn has_linearizable(&self) -> bool {
+        self.keyspaces()
+            .values()
+            .any(|settings| settings.linearizable)
+    }
+
     /// Returns the names of the keyspaces that are being created.
     pub fn pending_keyspaces(&self) -> Vec<String> {
         let keyspaces = self.keyspaces().into_iter();

@@ -44,18 +44,6 @@ pub(crate) fn failed(failure: pb::Failure, condition: Option<u64>) -> Response {
     tagged(problem.into_response(), present)
 }
 
-/// Checks that the node has seen the condition of a write that it has applied.
-pub(crate) fn check_heeded(condition: Option<u64>, version: Option<u64>) -> Result<(), Problem> {
-    if condition.is_none() || version.is_some() {
-        return Ok(());
-    }
-    Err(Problem::from(pb::Failure {
-        kind: pb::ErrorKind::Internal.into(),
-        message: "a node of an earlier release has ignored the condition; upgrade it".to_owned(),
-        answers: Vec::new(),
-    }))
-}
-
 fn version_in(tag: &HeaderValue) -> Option<u64> {
     let digits = tag.to_str().ok()?.strip_prefix('"')?.strip_suffix('"')?;
     digits.parse().ok().filter(|version| *version > 0)

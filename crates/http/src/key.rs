@@ -63,6 +63,9 @@ pub(crate) struct WriteOptions {
     timeout_ms: Option<u32>,
     /// For a `PUT`: after so many milliseconds the value expires; by default that of the keyspace.
     ttl_ms: Option<u64>,
+    /// Whether an earlier attempt with this idempotency key has an unknown outcome.
+    #[serde(default)]
+    repeated: bool,
     /// See [`KeyPath`].
     #[serde(rename = "key")]
     _key: Option<IgnoredAny>,
@@ -176,7 +179,7 @@ pub(crate) async fn put_key(
         return_values: false,
         idempotency_key: idempotency_key(&headers)?,
         if_version,
-        repeated: false,
+        repeated: options.repeated,
         value: value(body, shared.limits.value_bytes_max).await?,
         ttl_ms: options.ttl_ms,
         item,
@@ -187,7 +190,6 @@ pub(crate) async fn put_key(
         Ok(reply) => reply,
         Err(failure) => return Ok(condition::failed(failure, if_version)),
     };
-    condition::check_heeded(if_version, reply.version)?;
     Ok(condition::tagged(written(&reply.context), reply.version))
 }
 
@@ -224,14 +226,13 @@ pub(crate) async fn delete_key(
         timeout_ms: timeout_ms(options.timeout_ms)?,
         idempotency_key: idempotency_key(&headers)?,
         if_version,
-        repeated: false,
+        repeated: options.repeated,
         item,
     };
     let reply = match shared.store.delete(request).await {
         Ok(reply) => reply,
         Err(failure) => return Ok(condition::failed(failure, if_version)),
     };
-    condition::check_heeded(if_version, reply.version)?;
     Ok(written(&reply.context))
 }
 

@@ -6,7 +6,7 @@ use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
-const CATCHING: [(Bug, [u64; 3]); 19] = [
+const CATCHING: [(Bug, [u64; 3]); 25] = [
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),
     (Bug::ContextIgnored, [1, 2, 3]),
@@ -26,10 +26,20 @@ const CATCHING: [(Bug, [u64; 3]); 19] = [
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
     (Bug::LogRemovedEarly, [10, 13, 15]),
+    (Bug::VoteNotSynced, [9, 11, 13]),
+    (Bug::LearnerCounted, [10, 10, 10]),
+    (Bug::CatchUpSkipped, [3, 10, 11]),
+    (Bug::NextRingIgnored, [1, 2, 3]),
+    (Bug::UndecidedValueRead, [1, 4, 6]),
+    (Bug::OwnWriteOverlooked, [1, 3, 4]),
 ];
 
 /// Tests of the root package catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 2] = [Bug::TicketRedeemedTwice, Bug::MemberNotAsked];
+const CAUGHT_ELSEWHERE: [Bug; 3] = [
+    Bug::FloorNotRaised,
+    Bug::TicketRedeemedTwice,
+    Bug::MemberNotAsked,
+];
 
 /// The bugs that were found where members change, for some bite nowhere else. The others were found where they do not.
 const OF_CHANGES: [Bug; 3] = [
@@ -59,10 +69,28 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             &[Fault::LongAbsence, Fault::LargeValues, Fault::BlindWrites]
         }
         Bug::ExpiredShown | Bug::RenewalDeleted => &[Fault::Expiry],
+        Bug::VoteNotSynced => &[Fault::Registers, Fault::ClusterRestart, Fault::SlowNode],
+        Bug::LearnerCounted => &[
+            Fault::Registers,
+            Fault::EmptiedDisk,
+            Fault::ClusterRestartWithLoss,
+            Fault::OneWayLoss,
+            Fault::FullDisk,
+        ],
+        Bug::CatchUpSkipped | Bug::NextRingIgnored => {
+            &[Fault::Registers, Fault::Join, Fault::Leave, Fault::NewPlace]
+        }
+        Bug::UndecidedValueRead => &[
+            Fault::Registers,
+            Fault::FullDisk,
+            Fault::OneWayLoss,
+            Fault::Reordering,
+        ],
+        Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],
     };
-    let mut plan = Plan::new(seed, 500).without(&[Fault::KeyspaceDrop, Fault::Registers]);
+    let mut plan = Plan::new(seed, 500).without(&[Fault::KeyspaceDrop]);
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log
     } else {
@@ -73,7 +101,10 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         others.retain(|fault| !alone.contains(fault));
         return plan.with(alone).without(&others);
     }
-    let plan = plan.without(&Fault::EXTREMES).without(&Fault::IDENTITY);
+    let plan = plan
+        .without(&[Fault::Registers])
+        .without(&Fault::EXTREMES)
+        .without(&Fault::IDENTITY);
     if OF_CHANGES.contains(&bug) {
         plan
     } else {

@@ -149,7 +149,13 @@ impl Gossip {
             live: self.is_live(state.id),
             replaces: state.replaces(),
         };
-        self.members().map(candidate).collect()
+        // An earlier release would take partitions without their linearizable keys.
+        let may_own = |state: &&NodeState| {
+            self.in_a_ring(state.id)
+                || self.supports(state.id, Feature::Linearizable)
+                || !self.settings().has_linearizable()
+        };
+        self.members().filter(may_own).map(candidate).collect()
     }
 
     fn with_planner<R>(&self, look: impl FnOnce(ChangePlanner<'_>) -> R) -> Option<R> {

@@ -77,9 +77,11 @@ impl Gossip {
                         members: members.members.len(),
                     });
                 }
-                let mut keyspaces = self.settings().keyspaces().into_values();
-                if keyspaces.any(|keyspace| keyspace.linearizable)
-                    && loses_owners(&facts.current_ring()?, id, &removals.asked)
+                if self.settings().has_linearizable()
+                    && [Some(facts.current_ring()?), facts.next_ring()?]
+                        .iter()
+                        .flatten()
+                        .any(|ring| loses_owners(ring, id, &removals.asked))
                 {
                     return Err(Error::OwnersLost { id });
                 }
@@ -197,7 +199,7 @@ impl Gossip {
         self.left.retain(|_, until| *until > now);
     }
 
-    fn in_a_ring(&self, id: NodeId) -> bool {
+    pub(super) fn in_a_ring(&self, id: NodeId) -> bool {
         self.facts
             .as_ref()
             .is_some_and(|facts: &ClusterFacts| facts.in_a_ring(id))

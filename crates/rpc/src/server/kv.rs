@@ -138,7 +138,7 @@ impl<S: KvService> KvHandler<S> {
             ..self.options(message.w, message.mode, message.timeout_ms, carried)?
         };
         let request = PutRequest {
-            context: open("context", &message.context, &key)?,
+            context: context_of_write(&message.context, message.if_version, &key)?,
             value: Some(message.value),
             content_type: message.content_type.map(Into::into),
             return_values: message.return_values,
@@ -173,7 +173,7 @@ impl<S: KvService> KvHandler<S> {
         let key = object_key(&message.keyspace, message.key, message.item)?;
         check_role(Role::Write, &key)?;
         let request = PutRequest {
-            context: open("context", &message.context, &key)?,
+            context: context_of_write(&message.context, message.if_version, &key)?,
             value: None,
             content_type: None,
             return_values: false,
@@ -330,6 +330,18 @@ pub(super) fn or_default(keyspace: &str) -> &str {
         DEFAULT_KEYSPACE
     } else {
         keyspace
+    }
+}
+
+/// A conditional write has no context. Clients send an invalid one, which earlier releases refuse.
+fn context_of_write(
+    token: &Bytes,
+    if_version: Option<u64>,
+    key: &ObjectKey,
+) -> Result<CausalContext, pb::Failure> {
+    match if_version {
+        Some(_) => Ok(CausalContext::new()),
+        None => open("context", token, key),
     }
 }
 
