@@ -39,12 +39,7 @@ pub(crate) fn behind<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<Parti
     }
     let is_behind = |id: &PartitionId| {
         let token = view.current.range_of(*id).first;
-        let votes = || {
-            core.registers
-                .acceptor
-                .standing(*id)
-                .is_ok_and(|own| own.is_voter)
-        };
+        let votes = || core.registers.acceptor.is_voter(*id).unwrap_or(false);
         view.answers(token) && view.takes_writes(core.me, token) && !votes()
     };
     view.current.partition_ids().filter(is_behind).collect()

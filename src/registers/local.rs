@@ -19,7 +19,7 @@ pub(crate) fn keys<T: Transport>(
     let acceptor = &core.registers.acceptor;
     let page = acceptor.list(ring, partitions, scan.after.as_ref())?;
     for id in partitions {
-        if !acceptor.standing(*id)?.is_voter {
+        if !acceptor.is_voter(*id)? {
             return Err(ReplicaError::Failed(RECOVERING.to_owned()));
         }
     }
@@ -47,6 +47,9 @@ pub(crate) fn release_unowned<T: Transport>(core: &NodeCore<T>) -> Result<(), Er
     let view = core.cluster.view();
     let removals = core.cluster.gossip().with(|gossip| gossip.removals());
     let has_any = core.store.has_registers(TokenRange::ALL)?;
+    if !has_any && !core.registers.acceptor.was_promoted()? {
+        return Ok(());
+    }
     for id in view
         .current
         .partition_ids()

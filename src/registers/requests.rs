@@ -1,6 +1,8 @@
 //! Reads and writes of clients in linearizable keyspaces.
 
-use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest};
+use dynamokv_coordinator::{
+    Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
+};
 use dynamokv_register::Write;
 use dynamokv_rpc::{Condition, version_dot};
 use dynamokv_storage::{ObjectKey, State, Value};
@@ -40,6 +42,7 @@ pub(crate) async fn put<T: Transport>(
 ) -> Result<PutReply, Error> {
     check(&request.key, &request.options, "w")?;
     let (deadline, _permit) = core.coordinator.reserve(request.options.timeout)?;
+    check_copies(core)?;
     let time_ms = core.clock.now_ms();
     let ttl = request
         .options
@@ -77,6 +80,21 @@ fn check(key: &ObjectKey, options: &Options, quorum: &'static str) -> Result<(),
         .map(|_| "item")
         .or(options.quorum.map(|_| quorum));
     field.map_or(Ok(()), |field| Err(Error::Linearizable { field }))
+}
+
+/// In a cluster with fewer than N members, a majority of the owners may be fewer copies than promised.
+fn check_copies<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
+    let view = core.cluster.view();
+    let ring = view.read_ring();
+    let (needed, reachable) = (ring.replicas_wanted() / 2 + 1, ring.members().len());
+    if reachable < needed {
+        return Err(Error::Unavailable {
+            needed,
+            reachable,
+            answers: Vec::new(),
+        });
+    }
+    Ok(())
 }
 
 /// Covers value and condition, so that another write with the same idempotency key is not taken for

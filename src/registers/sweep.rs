@@ -16,8 +16,10 @@ use crate::transport::Transport;
 
 /// Gossip intervals between two sweeps.
 const EVERY: u32 = 5;
-/// Pause for each register that needs nothing, so that an idle cluster stays nearly idle.
-const PACE: Duration = Duration::from_millis(1);
+/// Pauses for a full page in which nothing was to do, and for each partition, so that an idle cluster
+/// stays nearly idle.
+const PAGE_PAUSE: Duration = Duration::from_millis(500);
+const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
     loop {
@@ -32,6 +34,7 @@ pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
             if let Err(error) = swept.await {
                 tracing::debug!(%error, "registers not compared");
             }
+            tokio::time::sleep(PARTITION_PAUSE * group.len() as u32).await;
         }
     }
 }
@@ -51,11 +54,11 @@ async fn sweep<T: Transport>(mut survey: Survey<'_, T>) -> Result<(), ReplicaErr
         if let Err(error) = survey.rewrite(due).await {
             tracing::debug!(%error, "register not repaired");
         }
-        tokio::time::sleep(PACE * idle as u32).await;
         after = page.next;
         if after.is_none() {
             return Ok(());
         }
+        tokio::time::sleep(PAGE_PAUSE * idle as u32 / page.keys.len().max(1) as u32).await;
     }
 }
 

@@ -279,6 +279,18 @@ async fn versions_are_entity_tags() {
     assert!(nodes[0].client().values("key").await.is_empty());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_member_does_not_pass_for_a_majority_of_three() {
+    let mut nodes = cluster(1).await;
+    let client = locks(&nodes).await;
+    assert!(matches!(
+        client.create("key", "x").await,
+        Err(Error::NotApplied(_))
+    ));
+    grow(&mut nodes, 2).await;
+    client.create("key", "x").await.unwrap();
+}
+
 /// `LOCK_SECONDS` sets the duration.
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {

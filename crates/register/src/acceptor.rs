@@ -114,6 +114,16 @@ impl Acceptor {
         })
     }
 
+    /// Returns whether this node votes in a partition.
+    pub fn is_voter(&self, id: PartitionId) -> Result<bool> {
+        self.locked(id, |partition| Ok(partition.saved.standing.is_voter))
+    }
+
+    /// Returns whether this node may be a voter in any partition. O(1).
+    pub fn was_promoted(&self) -> Result<bool> {
+        Ok(self.store.meta_get(ERA)?.is_some())
+    }
+
     /// The standing of this node in a partition.
     pub fn standing(&self, id: PartitionId) -> Result<Standing> {
         self.locked(id, |partition| Ok(partition.saved.standing.clone()))

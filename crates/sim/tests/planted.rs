@@ -112,9 +112,8 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     }
 }
 
-#[test]
-fn each_planted_bug_is_caught_and_only_with_the_bug() {
-    for (bug, seeds) in CATCHING {
+fn check(bugs: &[(Bug, [u64; 3])]) {
+    for &(bug, seeds) in bugs {
         // A change of the nodes changes every run: one that happens not to meet the bug any more is no reason to search anew.
         let catches = seeds
             .iter()
@@ -124,6 +123,15 @@ fn each_planted_bug_is_caught_and_only_with_the_bug() {
             assert!(!broken(&plan(seed, bug), None), "seed {seed} without {bug}");
         }
     }
+}
+
+#[test]
+fn each_planted_bug_is_caught_and_only_with_the_bug() {
+    std::thread::scope(|threads| {
+        for half in CATCHING.chunks(CATCHING.len().div_ceil(2)) {
+            threads.spawn(|| check(half));
+        }
+    });
     assert!(
         Bug::ALL
             .iter()
