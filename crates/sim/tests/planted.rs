@@ -26,11 +26,11 @@ const CATCHING: [(Bug, [u64; 3]); 25] = [
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
     (Bug::LogRemovedEarly, [10, 13, 15]),
-    (Bug::VoteNotSynced, [9, 11, 13]),
-    (Bug::LearnerCounted, [10, 10, 10]),
-    (Bug::CatchUpSkipped, [3, 10, 11]),
+    (Bug::VoteNotSynced, [3, 11, 13]),
+    (Bug::LearnerCounted, [63, 186, 194]),
+    (Bug::CatchUpSkipped, [6, 10, 11]),
     (Bug::NextRingIgnored, [1, 2, 3]),
-    (Bug::UndecidedValueRead, [1, 4, 6]),
+    (Bug::UndecidedValueRead, [3, 4, 6]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
 ];
 
