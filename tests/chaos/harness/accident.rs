@@ -64,12 +64,7 @@ impl Accident {
                 tokio::time::sleep(lasts).await;
                 cluster.restart_all(&nodes).await;
             }
-            Self::Pause => {
-                let node = any(cluster, rng);
-                cluster.signal(node, "-STOP").await;
-                tokio::time::sleep(lasts).await;
-                cluster.signal(node, "-CONT").await;
-            }
+            Self::Pause => cluster.suspend(any(cluster, rng), lasts).await,
             Self::Partition => partition(cluster, lasts, rng).await,
             Self::JoinTwoLeaveOne => {
                 let leaver = any(cluster, rng);

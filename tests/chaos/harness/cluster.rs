@@ -6,10 +6,10 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
-use dynamokv::rpc::pb::{RemoveRequest, StatusResponse};
+use dynamokv::rpc::pb::{RemoveRequest, StatusRequest, StatusResponse};
 use tempfile::TempDir;
-use tokio::process::Command;
 
 use super::load::Directory;
 use super::network::{Manner, Network};
@@ -178,12 +178,18 @@ impl Cluster {
         std::fs::remove_dir_all(self.data_folder(node)).unwrap();
     }
 
-    /// Sends a signal to a node, such as `STOP` or `CONT`.
-    pub async fn signal(&self, node: usize, signal: &str) {
+    /// Suspends a node. Returns when it answers again: for a moment after a pause, it closes all
+    /// connections unread, new ones too.
+    pub async fn suspend(&self, node: usize, lasts: Duration) {
         let process = self.nodes[node].process.as_ref().expect("it runs");
-        let pid = process.child.id().unwrap().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status().await;
-        assert!(sent.unwrap().success());
+        process.pause().await;
+        tokio::time::sleep(lasts).await;
+        process.go_on().await;
+        let mut admin = self.client(node).admin();
+        eventually("it answers again", async || {
+            admin.status(StatusRequest {}).await.is_ok()
+        })
+        .await;
     }
 
     pub fn cut(&self, island: BTreeSet<usize>, manner: Manner) {
