@@ -1,14 +1,14 @@
 //! Applies the settings of keyspaces to the requests of clients.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, GetRequest, Options, PutRequest, QuorumMode};
-use dynamokv_gossip::{ClusterSettings, KeyspaceSettings};
+use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{Error as StorageError, Keyspace, State, keep_last_write};
 
 /// The keyspaces that have settings of their own.
@@ -16,12 +16,16 @@ use dynamokv_storage::{Error as StorageError, Keyspace, State, keep_last_write};
 pub(crate) struct Keyspaces(ArcSwap<BTreeMap<String, KeyspaceSettings>>);
 
 impl Keyspaces {
-    pub(crate) fn apply(&self, settings: &ClusterSettings) {
-        self.0.store(Arc::new(settings.keyspaces()));
+    pub(crate) fn apply(&self, keyspaces: BTreeMap<String, KeyspaceSettings>) {
+        self.0.store(Arc::new(keyspaces));
     }
 
     pub(crate) fn has_linearizable(&self) -> bool {
         self.0.load().values().any(|settings| settings.linearizable)
+    }
+
+    pub(crate) fn has_pending(&self) -> bool {
+        self.0.load().values().any(|settings| settings.pending)
     }
 
     pub(crate) fn get(&self, keyspace: &Keyspace) -> KeyspaceSettings {
@@ -50,7 +54,7 @@ pub(crate) fn check(settings: &KeyspaceSettings, keyspace: &Keyspace) -> Result<
 /// Completes a write by the settings of its keyspace.
 ///
 /// # Errors
-/// [`StorageError::KeyspaceDropped`], or [`StorageError::ValueLength`] if the value is too large for
+/// As for [`check`] and [`check_ttl`], or [`StorageError::ValueLength`] if the value is too large for
 /// the keyspace.
 pub(crate) fn complete_write(
     settings: &KeyspaceSettings,
@@ -64,10 +68,25 @@ pub(crate) fn complete_write(
     }
     complete(&mut request.options, settings.write_quorum, settings.strict);
     if request.value.is_some() {
-        let ttl = settings.ttl_s.map(Duration::from_secs);
-        request.options.ttl = request.options.ttl.or(ttl);
+        let ttl_s = settings.ttl_s.or(settings.ttl_max_s.map(NonZeroU64::get));
+        request.options.ttl = request.options.ttl.or(ttl_s.map(Duration::from_secs));
     }
-    Ok(())
+    check_ttl(settings, request)
+}
+
+/// Checks that a value expires as soon as its keyspace requires.
+///
+/// # Errors
+/// [`Error::TtlTooLong`]
+pub(crate) fn check_ttl(settings: &KeyspaceSettings, request: &PutRequest) -> Result<(), Error> {
+    let Some(limit_s) = settings.ttl_max_s.map(NonZeroU64::get) else {
+        return Ok(());
+    };
+    let is_allowed = |ttl: Duration| !ttl.is_zero() && ttl <= Duration::from_secs(limit_s);
+    if request.value.is_none() || request.options.ttl.is_some_and(is_allowed) {
+        return Ok(());
+    }
+    Err(Error::TtlTooLong { limit_s })
 }
 
 /// Completes a read by the settings of its keyspace.

@@ -20,6 +20,8 @@ mod expiry; // hides and deletes expired values
 
 mod keyspaces; // applies the settings of keyspaces to requests
 
+mod quotas; // limits the keys, bytes and requests of keyspaces
+
 mod registers; // linearizable keyspaces: a majority decides each key
 
 mod tombstone_gc; // deletes tombstones that every member has confirmed

@@ -15,6 +15,7 @@ use crate::keyspaces::Keyspaces;
 use crate::membership::{keyspace_drops, tokens};
 use crate::node::core::NodeCore;
 use crate::node::saved_state;
+use crate::quotas::Quotas;
 use crate::transport::Transport;
 
 const SETTINGS: &str = "cluster/settings";
@@ -32,14 +33,23 @@ pub(crate) struct Features {
     items: AtomicBool,
     /// Settings of single keyspaces.
     pub(crate) keyspaces: Keyspaces,
+    /// The meters of their quotas.
+    pub(crate) quotas: Arc<Quotas>,
     /// Held while settings are saved, so that an older version never overwrites a newer one.
     saving: tokio::sync::Mutex<()>,
 }
 
 impl Features {
     /// Loads and applies the saved settings, and gossips them.
-    pub(crate) fn open(store: &ObjectStore, gossip: &GossipHandle) -> Result<Self, Error> {
-        let features = Self::default();
+    pub(crate) fn open(
+        store: &ObjectStore,
+        gossip: &GossipHandle,
+        quotas: Arc<Quotas>,
+    ) -> Result<Self, Error> {
+        let features = Self {
+            quotas,
+            ..Self::default()
+        };
         let unreadable = || Error::BadMemory { entry: SETTINGS };
         let kept = store.meta_get(SETTINGS)?;
         let kept = kept.map(|bytes| String::from_utf8(bytes.to_vec()).ok()?.parse().ok());
@@ -75,7 +85,9 @@ impl Features {
         self.expiry.store(expiry, Ordering::Release);
         let items = settings.is_on(Feature::Items);
         self.items.store(items, Ordering::Release);
-        self.keyspaces.apply(settings);
+        let keyspaces = settings.keyspaces();
+        self.quotas.apply(&keyspaces);
+        self.keyspaces.apply(keyspaces);
         Ok(())
     }
 }

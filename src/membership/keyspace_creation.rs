@@ -1,4 +1,4 @@
-//! Creates linearizable keyspaces, which must be empty.
+//! Creates keyspaces that must be empty at first: linearizable ones, and those with a longest ttl.
 //!
 //! While one is pending, each member refuses requests for it and looks for its keys. A member that
 //! finds one withdraws the creation. The keyspace opens when all members have found none.
@@ -25,7 +25,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
     let mut searched = None;
     loop {
         tokio::time::sleep(core.config.gossip_interval()).await;
-        if core.features.keyspaces.has_linearizable()
+        if core.features.keyspaces.has_pending()
             && let Err(error) = step(&core, &mut searched).await
         {
             tracing::warn!(%error, "new keyspace not checked");
@@ -52,7 +52,7 @@ async fn step<T: Transport>(
             .ended_before(core.cluster.refresh())
             .await;
         if let Some(keyspace) = first_in_use(core, &pending).await? {
-            tracing::warn!(%keyspace, "keyspace not made linearizable: it has keys");
+            tracing::warn!(%keyspace, "keyspace not created: it has keys");
             return cluster_settings::advance(core, |gossip| {
                 (gossip.settings() == *settings)
                     .then(|| settings.creation_withdrawn(core.me, &keyspace))
@@ -75,7 +75,8 @@ async fn step<T: Transport>(
     .await
 }
 
-/// Returns one of the keyspaces of which this node has a value. O(data).
+/// Returns one of the keyspaces of which this node has a value. With a longest ttl a tombstone counts
+/// too: it may cover a value that never expires. O(data).
 async fn first_in_use<T: Transport>(
     core: &NodeCore<T>,
     keyspaces: &[String],
@@ -92,7 +93,12 @@ async fn first_in_use<T: Transport>(
                 return ControlFlow::Break(());
             }
             if keyspaces.iter().any(|keyspace| keyspace == name)
-                && !visible_values(&record.state).is_empty()
+                && (!core
+                    .features
+                    .keyspaces
+                    .get(record.key.keyspace())
+                    .linearizable
+                    || !visible_values(&record.state).is_empty())
             {
                 found = Some(name.to_owned());
             }

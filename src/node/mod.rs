@@ -17,19 +17,22 @@
 //! | store probe | `health/store_probe.rs` |
 //! | health checks | `health/mod.rs` |
 //! | cluster settings | `membership/cluster_settings.rs` |
+//! | usage of keyspaces with quotas | `quotas/mod.rs` |
 //! | membership changes | `membership/change_executor.rs` |
 //! | hint delivery | `hints/delivery.rs` |
 //! | cleanup after membership changes | `rebalance/cleanup.rs` |
 //! | anti-entropy | `anti_entropy/mod.rs` |
 //! | dropped keyspaces | `membership/keyspace_drops.rs` |
+//! | deletion of expired values | `expiry/deletion.rs` |
 //! | tombstone garbage collection | `tombstone_gc/mod.rs` |
-//! | creation of linearizable keyspaces | `membership/keyspace_creation.rs` |
+//! | creation of keyspaces | `membership/keyspace_creation.rs` |
 //! | catch-up and repair of registers | `registers/mod.rs` |
 //!
-//! The last eight are suspended in quarantine. A task that ends unexpectedly stops the node.
+//! The last nine are suspended in quarantine. A task that ends unexpectedly stops the node.
 
 pub(crate) mod core;
 pub(crate) mod engine;
+pub(crate) mod observers;
 pub(crate) mod open_files;
 pub(crate) mod parts;
 pub(crate) mod process;

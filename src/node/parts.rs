@@ -5,7 +5,6 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dynamokv_antientropy::HashTrees;
 use dynamokv_coordinator::{Coordinator, Membership, PauseDetector, Replica, WallClock};
 use dynamokv_gossip::GossipHandle;
 use dynamokv_ring::NodeId;
@@ -28,6 +27,7 @@ use crate::membership::cluster_settings::Features;
 use crate::membership::tokens::ClusterTokens;
 use crate::membership::view_publisher::ViewPublisher;
 use crate::node::core::NodeCore;
+use crate::node::observers::Observers;
 use crate::node::saved_state;
 use crate::node::startup::{load_membership, open_store, start_gossip};
 use crate::node::tasks::{self, StopReason};
@@ -119,7 +119,7 @@ impl<T: Transport> Parts<T> {
         hold: impl Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<Self, Error> {
         config.validate()?;
-        let (store, trees) = open_store(config, &around)?;
+        let (store, observers) = open_store(config, &around)?;
         power_loss::check(&store, config.durability)?;
         let me = NodeId(store.options().node);
         let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
@@ -148,7 +148,7 @@ impl<T: Transport> Parts<T> {
         }));
         let core = assemble(
             config,
-            (store, trees),
+            (store, observers),
             (cluster, quarantine, bootstrap),
             transport,
             around.wall_clock,
@@ -311,7 +311,7 @@ impl<T: Transport> Parts<T> {
 
 fn assemble<T: Transport>(
     config: &NodeConfig,
-    (store, trees): (Arc<ObjectStore>, Arc<HashTrees>),
+    (store, Observers { trees, quotas }): (Arc<ObjectStore>, Observers),
     (cluster, quarantine, bootstrap): (Arc<ViewPublisher>, Quarantine, Bootstrap),
     transport: Arc<T>,
     wall_clock: WallClock,
@@ -341,7 +341,7 @@ fn assemble<T: Transport>(
         Some(Arc::clone(&pauses)),
     );
     let me = NodeId(store.options().node);
-    let features = Features::open(&store, cluster.gossip())?;
+    let features = Features::open(&store, cluster.gossip(), quotas)?;
     let tokens = ClusterTokens::open(&store, cluster.gossip())?;
     Ok(Arc::new(NodeCore {
         me,

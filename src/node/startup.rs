@@ -11,10 +11,11 @@ use dynamokv_gossip::{
 use dynamokv_ring::{Member, NodeId, Zone};
 use dynamokv_storage::{ObjectStore, StoreOptions};
 
-use crate::anti_entropy::hash_trees::{self, HashTreeUpdater};
+use crate::anti_entropy::hash_trees;
 use crate::config::MIB;
 use crate::membership::bootstrap::Bootstrap;
 use crate::node::engine;
+use crate::node::observers::Observers;
 use crate::node::parts::Surroundings;
 use crate::node::saved_state::{self, SavedMembership, WeightAndZone};
 use crate::{Error, NodeConfig};
@@ -22,7 +23,7 @@ use crate::{Error, NodeConfig};
 pub(crate) fn open_store(
     config: &NodeConfig,
     around: &Surroundings,
-) -> Result<(Arc<ObjectStore>, Arc<HashTrees>), Error> {
+) -> Result<(Arc<ObjectStore>, Observers), Error> {
     let kept = ObjectStore::owner(around.engine.as_ref())?.map(NodeId);
     let id = config
         .node_id()?
@@ -39,13 +40,12 @@ pub(crate) fn open_store(
         ..StoreOptions::new(id.0, around.random_seed)
     };
     saved_state::save_refill_after_loss(around.engine.as_ref())?;
-    let trees = Arc::new(HashTrees::new(false));
-    let updater = HashTreeUpdater(Arc::clone(&trees));
-    let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, updater)?;
-    if !hash_trees::load(&trees, &store) {
+    let observers = Observers::new(Arc::new(HashTrees::new(false)));
+    let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
+    if !hash_trees::load(&observers.trees, &store) {
         tracing::debug!("hash trees must be rebuilt");
     }
-    Ok((store, trees))
+    Ok((store, observers))
 }
 
 /// Loads the saved membership, or creates a cluster if the settings ask for one at the start.

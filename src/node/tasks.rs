@@ -21,7 +21,7 @@ use crate::rebalance::stream_in::StreamInStatus;
 use crate::recovery::restart_ticket::Ticket;
 use crate::recovery::{incomplete_keys, quarantine};
 use crate::transport::Transport;
-use crate::{Error, NodeConfig, expiry, registers, tombstone_gc};
+use crate::{Error, NodeConfig, expiry, quotas, registers, tombstone_gc};
 
 /// Why the node stops. The first reason counts.
 #[derive(Clone)]
@@ -112,6 +112,7 @@ pub(super) fn spawn<T: Transport>(
     spawn("health checks", endless(health::run(shared())));
     let settings = cluster_settings::run(shared());
     spawn("cluster settings", settings.map(Some).boxed());
+    spawn("quotas", endless(quotas::run(shared())));
 
     // Tasks that change data as a member of the ring are suspended during quarantine.
     let mut spawn_member = |name, mut work: BoxFuture<'static, Option<Error>>| {

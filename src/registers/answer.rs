@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
-use dynamokv_register::{Action, Register, Request, Response};
+use dynamokv_register::{Action, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, WriteSeq};
+use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
 use prost::Message;
 
 use super::peers::epoch;
@@ -50,7 +50,10 @@ fn carry_out<T: Transport>(
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
             let (key, ballot) = (ObjectKey::decode(&proposal.key)?, proposal.ballot);
             let partition = ring.partition_of(key.token());
+            let usage = |slot: &Slot| Usage::of_values(&key, &slot.register.body);
+            let mut before = Usage::default();
             let (mut response, written) = acceptor.update(partition, &key, |slot| {
+                before = usage(slot);
                 // Under the lock, so that a survey of a later epoch misses nothing of this one.
                 admit(partition).map(|()| match action {
                     Action::Prepare(_) => slot.prepare(ballot),
@@ -58,6 +61,9 @@ fn carry_out<T: Transport>(
                     _ => true,
                 })
             })?;
+            core.features
+                .quotas
+                .resized(&key, usage(&response.slot) - before);
             core.registers.ballots.see(response.slot.promised);
             if response.is_outbid || response.slot.accepted == ballot {
                 response.slot.register = Register::default();

@@ -48,6 +48,9 @@ pub(super) async fn range<T: Transport>(
     if settings.linearizable {
         return Err(Error::Linearizable { field: "range" });
     }
+    core.features
+        .quotas
+        .admit(&settings, request.key.keyspace())?;
     let began = Instant::now();
     let timeout = Duration::from_millis(core.config.timeout_ms);
     let reading = Reading {

@@ -3,14 +3,13 @@
 use std::ops::ControlFlow;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_register::Slot;
 use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{AdminError, pb};
-use dynamokv_storage::{Keyspace, ObjectKey, visible_values};
-use prost::Message;
+use dynamokv_storage::Keyspace;
 
 use super::admin_format::keyspace_named;
 use crate::node::core::NodeCore;
+use crate::quotas::counting::walk;
 use crate::transport::Transport;
 
 /// Records that are read at most. Keys are spread evenly over the tokens, so the numbers for a part
@@ -64,36 +63,25 @@ impl Sample {
         keyspace: &Keyspace,
     ) -> Result<(), dynamokv_storage::Error> {
         let (mut last, mut read) = (range.last, 0);
-        let mut count = |key: &ObjectKey, exists: bool, bytes: usize| {
-            read += 1;
-            if key.keyspace() == keyspace {
-                self.keys += u64::from(exists);
-                self.bytes += bytes as u64;
-            }
-            if read < STEP_RECORDS {
-                return ControlFlow::Continue(());
-            }
-            last = key.token();
-            ControlFlow::Break(())
-        };
-        if core.features.keyspaces.get(keyspace).linearizable {
-            core.store.walk_registers([range], None, |key, record| {
-                let bytes = key.key().len() + record.len();
-                count(
-                    &key,
-                    Slot::decode(record).is_ok_and(|slot| slot.register.body.is_some()),
-                    bytes,
-                )
-            })?;
-        } else {
-            core.store.snapshot().walk(range, |record| {
-                count(
-                    &record.key,
-                    !visible_values(&record.state).is_empty(),
-                    record.bytes,
-                )
-            })?;
-        }
+        let linearizable = core.features.keyspaces.get(keyspace).linearizable;
+        walk(
+            &core.store,
+            linearizable,
+            range,
+            None,
+            |key, usage, bytes| {
+                read += 1;
+                if key.keyspace() == keyspace {
+                    self.keys += usage.keys.unsigned_abs();
+                    self.bytes += bytes as u64;
+                }
+                if read < STEP_RECORDS {
+                    return ControlFlow::Continue(());
+                }
+                last = key.token();
+                ControlFlow::Break(())
+            },
+        )?;
         self.records += read;
         self.tokens += u128::from(last.0 - range.first.0) + 1;
         Ok(())

@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use dynamokv_coordinator::{Error, GetReply, GetRequest, Membership, PutReply, PutRequest};
+use dynamokv_coordinator::{
+    Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
+};
+use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, KvService, Topology};
+use dynamokv_storage::{Keyspace, Usage};
 use tokio::time::Instant;
 
 use super::topology::describe;
@@ -18,12 +22,10 @@ impl<T: Transport> KvService for Service<T> {
         items::admit(&self.core, &request.key)?;
         let keyspace = self.core.features.keyspaces.get(request.key.keyspace());
         let began = Instant::now();
-        let answer = match keyspaces::complete_read(&keyspace, &mut request) {
-            // Boxed, so that the future of an ordinary request stays small.
-            Ok(()) if keyspace.linearizable => {
-                Box::pin(registers::requests::get(&self.core, request)).await
-            }
-            Ok(()) => self.core.coordinator.get(request).await,
+        let prepared = keyspaces::complete_read(&keyspace, &mut request)
+            .and_then(|()| self.count_request(&keyspace, request.key.keyspace()));
+        let answer = match prepared {
+            Ok(()) => self.read(&keyspace, request).await,
             Err(error) => Err(error),
         };
         let answer = answer.and_then(|reply| {
@@ -56,8 +58,12 @@ impl<T: Transport> KvService for Service<T> {
         };
         let keyspace = self.core.features.keyspaces.get(request.key.keyspace());
         let began = Instant::now();
-        let prepared = keyspaces::complete_write(&keyspace, &mut request)
-            .and_then(|()| expiry::admit(&self.core, &mut request));
+        let mut prepared = keyspaces::complete_write(&keyspace, &mut request)
+            .and_then(|()| expiry::admit(&self.core, &mut request))
+            .and_then(|()| self.count_request(&keyspace, request.key.keyspace()));
+        if prepared.is_ok() && keyspace.keys_max.or(keyspace.bytes_max).is_some() {
+            prepared = Box::pin(self.check_room(&keyspace, &request)).await;
+        }
         let answer = match prepared {
             Ok(()) if keyspace.linearizable => {
                 Box::pin(registers::requests::put(&self.core, request, condition)).await
@@ -80,6 +86,7 @@ impl<T: Transport> KvService for Service<T> {
         self.await_start().await?;
         let settings = self.core.features.keyspaces.get(&request.keyspace);
         keyspaces::check(&settings, &request.keyspace)?;
+        self.count_request(&settings, &request.keyspace)?;
         keys::list(&self.core, request).await
     }
 
@@ -101,5 +108,52 @@ impl<T: Transport> KvService for Service<T> {
         let fresh = Arc::new(describe(&view, self.core.cluster.gossip()));
         self.topology.store(Arc::clone(&fresh));
         fresh.topology.clone()
+    }
+}
+
+impl<T: Transport> Service<T> {
+    /// Returns the stored state, with values that have expired or that a resolver hides.
+    async fn read(
+        &self,
+        keyspace: &KeyspaceSettings,
+        request: GetRequest,
+    ) -> Result<GetReply, Error> {
+        if keyspace.linearizable {
+            // Boxed, so that the future of an ordinary request stays small.
+            Box::pin(registers::requests::get(&self.core, request)).await
+        } else {
+            self.core.coordinator.get(request).await
+        }
+    }
+
+    fn count_request(&self, settings: &KeyspaceSettings, name: &Keyspace) -> Result<(), Error> {
+        self.core.features.quotas.admit(settings, name)
+    }
+
+    /// Checks a write against the quotas of keys and bytes. Only if it would not fit as a new key,
+    /// the key is read to see what the write replaces.
+    async fn check_room(
+        &self,
+        keyspace: &KeyspaceSettings,
+        write: &PutRequest,
+    ) -> Result<(), Error> {
+        let (key, quotas) = (&write.key, &self.core.features.quotas);
+        let check = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
+        if check(Usage::of_values(key, &write.value)).is_ok() {
+            return Ok(());
+        }
+        let read = GetRequest {
+            key: key.clone(),
+            options: Options {
+                timeout: write.options.timeout,
+                ..Options::default()
+            },
+        };
+        let state = self.read(keyspace, read).await?.state;
+        let kept = state
+            .values()
+            .filter(|(dot, _)| !keyspace.linearizable && !write.context.covers(dot))
+            .filter_map(|(_, value)| value.body.as_ref());
+        check(Usage::of_values(key, kept.chain(&write.value)) - Usage::of(key, &state))
     }
 }

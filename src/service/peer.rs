@@ -21,7 +21,7 @@ use super::ranges::{self, Wanted};
 use super::{Service, items, keys};
 use crate::recovery::restart_ticket;
 use crate::transport::Transport;
-use crate::{anti_entropy, expiry, registers, tombstone_gc};
+use crate::{anti_entropy, expiry, keyspaces, registers, tombstone_gc};
 
 /// Limits of one page, whatever the request asks for.
 const PAGE_ITEMS_MAX: usize = 4_096;
@@ -64,6 +64,12 @@ impl<T: Transport> PeerService for Service<T> {
         self.await_start().await?;
         self.check_ordinary(&forwarded.put.key)
             .map_err(|_| Error::KeyspacePending)?;
+        let settings = self
+            .core
+            .features
+            .keyspaces
+            .get(forwarded.put.key.keyspace());
+        keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core, &mut forwarded.put)?;
         self.core.coordinator.put_forwarded(forwarded).await
     }

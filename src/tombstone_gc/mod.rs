@@ -6,6 +6,7 @@
 //! enough.
 
 use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +20,11 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::health::clock_skew;
 use crate::hints::delivery::{accepted_by_all, by_recipient};
 use crate::node::core::NodeCore;
 use crate::transport::Transport;
+use crate::{NodeConfig, expiry};
 
 /// Greatest number of tombstones in one message.
 const PAGE_ITEMS: usize = 256;
@@ -140,6 +143,15 @@ fn lacks(proof: Option<TombstoneConfirmation>, change: u64, now_ms: u64, grace: 
     }
 }
 
+/// Returns how long a confirmed tombstone is kept. Once all values that it covers have expired, no
+/// old disk and no repeated write brings back anything that a reader could get.
+fn grace(config: &NodeConfig, ttl_max_s: Option<NonZeroU64>) -> Duration {
+    let expired = ttl_max_s.map_or(Duration::MAX, |ttl_s| {
+        Duration::from_secs(ttl_s.get()) + expiry::SKEW + clock_skew::skew_max(config)
+    });
+    expired.min(config.tombstone_grace())
+}
+
 /// Tombstones that are asked about in one message.
 #[derive(Default)]
 struct Page {
@@ -197,7 +209,7 @@ impl<T: Transport> Round<'_, T> {
                     }
                 };
                 for Tombstone { key, hash, proof } in found {
-                    match self.lacks(proof, now_ms) {
+                    match self.lacks(&key, proof, now_ms) {
                         Lacks::Confirmation if self.is_ripe(first_seen, hash) => {
                             if let Some(page) = unproven.push(key, hash) {
                                 unless_unreachable(self.confirm(page).await)?;
@@ -221,11 +233,15 @@ impl<T: Transport> Round<'_, T> {
         unless_unreachable(self.delete_confirmed(due.found).await)
     }
 
-    fn lacks(&self, proof: Option<TombstoneConfirmation>, now_ms: u64) -> Lacks {
+    fn lacks(&self, key: &ObjectKey, proof: Option<TombstoneConfirmation>, now_ms: u64) -> Lacks {
         let grace = if planted::is(Bug::TombstoneCollectedEarly) {
             Duration::ZERO
         } else {
-            self.core.config.tombstone_grace()
+            let keyspace = self.core.features.keyspaces.get(key.keyspace());
+            grace(
+                &self.core.config,
+                keyspace.ttl_max_s.filter(|_| !keyspace.pending),
+            )
         };
         lacks(proof, self.view.fence.number, now_ms, grace)
     }
@@ -451,6 +467,15 @@ mod tests {
             "a change has come between"
         );
         assert_eq!(lacks(7, 1_001), Lacks::Confirmation, "a clock was set back");
+    }
+
+    #[test]
+    fn a_longest_ttl_shortens_the_grace_time_and_never_lengthens_it() {
+        let config = NodeConfig::default();
+        let grace = |ttl_max_s| grace(&config, NonZeroU64::new(ttl_max_s));
+        assert_eq!(grace(0), config.tombstone_grace());
+        assert_eq!(grace(1_800), Duration::from_secs(1_800 + 1 + 600));
+        assert_eq!(grace(30 * 86_400), config.tombstone_grace());
     }
 
     #[test]

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, GetRequest, PutRequest, PutResponse, SettingChange,
-};
-use tonic::{Code, Status};
+use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest, PutResponse};
+use dynamokv::storage::{Family, ObjectKey};
+use tonic::Code;
 
-use crate::support::{Client, TestNode, bodies, cluster, eventually};
+use crate::support::{
+    Client, TestNode, bodies, cluster, cluster_with, eventually, memory, set_keyspace,
+};
 
 const TTL_MS: u64 = 5_000;
 
@@ -32,17 +33,6 @@ fn expiring(key: &str, value: &str, context: &[u8]) -> PutRequest {
         ttl_ms: Some(TTL_MS),
         ..PutRequest::default()
     }
-}
-
-async fn set_keyspace(node: &TestNode, name: &str, value: &str) -> Result<(), Status> {
-    let request = ChangeSettingsRequest {
-        changes: vec![SettingChange {
-            name: format!("keyspace/{name}"),
-            value: Some(value.to_owned()),
-        }],
-    };
-    let changed = node.client().admin().change_settings(request).await;
-    changed.map(|_| ())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,10 +85,9 @@ async fn a_node_with_a_wrong_clock_does_not_guess_what_has_expired() {
 async fn requests_follow_the_settings_of_their_keyspace() {
     let nodes = cluster(3).await;
     let client = nodes[0].client();
-    put(&client, expiring("any", "a", &[])).await;
     let settings = "last-writer ttl-s=600 value-bytes-max=5";
-    set_keyspace(&nodes[1], "sessions", settings).await.unwrap();
-    let refused = set_keyspace(&nodes[1], "sessions", "ttl-s=1").await;
+    set_keyspace(&nodes, "sessions", settings).await;
+    let refused = client.order_keyspace("sessions", Some("ttl-s=1")).await;
     assert!(refused.unwrap_err().message().contains("`ttl-s` must be 5"));
 
     let write = |value: &str| PutRequest {
@@ -106,11 +95,8 @@ async fn requests_follow_the_settings_of_their_keyspace() {
         ttl_ms: None,
         ..expiring("k", value, &[])
     };
-    eventually("all nodes know the settings", async || {
-        let refused = client.put_request(write("too long")).await;
-        refused.is_err_and(|status| status.code() == Code::InvalidArgument)
-    })
-    .await;
+    let refused = client.put_request(write("too long")).await;
+    assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
     client.put_request(write("one")).await.unwrap();
     client.put_request(write("two")).await.unwrap();
     let read = GetRequest {
@@ -121,4 +107,73 @@ async fn requests_follow_the_settings_of_their_keyspace() {
     let read = client.get_request(read).await.unwrap();
     assert_eq!(bodies(&read.values), ["two"]);
     assert!(read.values[0].expires_ms.is_some());
+}
+
+fn session(ttl_ms: Option<u64>) -> PutRequest {
+    PutRequest {
+        keyspace: "sessions".to_owned(),
+        ttl_ms,
+        ..expiring("k", "v", &[])
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_longest_ttl_tombstones_go_early_and_an_old_disk_brings_nothing_back() {
+    let mut nodes = cluster_with(3, |_, config| {
+        (config.tombstone_grace_s, config.hint_age_max_s) = (32, 30);
+        (config.tombstone_interval_ms, config.exchange_interval_ms) = (100, 100);
+        memory()
+    })
+    .await;
+    set_keyspace(&nodes, "sessions", "ttl-max-s=5").await;
+    let client = nodes[0].client();
+    for ttl_ms in [0, TTL_MS + 1] {
+        let refused = client.put_request(session(Some(ttl_ms))).await.unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+        assert!(refused.message().contains("within 5 s"), "{refused}");
+    }
+    client.put_request(expiring("k", "v", &[])).await.unwrap();
+    client.put_request(session(None)).await.unwrap();
+    let key = ObjectKey::new("sessions", "k").unwrap();
+    let old = nodes[0].record_of(&key).unwrap();
+    let is_gone = |nodes: &[TestNode]| nodes.iter().all(|node| node.record_of(&key).is_none());
+    eventually("the tombstone is gone", async || is_gone(&nodes)).await;
+    assert!(nodes.iter().all(|node| node.record("k").is_some()));
+
+    nodes[0].kill().await;
+    nodes[0].tamper(|batch| {
+        batch.put(&Family::OBJECTS, key.encode(), old);
+    });
+    nodes[0].restart().await.unwrap();
+    let read = GetRequest {
+        keyspace: "sessions".to_owned(),
+        key: "k".into(),
+        r: Some(3),
+        ..GetRequest::default()
+    };
+    eventually("all replicas answer", async || {
+        let reply = nodes[1].client().get_request(read.clone()).await;
+        reply.map(|reply| assert_eq!(reply.values, [])).is_ok()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_that_has_had_a_lasting_value_gets_no_longest_ttl() {
+    let nodes = cluster(3).await;
+    let client = nodes[0].client();
+    let delete = DeleteRequest {
+        keyspace: "sessions".to_owned(),
+        key: "k".into(),
+        context: client.put_request(session(None)).await.unwrap().context,
+        ..DeleteRequest::default()
+    };
+    client.delete_request(delete).await.unwrap();
+    eventually("expiry is on", async || {
+        let ordered = client.order_keyspace("sessions", Some("ttl-max-s=5"));
+        ordered.await.is_ok()
+    })
+    .await;
+    client.await_keyspace("sessions", None).await;
+    client.put_request(session(Some(0))).await.unwrap();
 }

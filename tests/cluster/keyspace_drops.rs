@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use dynamokv::Error;
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, ClusterSetting, ExchangesRequest, GetRequest, KeyspaceSizeRequest,
-    ListKeysRequest, PutRequest, RangeRequest, SettingChange, SettingsRequest,
+    ClusterSetting, ExchangesRequest, GetRequest, KeyspaceSizeRequest, ListKeysRequest, PutRequest,
+    RangeRequest, SettingsRequest,
 };
 use dynamokv::storage::{Family, FaultEngine};
 use tonic::{Code, Status};
@@ -36,13 +36,7 @@ async fn get(client: &Client, key: &str, r: u32) -> Result<Vec<String>, Status> 
 }
 
 async fn order_drop(client: &Client) -> Result<(), Status> {
-    let request = ChangeSettingsRequest {
-        changes: vec![SettingChange {
-            name: "keyspace/sessions".to_owned(),
-            value: Some("drop".to_owned()),
-        }],
-    };
-    client.admin().change_settings(request).await.map(drop)
+    client.order_keyspace("sessions", Some("drop")).await
 }
 
 /// Returns the setting of the keyspace that the node knows.

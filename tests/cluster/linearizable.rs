@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::time::{Duration, Instant};
 
-use dynamokv::rpc::pb::{ChangeSettingsRequest, RemoveRequest, SettingChange, SettingsRequest};
+use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::storage::Family;
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv_client::{Client, Error, NewValue, Value};
@@ -17,30 +17,13 @@ use crate::support::{
 };
 
 async fn order(address: &str, value: Option<&str>) -> Result<(), Status> {
-    let (name, value) = ("keyspace/locks".to_owned(), value.map(str::to_owned));
-    let request = ChangeSettingsRequest {
-        changes: vec![SettingChange { name, value }],
-    };
-    support::Client::new(address)
-        .admin()
-        .change_settings(request)
-        .await
-        .map(drop)
+    let client = support::Client::new(address);
+    client.order_keyspace("locks", value).await
 }
 
 async fn await_settings(address: &str, expected: Option<&str>) {
-    let mut admin = support::Client::new(address).admin();
-    eventually("the keyspace has its settings", async || {
-        let all = admin
-            .settings(SettingsRequest {})
-            .await
-            .unwrap()
-            .into_inner()
-            .settings;
-        let found = all.iter().find(|setting| setting.name == "keyspace/locks");
-        found.map(|setting| setting.value.as_str()) == expected
-    })
-    .await;
+    let client = support::Client::new(address);
+    client.await_keyspace("locks", expected).await;
 }
 
 async fn order_creation(address: &str) {

@@ -11,6 +11,7 @@ mod joining_and_leaving;
 mod keyspace_drops;
 mod linearizable;
 mod quorums;
+mod quotas;
 mod refused_nodes;
 mod restarts;
 mod siblings;

@@ -12,13 +12,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{
-    DeleteRequest, DeleteResponse, GetRequest, GetResponse, HintsRequest, KeyLocator, LeaveRequest,
-    Member, MembersRequest, PutRequest, PutResponse, QuorumMode, RangeRequest, RangeResponse,
-    ReadLocalRequest, ReadLocalResponse, RemoveRequest, RingRequest, RingResponse, StatusRequest,
-    StatusResponse,
+    ChangeSettingsRequest, DeleteRequest, DeleteResponse, GetRequest, GetResponse, HintsRequest,
+    KeyLocator, LeaveRequest, Member, MembersRequest, PutRequest, PutResponse, QuorumMode,
+    RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest, RingRequest,
+    RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
 };
 use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey};
 use dynamokv::{EngineKind, Node, NodeConfig};
@@ -263,6 +264,18 @@ pub async fn settle(nodes: &[TestNode], size: usize) {
     }
 }
 
+/// Gives a keyspace settings as soon as their features are on, and waits until all nodes have them.
+pub async fn set_keyspace(nodes: &[TestNode], name: &str, value: &str) {
+    let client = nodes[0].client();
+    eventually("the features are on", async || {
+        client.order_keyspace(name, Some(value)).await.is_ok()
+    })
+    .await;
+    for node in nodes {
+        node.client().await_keyspace(name, Some(value)).await;
+    }
+}
+
 /// Returns whether the node is being refilled, and so does not count in all reads.
 pub async fn is_recovering(node: &TestNode) -> bool {
     let warnings = node.client().status().await.warnings;
@@ -449,6 +462,28 @@ impl Client {
     pub async fn members(&self) -> Vec<Member> {
         let members = self.admin().members(MembersRequest {}).await;
         members.unwrap().into_inner().members
+    }
+
+    /// Orders the settings of a keyspace, or removes them.
+    pub async fn order_keyspace(&self, name: &str, value: Option<&str>) -> Result<(), Status> {
+        let changes = vec![SettingChange {
+            name: KeyspaceSettings::name_of(name),
+            value: value.map(str::to_owned),
+        }];
+        let request = ChangeSettingsRequest { changes };
+        self.admin().change_settings(request).await.map(drop)
+    }
+
+    /// Waits until the node has these settings of a keyspace.
+    pub async fn await_keyspace(&self, name: &str, expected: Option<&str>) {
+        let name = KeyspaceSettings::name_of(name);
+        eventually(&format!("{name} is {expected:?}"), async || {
+            let all = self.admin().settings(SettingsRequest {}).await;
+            let all = all.unwrap().into_inner().settings;
+            let found = all.iter().find(|setting| setting.name == name);
+            found.map(|setting| setting.value.as_str()) == expected
+        })
+        .await;
     }
 
     pub async fn leave(&self) {

@@ -1,5 +1,5 @@
-//! Creation of linearizable keyspaces. One is pending until all members have the same cluster
-//! settings, and each has found no ordinary key in it.
+//! Creation of keyspaces that [must be new](KeyspaceSettings::needs_new_keyspace). One is pending
+//! until all members have the same cluster settings, and each has found no ordinary key in it.
 
 use dynamokv_ring::NodeId;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::str::FromStr;
 
 use crate::{ClusterSettings, Error, Feature};
@@ -22,19 +22,29 @@ use crate::{ClusterSettings, Error, Feature};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyspaceSettings {
+    /// Quota of the bytes of all keys and values, in one copy.
+    pub bytes_max: Option<NonZeroU64>,
     /// The keyspace is being dropped, by the change of the cluster settings with this version. It
     /// has no other settings then.
     pub dropped: Option<u64>,
+    /// Quota of keys and items.
+    pub keys_max: Option<NonZeroU64>,
     /// Reads return only the value that was written last, by the clocks of the nodes.
     pub last_writer: bool,
     /// Each key is a register that a majority of its owners decides. It stays so until a drop.
     pub linearizable: bool,
-    /// The linearizable keyspace waits for all members, and refuses requests. No operator sets it.
+    /// The keyspace must be empty, and refuses requests until all members have checked that. No
+    /// operator sets it.
     pub pending: bool,
     /// R.
     pub read_quorum: Option<NonZeroU32>,
+    /// Quota of requests a second, for all nodes together.
+    pub requests_per_second: Option<NonZeroU64>,
     /// Stand-ins never count, whatever a request says.
     pub strict: bool,
+    /// Every value expires within these seconds, so tombstones are kept for no longer. It stays so
+    /// until a drop.
+    pub ttl_max_s: Option<NonZeroU64>,
     /// The seconds after which a value expires.
     pub ttl_s: Option<u64>,
     /// Greatest value in bytes.
@@ -57,31 +67,58 @@ impl KeyspaceSettings {
     pub fn keyspace_of(name: &str) -> Option<&str> {
         name.strip_prefix(PREFIX)
     }
-}
 
-impl KeyspaceSettings {
+    /// Returns whether these settings hold from the first key on, so that only a new keyspace can
+    /// get them and only a drop ends them.
+    pub fn needs_new_keyspace(&self) -> bool {
+        self.linearizable || self.ttl_max_s.is_some()
+    }
+
+    /// Returns the settings that members without [`Feature::KeyspaceLimits`] cannot read.
+    fn limits(&self) -> [Option<NonZeroU64>; 4] {
+        [
+            self.bytes_max,
+            self.keys_max,
+            self.requests_per_second,
+            self.ttl_max_s,
+        ]
+    }
+
     /// Returns the settings that an order makes of those `before`; `None` stands for no settings.
     /// The error says why the order is refused.
     pub(crate) fn ordered(
         before: Option<Self>,
         order: Option<Self>,
     ) -> Result<Option<Self>, &'static str> {
-        let was_linearizable = before.is_some_and(|before| before.linearizable);
+        let was = before.unwrap_or_default();
         let Some(mut order) = order else {
-            let stays = "a keyspace stays linearizable until it is dropped";
-            return if was_linearizable {
+            let stays =
+                "a keyspace stays linearizable, and keeps its `ttl-max-s`, until it is dropped";
+            return if was.needs_new_keyspace() {
                 Err(stays)
             } else {
                 Ok(None)
             };
         };
-        if order.linearizable && before.is_some() && !was_linearizable {
+        order.linearizable |= was.linearizable;
+        order.ttl_max_s = order.ttl_max_s.or(was.ttl_max_s);
+        order.pending = before.map_or(order.needs_new_keyspace(), |before| before.pending);
+        if before.is_some() && order.linearizable != was.linearizable {
             return Err(
                 "only a new keyspace can be linearizable; use another name, or drop this one",
             );
         }
-        order.linearizable |= was_linearizable;
-        order.pending = before.map_or(order.linearizable, |before| before.pending);
+        if before.is_some() && order.ttl_max_s != was.ttl_max_s {
+            return Err(
+                "only a new keyspace can get a `ttl-max-s`; use another name, or drop this one",
+            );
+        }
+        if order
+            .ttl_max_s
+            .is_some_and(|max| order.ttl_s > Some(max.get()))
+        {
+            return Err("`ttl-s` must not exceed `ttl-max-s`");
+        }
         let has_quorum = order.read_quorum.or(order.write_quorum).is_some();
         if order.linearizable && (has_quorum || order.last_writer) {
             return Err(
@@ -113,7 +150,8 @@ impl KeyspaceSettings {
                 "this kind of keyspace needs `linearizable=on`, which `dynamokv settings` shows with the members that prevent it",
             );
         }
-        (self.ttl_s.is_some() && !cluster.is_on(Feature::Expiry)).then_some(
+        let expires = self.ttl_s.is_some() || self.ttl_max_s.is_some();
+        (expires && !cluster.is_on(Feature::Expiry)).then_some(
             "`ttl-s` needs `expiry=on`, which `dynamokv settings` shows with the members that prevent it",
         )
     }
@@ -123,13 +161,18 @@ impl fmt::Display for KeyspaceSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = |name: &str, value: Option<u64>| value.map(|value| format!("{name}={value}"));
         let quorum = |quorum: Option<NonZeroU32>| quorum.map(|quorum| quorum.get().into());
+        let limit = |name, limit: Option<NonZeroU64>| number(name, limit.map(NonZeroU64::get));
         let words = [
+            limit(BYTES_MAX, self.bytes_max),
             number(DROPPED, self.dropped),
+            limit(KEYS_MAX, self.keys_max),
             self.last_writer.then(|| LAST_WRITER.to_owned()),
             self.linearizable.then(|| LINEARIZABLE.to_owned()),
             self.pending.then(|| PENDING.to_owned()),
             number(READ_QUORUM, quorum(self.read_quorum)),
+            limit(REQUESTS_PER_SECOND, self.requests_per_second),
             self.strict.then(|| STRICT.to_owned()),
+            limit(TTL_MAX, self.ttl_max_s),
             number(TTL, self.ttl_s),
             number(VALUE_BYTES_MAX, self.value_bytes_max),
             number(WRITE_QUORUM, quorum(self.write_quorum)),
@@ -158,7 +201,14 @@ impl FromStr for KeyspaceSettings {
                 let number = number(1, QUORUM_MAX)?;
                 NonZeroU32::new(number.try_into().ok()?)
             };
+            let quota = || {
+                let quota = number(1, u64::MAX).and_then(NonZeroU64::new);
+                quota.ok_or_else(|| wrong("a quota must be a number, at least 1"))
+            };
             match name {
+                BYTES_MAX => settings.bytes_max = Some(quota()?),
+                KEYS_MAX => settings.keys_max = Some(quota()?),
+                REQUESTS_PER_SECOND => settings.requests_per_second = Some(quota()?),
                 DROPPED => {
                     let version = number(1, u64::MAX);
                     settings.dropped =
@@ -180,6 +230,11 @@ impl FromStr for KeyspaceSettings {
                     let must = "`ttl-s` must be 5 to 315360000 (10 years)";
                     settings.ttl_s = Some(ttl_s.ok_or_else(|| wrong(must))?);
                 }
+                TTL_MAX => {
+                    let ttl_s = number(TTL_S_MIN, TTL_S_MAX).and_then(NonZeroU64::new);
+                    let must = "`ttl-max-s` must be 5 to 315360000 (10 years)";
+                    settings.ttl_max_s = Some(ttl_s.ok_or_else(|| wrong(must))?);
+                }
                 VALUE_BYTES_MAX => {
                     let bytes = number(1, VALUE_BYTES_LIMIT);
                     let must = "`value-bytes-max` must be 1 to 67108864 (64 MiB)";
@@ -187,7 +242,7 @@ impl FromStr for KeyspaceSettings {
                 }
                 _ => {
                     return Err(wrong(
-                        "known are `last-writer`, `linearizable`, `read-quorum`, `strict`, `ttl-s`, `value-bytes-max` and `write-quorum`",
+                        "known are `bytes-max`, `keys-max`, `last-writer`, `linearizable`, `read-quorum`, `requests-per-second`, `strict`, `ttl-max-s`, `ttl-s`, `value-bytes-max` and `write-quorum`",
                     ));
                 }
             }
@@ -206,15 +261,28 @@ impl ClusterSettings {
         });
         readable.collect()
     }
+
+    /// Returns whether a keyspace has a limit that it does not have `before`.
+    pub(crate) fn has_limits_beyond(&self, before: &Self) -> bool {
+        let (before, none) = (before.keyspaces(), KeyspaceSettings::default());
+        self.keyspaces().iter().any(|(name, settings)| {
+            let before = before.get(name).unwrap_or(&none);
+            settings.limits() != none.limits() && settings.limits() != before.limits()
+        })
+    }
 }
 
 const PREFIX: &str = "keyspace/";
+const BYTES_MAX: &str = "bytes-max";
 const DROPPED: &str = "dropped";
+const KEYS_MAX: &str = "keys-max";
 const LAST_WRITER: &str = "last-writer";
 const LINEARIZABLE: &str = "linearizable";
 const PENDING: &str = "pending";
 const READ_QUORUM: &str = "read-quorum";
+const REQUESTS_PER_SECOND: &str = "requests-per-second";
 const STRICT: &str = "strict";
+const TTL_MAX: &str = "ttl-max-s";
 const TTL: &str = "ttl-s";
 const VALUE_BYTES_MAX: &str = "value-bytes-max";
 const WRITE_QUORUM: &str = "write-quorum";

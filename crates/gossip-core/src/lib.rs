@@ -13,6 +13,7 @@ mod gossip;
 mod ids;
 mod keyspace_creation;
 mod keyspace_drops;
+mod keyspace_usage;
 mod keyspaces;
 mod message;
 mod node;
@@ -34,6 +35,7 @@ pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
 pub use gossip::{ClockCheck, Contact, Gossip, KnownNode, Outgoing};
 pub use ids::{format_ids, parse_ids};
 pub use keyspace_drops::KeyspaceDrops;
+pub use keyspace_usage::{KEY_USAGE, UsageReport};
 pub use keyspaces::KeyspaceSettings;
 pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,

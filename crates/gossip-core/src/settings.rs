@@ -260,17 +260,20 @@ pub enum Feature {
     Items,
     /// Keyspaces can be linearizable.
     Linearizable,
+    /// Keyspaces can have quotas and a longest ttl.
+    KeyspaceLimits,
 }
 
 impl Feature {
     /// All features of this release.
-    pub const ALL: [Feature; 6] = [
+    pub const ALL: [Feature; 7] = [
         Feature::NamedMessages,
         Feature::Replicas,
         Feature::Expiry,
         Feature::KeyspaceDrops,
         Feature::Items,
         Feature::Linearizable,
+        Feature::KeyspaceLimits,
     ];
 
     /// Returns the name in the record, which never changes.
@@ -282,6 +285,7 @@ impl Feature {
             Feature::Items => "items",
             Feature::Linearizable => "linearizable",
             Feature::KeyspaceDrops => "keyspace-drops",
+            Feature::KeyspaceLimits => "keyspace-limits",
         }
     }
 
@@ -293,7 +297,7 @@ impl Feature {
 
     /// Returns whether it is switched on or off. Otherwise a value of the setting uses it.
     fn is_switch(self) -> bool {
-        self != Feature::Replicas
+        !matches!(self, Feature::Replicas | Feature::KeyspaceLimits)
     }
 }
 
@@ -507,6 +511,7 @@ impl Gossip {
                 Feature::Expiry => ordered.keyspaces() != known.keyspaces(),
                 Feature::KeyspaceDrops => ordered.drops() != known.drops(),
                 Feature::Linearizable => ordered.pending_keyspaces() != known.pending_keyspaces(),
+                Feature::KeyspaceLimits => ordered.has_limits_beyond(&known),
                 _ => false,
             };
             if !begins && !needed {

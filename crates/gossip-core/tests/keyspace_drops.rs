@@ -6,7 +6,9 @@ mod support;
 
 use std::time::Instant;
 
-use dynamokv_gossip_core::{ClusterFacts, ClusterSettings, Error, Gossip, KeyspaceSettings};
+use dynamokv_gossip_core::{
+    ClusterFacts, ClusterSettings, Error, Gossip, KEY_FEATURES, KeyspaceSettings,
+};
 use dynamokv_ring::{Member, NodeId};
 use support::{exchange, machine};
 
@@ -176,4 +178,31 @@ fn a_node_remembers_the_latest_drops() {
     }
     let remembers = |number| node.has_purged(NodeId(1), &format!("k{number}"), number);
     assert!(remembers(99) && remembers(80) && !remembers(1));
+}
+
+#[test]
+fn a_longest_ttl_is_for_new_keyspaces_and_ends_with_a_drop() {
+    let order = |before: &ClusterSettings, value| before.changed(NodeId(1), [(SESSIONS, value)]);
+    let pending = order(&ClusterSettings::default(), Some("ttl-max-s=60")).unwrap();
+    assert_eq!(pending.pending_keyspaces(), ["sessions"]);
+    let open = pending.creation_finished(NodeId(1));
+    let kept = order(&open, Some("ttl-s=60")).unwrap();
+    assert_eq!(kept.get(SESSIONS), Some("ttl-max-s=60 ttl-s=60"));
+    for refused in [None, Some("ttl-max-s=30"), Some("ttl-s=61")] {
+        assert!(order(&open, refused).is_err(), "{refused:?}");
+    }
+    assert!(order(&open, Some(KeyspaceSettings::DROP)).is_ok());
+    let in_use = order(&ClusterSettings::default(), Some("strict")).unwrap();
+    assert!(order(&in_use, Some("ttl-max-s=60")).is_err());
+}
+
+#[test]
+fn a_member_that_cannot_read_a_quota_is_named() {
+    let mut nodes = members(0);
+    nodes[2].set_kv(KEY_FEATURES, "expiry").unwrap();
+    tell(&mut nodes, &[0, 1, 2]);
+    let refused = set(&mut nodes[0], SESSIONS, "keys-max=5").unwrap_err();
+    let (feature, node) = ("keyspace-limits", NodeId(3));
+    assert_eq!(refused, Error::FeatureUnknown { feature, node });
+    set(&mut nodes[0], SESSIONS, "strict").unwrap();
 }

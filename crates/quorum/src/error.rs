@@ -158,6 +158,30 @@ pub enum Error {
     /// A write to a linearizable key was interrupted. **Unknown**; read the key before retrying.
     #[error("unknown: the write was interrupted and may be applied; read before retrying")]
     Interrupted,
+    /// The write would take the keyspace above a quota. Nothing was done; delete keys, or raise it.
+    #[error(
+        "not applied: the keyspace would exceed its quota `{quota}` of {limit}; delete keys, or raise it with `dynamokv keyspace set`"
+    )]
+    QuotaReached {
+        /// `keys-max` or `bytes-max`.
+        quota: &'static str,
+        /// Its value.
+        limit: u64,
+    },
+    /// The keyspace gets more requests than its quota allows. Nothing was done; back off and retry.
+    #[error(
+        "not applied: the keyspace exceeds its quota `requests-per-second` of {limit}; back off and retry"
+    )]
+    RateLimited {
+        /// Requests a second, for all nodes together.
+        limit: u64,
+    },
+    /// The value would outlive the `ttl-max` of its keyspace. Nothing was done; correct the request.
+    #[error("ttl: values of this keyspace must expire within {limit_s} s, its `ttl-max`")]
+    TtlTooLong {
+        /// The longest ttl, in seconds.
+        limit_s: u64,
+    },
 }
 
 /// Why a replica did not carry out a request.
@@ -185,7 +209,7 @@ pub enum ErrorKind {
     /// The request is wrong and will never succeed. Nothing was done.
     Invalid,
     /// The state of the key does not allow it: too many or too large siblings. Read, merge, then
-    /// retry. Or its keyspace is being dropped.
+    /// retry. Or its keyspace is being dropped, or has reached a quota.
     Precondition,
     /// Not applied; retry later.
     NotApplied,
@@ -210,6 +234,7 @@ impl Error {
             | Self::ContextRequired
             | Self::NotLinearizable
             | Self::Linearizable { .. }
+            | Self::TtlTooLong { .. }
             | Self::IdempotencyKeyReused => ErrorKind::Invalid,
             Self::TooLate
             | Self::Unavailable { .. }
@@ -219,11 +244,12 @@ impl Error {
             | Self::KeyspacePending
             | Self::NoMajority { .. }
             | Self::Refused(_) => ErrorKind::NotApplied,
-            Self::ExpiryOff | Self::ItemsOff | Self::VersionDiffers { .. } => {
-                ErrorKind::Precondition
-            }
+            Self::ExpiryOff
+            | Self::ItemsOff
+            | Self::VersionDiffers { .. }
+            | Self::QuotaReached { .. } => ErrorKind::Precondition,
             Self::Unknown { .. } | Self::Interrupted => ErrorKind::Unknown,
-            Self::Overloaded { .. } => ErrorKind::Overloaded,
+            Self::Overloaded { .. } | Self::RateLimited { .. } => ErrorKind::Overloaded,
             #[cfg(feature = "storage")]
             Self::Storage(error) => storage_kind(error),
             Self::Relayed { kind, .. } => *kind,

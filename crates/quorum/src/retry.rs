@@ -47,11 +47,14 @@ mod tests {
             | Error::NotLinearizable
             | Error::Linearizable { .. }
             | Error::VersionDiffers { .. }
+            | Error::QuotaReached { .. }
+            | Error::TtlTooLong { .. }
             | Error::ItemsOff => Retry::Never,
             Error::TooLate
             | Error::Unavailable { .. }
             | Error::Unreadable { .. }
             | Error::Overloaded { .. }
+            | Error::RateLimited { .. }
             | Error::NotMember
             | Error::KeyspacePending
             | Error::NoMajority { .. }
@@ -176,6 +179,12 @@ mod tests {
                 answers: answers(),
             },
             Error::Overloaded { limit: 1 },
+            Error::RateLimited { limit: 1 },
+            Error::QuotaReached {
+                quota: "keys-max",
+                limit: 1,
+            },
+            Error::TtlTooLong { limit_s: 5 },
             Error::NotMember,
         ];
         errors.extend(refusals.map(Error::from));

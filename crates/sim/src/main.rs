@@ -14,6 +14,10 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use crate::sum::Sum;
 
+/// A run spends a fifth of its time in the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs the DynamoKV cluster in virtual time, from a seed, under faults, and checks what it promises.
 #[derive(Parser)]
 #[command(name = "sim")]

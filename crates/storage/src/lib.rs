@@ -16,6 +16,7 @@ mod store;
 mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod usage;
 mod value;
 
 pub use delta::{Delta, Incoming};
@@ -39,4 +40,5 @@ pub use store::{
     VerifyReport,
 };
 pub use sync::{Durability, SyncMode, SyncWait, WriteSeq};
+pub use usage::Usage;
 pub use value::{State, Value, decode_state, encode_state, keep_last_write, visible_values};

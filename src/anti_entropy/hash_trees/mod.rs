@@ -12,28 +12,13 @@ use dynamokv_antientropy::{HashTrees, Prefix, Rebuild, RebuildReport, SAVED_PART
 use dynamokv_coordinator::Membership;
 use dynamokv_handoff::{Backoff, RateLimiter};
 use dynamokv_ring::{Placement, TokenRange};
-use dynamokv_storage::{Batch, Change, ObjectStore, Observer, Opened, StateHash, StoreSnapshot};
+use dynamokv_storage::{Batch, ObjectStore, Opened, StoreSnapshot};
 use tokio::time::Instant;
 
 use crate::health::problems::Kind;
 use crate::health::retries::Retries;
 use crate::node::core::NodeCore;
 use crate::transport::Transport;
-
-/// Passes each change of the store to the hash trees.
-pub(crate) struct HashTreeUpdater(pub(crate) Arc<HashTrees>);
-
-impl Observer for HashTreeUpdater {
-    fn changed(&self, change: &Change) {
-        let hash = |state: Option<StateHash>| state.map(|state| state.0);
-        self.0
-            .change(change.token, hash(change.old), hash(change.new));
-    }
-
-    fn cleared(&self, range: TokenRange) {
-        self.0.clear(range);
-    }
-}
 
 /// The generation of the store that has saved the trees.
 const SAVED_BY: &str = "trees/saved-by";

@@ -12,6 +12,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::node::observers::Observers;
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -82,9 +83,8 @@ impl World {
             ..StoreOptions::new(1, 7)
         };
         let engine: Arc<dyn Engine> = Arc::new(disk.clone());
-        let store =
-            ObjectStore::open_observed(engine, options, HashTreeUpdater(Arc::clone(&trees)))
-                .unwrap();
+        let store = ObjectStore::open_observed(engine, options, Observers::new(Arc::clone(&trees)))
+            .unwrap();
         let loaded = load(&trees, &store);
         Self {
             disk,

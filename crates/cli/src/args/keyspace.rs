@@ -1,6 +1,6 @@
 //! Options of commands for keyspaces.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -36,6 +36,9 @@ pub(crate) struct KeyspaceArgs {
     /// Let values expire after this time, such as `30m`, unless a write says otherwise
     #[arg(long, value_name = "TIME", value_parser = time)]
     ttl: Option<Duration>,
+    /// Refuse values that would exist for longer, and so delete tombstones sooner; only a new, empty keyspace can choose
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    ttl_max: Option<Duration>,
     /// Number of replicas that must answer a read, unless it says otherwise
     #[arg(long, value_name = "NUMBER")]
     read_quorum: Option<NonZeroU32>,
@@ -51,6 +54,15 @@ pub(crate) struct KeyspaceArgs {
     /// Greatest value in bytes
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u64>,
+    /// Quota of keys and items
+    #[arg(long, value_name = "NUMBER")]
+    keys_max: Option<NonZeroU64>,
+    /// Quota of the bytes of all keys and values, in one copy
+    #[arg(long, value_name = "BYTES")]
+    bytes_max: Option<NonZeroU64>,
+    /// Quota of requests a second, for all nodes together
+    #[arg(long, value_name = "NUMBER")]
+    requests_per_second: Option<NonZeroU64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -71,6 +83,10 @@ impl KeyspaceArgs {
         settings.strict = self.strict;
         settings.last_writer = self.last_writer;
         settings.value_bytes_max = self.value_bytes_max;
+        settings.ttl_max_s = self.ttl_max.and_then(|ttl| NonZeroU64::new(ttl.as_secs()));
+        settings.keys_max = self.keys_max;
+        settings.bytes_max = self.bytes_max;
+        settings.requests_per_second = self.requests_per_second;
         settings
     }
 }

@@ -74,7 +74,7 @@ async fn change(admin: &Admin, args: &KeyspaceArgs, is_new: bool) -> Result<Sett
     Ok(answer)
 }
 
-/// Waits until a linearizable keyspace is open on all live members.
+/// Waits until a pending keyspace is open on all live members.
 async fn created(admin: &Admin, keyspace: &str) -> Result<SettingsResponse> {
     let began = Instant::now();
     let is_pending = |member: &Member| {
@@ -99,7 +99,7 @@ async fn created(admin: &Admin, keyspace: &str) -> Result<SettingsResponse> {
     }
     let answer = settings(admin).await?;
     if settings_of(&answer, &KeyspaceSettings::name_of(keyspace))
-        .is_some_and(|settings| settings.linearizable)
+        .is_some_and(|settings| settings.needs_new_keyspace())
     {
         return Ok(answer);
     }

@@ -2,11 +2,11 @@
 
 use std::fmt::Write as _;
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
 use dynamokv_rpc::pb::{Member, SettingsResponse};
 use serde::Serialize;
 
-use super::{bytes, names_of, span};
+use super::{bytes, counted, names_of, span};
 use crate::output::{Ink, Tone, View, lines};
 
 /// Keyspaces with settings of their own.
@@ -20,6 +20,7 @@ pub(crate) struct Keyspaces {
 struct Keyspace {
     name: String,
     ttl_s: Option<u64>,
+    ttl_max_s: Option<u64>,
     read_quorum: Option<u32>,
     write_quorum: Option<u32>,
     strict: bool,
@@ -28,6 +29,13 @@ struct Keyspace {
     /// Whether the keyspace is being created.
     pending: bool,
     value_bytes_max: Option<u64>,
+    keys_max: Option<u64>,
+    bytes_max: Option<u64>,
+    requests_per_second: Option<u64>,
+    /// Keys of one copy, if the keyspace has a quota of keys or bytes and the nodes have counted them.
+    keys: Option<u64>,
+    /// Their bytes.
+    bytes: Option<u64>,
     /// Number of the drop, if the keyspace is being dropped.
     dropped: Option<u64>,
     /// Members that the drop or the creation waits for.
@@ -41,9 +49,21 @@ impl Keyspaces {
     pub(crate) fn new(answer: SettingsResponse, members: &[Member]) -> Self {
         let shown = answer.settings.into_iter().filter_map(|setting| {
             let settings: KeyspaceSettings = setting.value.parse().ok()?;
+            let name = KeyspaceSettings::keyspace_of(&setting.name)?;
+            let reports = members
+                .iter()
+                .filter(|member| member.live)
+                .filter_map(|member| UsageReport::find(member.details.get(KEY_USAGE)?, name));
+            let (keys, bytes) = UsageReport::total(&reports.collect::<Vec<_>>()).unzip();
             Some(Keyspace {
-                name: KeyspaceSettings::keyspace_of(&setting.name)?.to_owned(),
+                name: name.to_owned(),
                 ttl_s: settings.ttl_s,
+                ttl_max_s: settings.ttl_max_s.map(Into::into),
+                keys_max: settings.keys_max.map(Into::into),
+                bytes_max: settings.bytes_max.map(Into::into),
+                requests_per_second: settings.requests_per_second.map(Into::into),
+                keys,
+                bytes,
                 read_quorum: settings.read_quorum.map(Into::into),
                 write_quorum: settings.write_quorum.map(Into::into),
                 strict: settings.strict,
@@ -63,6 +83,33 @@ impl Keyspaces {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.keyspaces.is_empty()
+    }
+}
+
+impl Keyspace {
+    /// Describes each limit, with what is used of it.
+    fn limits(&self) -> Vec<String> {
+        let quota = |used: Option<String>, limit: String| match used {
+            Some(used) => format!("{used} of {limit}"),
+            None => format!("at most {limit}"),
+        };
+        let limits = [
+            self.keys_max.map(|limit| {
+                let used = self.keys.map(|keys| keys.to_string());
+                quota(used, counted(limit, "key", "keys"))
+            }),
+            self.bytes_max
+                .map(|limit| quota(self.bytes.map(bytes), bytes(limit))),
+            self.requests_per_second.map(|limit| {
+                quota(
+                    None,
+                    counted(limit, "request a second", "requests a second"),
+                )
+            }),
+            self.ttl_max_s
+                .map(|ttl_s| format!("values expire within {}", span(ttl_s * 1_000))),
+        ];
+        limits.into_iter().flatten().collect()
     }
 }
 
@@ -104,7 +151,7 @@ impl View for Keyspaces {
             };
             table.add_row([
                 ink.cell(Tone::Plain, &keyspace.name),
-                match keyspace.ttl_s {
+                match keyspace.ttl_s.or(keyspace.ttl_max_s) {
                     Some(ttl_s) => ink.cell(Tone::Plain, span(ttl_s * 1_000)),
                     None => ink.cell(Tone::Dim, "never"),
                 },
@@ -120,6 +167,12 @@ impl View for Keyspaces {
         } else {
             lines(table)
         };
+        for keyspace in others {
+            let limits = keyspace.limits();
+            if !limits.is_empty() {
+                let _ = writeln!(text, "{}: {}", keyspace.name, limits.join(", "));
+            }
+        }
         for Keyspace {
             name,
             waits_for_names,

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dynamokv::gossip::{KEY_USAGE, UsageReport};
 use dynamokv_loadgen::{
     Action, ActionResult, Contexts, CpuUse, Distribution, FailureCount, FailureKind, Pace, Plan,
     Results, RunResult, ValueSize, Window, compare,
@@ -385,7 +386,10 @@ fn settings() -> ClusterSettings {
 
 fn keyspaces() -> Keyspaces {
     let known = [
-        ("carts", "read-quorum=3 strict"),
+        (
+            "carts",
+            "keys-max=1000000 read-quorum=3 requests-per-second=5000 strict",
+        ),
         ("orders-2019", "dropped=7"),
         ("sessions", "last-writer ttl-s=1800 value-bytes-max=65536"),
     ];
@@ -403,7 +407,10 @@ fn keyspaces() -> Keyspaces {
         settings: settings.into(),
         ..SettingsResponse::default()
     };
-    Keyspaces::new(answer, &members())
+    let mut members = members();
+    let usage = format!("carts {} 73120 9400000 0", UsageReport::WHOLE_RING);
+    members[0].details.insert(KEY_USAGE.to_owned(), usage);
+    Keyspaces::new(answer, &members)
 }
 
 fn dropped() -> DroppedKeyspace {

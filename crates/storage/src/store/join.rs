@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use super::index::Indexed;
 use super::write::Staged;
 use super::{Change, ObjectStore};
-use crate::Result;
 use crate::delta::{Incoming, is_all_of};
 use crate::engine::Batch;
 use crate::hash::StateHash;
 use crate::key::ObjectKey;
 use crate::sync::WriteSeq;
+use crate::{Result, Usage};
 
 /// Greatest number of keys in a batch, whose locks are held meanwhile.
 const TOGETHER: usize = 16;
@@ -36,6 +36,7 @@ struct StagedJoin {
     /// `None` if there is nothing to write.
     staged: Option<Staged>,
     change: Change,
+    growth: Usage,
     changed: bool,
     hash: StateHash,
     replaced_damaged: bool,
@@ -65,6 +66,7 @@ impl ObjectStore {
         markers(&mut batch);
         let seq = self.note_written(join.staged, self.write_some(batch))?;
         self.notify_observer(join.change);
+        self.notify_resized(key, join.growth);
         Ok(Joined {
             changed: join.changed,
             hash: join.hash,
@@ -110,8 +112,9 @@ impl ObjectStore {
         let mut joins = joins.collect::<Result<Vec<StagedJoin>>>()?;
         let staged = joins.iter_mut().filter_map(|join| join.staged.take());
         let seq = self.note_written(staged, self.write_some(batch))?;
-        for StagedJoin { change, .. } in joins {
-            self.notify_observer(change);
+        for ((key, _), join) in entries.iter().zip(&joins) {
+            self.notify_observer(join.change);
+            self.notify_resized(key, join.growth);
         }
         Ok(seq)
     }
@@ -139,6 +142,7 @@ impl ObjectStore {
             )
         });
         let indexed = Indexed::of(&stored.state);
+        let usage_before = Usage::of(key, &stored.state);
         let mut state = stored.state;
         let changed = state.join_ref(incoming.state);
         let (staged, hash) = match previous {
@@ -163,6 +167,7 @@ impl ObjectStore {
                 old: previous,
                 new: Some(hash),
             },
+            growth: Usage::of(key, &state) - usage_before,
             changed,
             hash,
             replaced_damaged,

@@ -59,7 +59,7 @@ use crate::key::ObjectKey;
 use crate::record;
 use crate::sync::{GroupCommit, SyncWait, WriteSeq};
 use crate::value::State;
-use crate::{Error, Result};
+use crate::{Error, Result, Usage};
 
 /// Versioned store of one node's replicas: a [`State`] for each [`ObjectKey`], changed under the
 /// key's lock.
@@ -442,6 +442,14 @@ impl ObjectStore {
             && change.old != change.new
         {
             observer.changed(&change);
+        }
+    }
+
+    fn notify_resized(&self, key: &ObjectKey, change: Usage) {
+        if let Some(observer) = &self.observer
+            && change != Usage::default()
+        {
+            observer.resized(key, change);
         }
     }
 

@@ -1,6 +1,6 @@
 use dynamokv_ring::{Token, TokenRange};
 
-use crate::hash::StateHash;
+use crate::{ObjectKey, StateHash, Usage};
 
 /// Is told about every change of a record when it becomes visible, for example to update hash
 /// trees.
@@ -14,6 +14,9 @@ pub trait Observer: Send + Sync + 'static {
 
     /// All records in `range` were deleted at once. No other change is in progress.
     fn cleared(&self, range: TokenRange);
+
+    /// A put or a join has changed the usage of a key. Records that are deleted are not reported.
+    fn resized(&self, _key: &ObjectKey, _change: Usage) {}
 }
 
 /// Change of one record.
@@ -34,5 +37,9 @@ impl<O: Observer> Observer for std::sync::Arc<O> {
 
     fn cleared(&self, range: TokenRange) {
         self.as_ref().cleared(range);
+    }
+
+    fn resized(&self, key: &ObjectKey, change: Usage) {
+        self.as_ref().resized(key, change);
     }
 }

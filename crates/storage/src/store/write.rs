@@ -17,7 +17,7 @@ use crate::planted::{self, Bug};
 use crate::record::{self, Encoded, Stamped};
 use crate::sync::WriteSeq;
 use crate::value::{State, Value};
-use crate::{Error, Result};
+use crate::{Error, Result, Usage};
 
 /// Greatest length of a value's content type in bytes.
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
@@ -115,6 +115,7 @@ impl ObjectStore {
 
         let previous = stored.hash(key);
         let indexed = Indexed::of(&stored.state);
+        let usage_before = Usage::of(key, &stored.state);
         let entries_before = stored.state.context().len();
         #[cfg(feature = "planted-bugs")]
         let mut lowest = (0..).map(dynamokv_vclock::Epoch);
@@ -170,6 +171,7 @@ impl ObjectStore {
             old: previous,
             new: Some(hash),
         });
+        self.notify_resized(key, Usage::of(key, &state) - usage_before);
         Ok(Applied {
             dot,
             delta,

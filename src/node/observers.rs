@@ -1,0 +1,38 @@
+//! Passes each change of the store to what is derived from it.
+
+use std::sync::Arc;
+
+use dynamokv_antientropy::HashTrees;
+use dynamokv_ring::TokenRange;
+use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
+
+use crate::quotas::Quotas;
+
+#[derive(Clone)]
+pub(crate) struct Observers {
+    pub(crate) trees: Arc<HashTrees>,
+    pub(crate) quotas: Arc<Quotas>,
+}
+
+impl Observers {
+    pub(crate) fn new(trees: Arc<HashTrees>) -> Self {
+        let quotas = Arc::default();
+        Self { trees, quotas }
+    }
+}
+
+impl Observer for Observers {
+    fn changed(&self, change: &Change) {
+        let hash = |state: Option<StateHash>| state.map(|state| state.0);
+        self.trees
+            .change(change.token, hash(change.old), hash(change.new));
+    }
+
+    fn cleared(&self, range: TokenRange) {
+        self.trees.clear(range);
+    }
+
+    fn resized(&self, key: &ObjectKey, change: Usage) {
+        self.quotas.resized(key, change);
+    }
+}

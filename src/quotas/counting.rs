@@ -1,0 +1,136 @@
+//! Counts the keys and bytes of owned partitions, once: after a start, for a new quota, and when a
+//! partition is gained. Each write keeps them up to date from then on.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_handoff::RateLimiter;
+use dynamokv_register::Slot;
+use dynamokv_ring::TokenRange;
+use dynamokv_storage::{Error, ObjectKey, ObjectStore, Usage};
+use prost::Message;
+use tokio::time::Instant;
+
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// Work that is done before the task yields. A record or partition counts as `OVERHEAD_BYTES` more.
+const STEP_BYTES: usize = 1 << 20;
+const OVERHEAD_BYTES: usize = 1 << 10;
+
+/// Brings the tallies in line with the partitions that this node owns. O(partitions), and O(data) of
+/// those that are new.
+pub(super) async fn count_owned<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
+    let (tallies, view) = (
+        core.features.quotas.tallies.load_full(),
+        core.cluster.view(),
+    );
+    if tallies.is_empty() {
+        return Ok(());
+    }
+    let mut missing = Vec::new();
+    for id in view.current.partition_ids() {
+        let range = view.current.range_of(id);
+        let counts = view.current.owns(core.me, id) && !view.forgotten.contains(&id);
+        for tally in tallies.values() {
+            let mut tally = tally.lock();
+            if !counts {
+                tally.remove(range);
+            } else if !tally.has(range) {
+                tally.set_complete(false);
+                missing.push(range);
+            }
+        }
+    }
+    missing.dedup();
+    let mut reader = Reader {
+        store: &core.store,
+        pace: RateLimiter::new(core.config.exchange_bytes_per_second),
+        step_bytes: 0,
+    };
+    for range in missing {
+        let usage = reader.count(range).await?;
+        for (name, tally) in tallies.iter() {
+            let mut tally = tally.lock();
+            if !tally.has(range) {
+                tally.insert(range, usage.get(name).copied().unwrap_or_default());
+            }
+        }
+    }
+    for tally in tallies.values() {
+        tally.lock().set_complete(true);
+    }
+    Ok(())
+}
+
+/// Reads partitions in steps, at a limited rate.
+struct Reader<'a> {
+    store: &'a ObjectStore,
+    pace: RateLimiter,
+    step_bytes: usize,
+}
+
+impl Reader<'_> {
+    /// Returns the usage by keyspace. It misses what is written meanwhile to keys that were read.
+    async fn count(&mut self, range: TokenRange) -> Result<BTreeMap<String, Usage>, Error> {
+        let mut sums = BTreeMap::<String, Usage>::new();
+        self.step_bytes += OVERHEAD_BYTES;
+        for linearizable in [false, true] {
+            let mut after = None;
+            loop {
+                self.pause_after_step().await;
+                let from = after.take();
+                let visit = |key: ObjectKey, usage, bytes| {
+                    *sums.entry(key.keyspace().to_string()).or_default() += usage;
+                    self.step_bytes += bytes + OVERHEAD_BYTES;
+                    if self.step_bytes < STEP_BYTES {
+                        return ControlFlow::Continue(());
+                    }
+                    after = Some(key);
+                    ControlFlow::Break(())
+                };
+                walk(self.store, linearizable, range, from.as_ref(), visit)?;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(sums)
+    }
+
+    async fn pause_after_step(&mut self) {
+        if self.step_bytes >= STEP_BYTES {
+            let now = Instant::now().into_std();
+            let bytes = std::mem::take(&mut self.step_bytes);
+            self.pace.reserve(bytes as u64, now);
+            tokio::time::sleep_until(self.pace.free_at(now).into()).await;
+        }
+    }
+}
+
+/// Visits the linearizable or the ordinary keys of a range, each with its usage and the bytes of its
+/// record.
+pub(crate) fn walk(
+    store: &ObjectStore,
+    linearizable: bool,
+    range: TokenRange,
+    after: Option<&ObjectKey>,
+    mut visit: impl FnMut(ObjectKey, Usage, usize) -> ControlFlow<()>,
+) -> Result<(), Error> {
+    if !linearizable {
+        return store.snapshot().walk_after(range, after, |record| {
+            let usage = Usage::of(&record.key, &record.state);
+            visit(record.key, usage, record.bytes)
+        });
+    }
+    let walked = store.walk_registers([range], after, |key, record| {
+        let bytes = key.key().len() + record.len();
+        let body = Slot::decode(record)
+            .ok()
+            .and_then(|slot| slot.register.body);
+        let usage = Usage::of_values(&key, body);
+        visit(key, usage, bytes)
+    });
+    walked.map(|_| ())
+}

@@ -1,0 +1,169 @@
+//! Quotas of keyspaces: keys, bytes, and requests a second.
+//!
+//! No request waits for another node. Each node counts what it stores ([`counting`], [`tally`]) and
+//! what it is asked ([`rate`]), gossips that, and decides from its own numbers and the reported ones.
+
+pub(crate) mod counting;
+mod rate;
+mod tally;
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use dynamokv_coordinator::{Error, Membership};
+use dynamokv_gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
+use dynamokv_storage::{Keyspace, ObjectKey, Usage};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use self::rate::Rate;
+use self::tally::Tally;
+use crate::node::core::NodeCore;
+use crate::transport::Transport;
+
+/// The meters of the keyspaces that have a quota.
+#[derive(Debug, Default)]
+pub(crate) struct Quotas {
+    tallies: ArcSwap<BTreeMap<String, Arc<Mutex<Tally>>>>,
+    rates: ArcSwap<BTreeMap<String, Arc<Mutex<Rate>>>>,
+    /// Wake the two tasks after a change of the settings.
+    count_now: Notify,
+    report_now: Notify,
+}
+
+impl Quotas {
+    /// Keeps the meters that the settings still need, and adds the missing ones.
+    pub(crate) fn apply(&self, keyspaces: &BTreeMap<String, KeyspaceSettings>) {
+        let (known_tallies, known_rates) = (self.tallies.load(), self.rates.load());
+        let (mut tallies, mut rates) = (BTreeMap::new(), BTreeMap::new());
+        for (name, settings) in keyspaces {
+            if settings.keys_max.or(settings.bytes_max).is_some() {
+                let known = known_tallies.get(name).cloned();
+                tallies.insert(name.clone(), known.unwrap_or_default());
+            }
+            if let Some(limit) = settings.requests_per_second {
+                let known = known_rates.get(name).cloned();
+                let known = known.filter(|rate| rate.lock().limit() == limit);
+                let new = || Arc::new(Mutex::new(Rate::new(limit, Instant::now())));
+                rates.insert(name.clone(), known.unwrap_or_else(new));
+            }
+        }
+        self.tallies.store(Arc::new(tallies));
+        self.rates.store(Arc::new(rates));
+        self.count_now.notify_one();
+        self.report_now.notify_one();
+    }
+
+    /// Notes that the stored data of a key has grown or shrunk.
+    pub(crate) fn resized(&self, key: &ObjectKey, change: Usage) {
+        if let Some(tally) = self.tallies.load().get(key.keyspace().as_str()) {
+            tally.lock().change(key.token(), change);
+        }
+    }
+
+    /// Counts a request of a client.
+    ///
+    /// # Errors
+    /// [`Error::RateLimited`]
+    pub(crate) fn admit(&self, settings: &KeyspaceSettings, name: &Keyspace) -> Result<(), Error> {
+        let Some(limit) = settings.requests_per_second.map(NonZeroU64::get) else {
+            return Ok(());
+        };
+        match self.rates.load().get(name.as_str()) {
+            Some(rate) if !rate.lock().take(Instant::now()) => Err(Error::RateLimited { limit }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks whether a keyspace may grow by so much. What does not grow is always allowed.
+    ///
+    /// # Errors
+    /// [`Error::QuotaReached`]
+    pub(crate) fn check_room(
+        &self,
+        settings: &KeyspaceSettings,
+        name: &Keyspace,
+        growth: Usage,
+    ) -> Result<(), Error> {
+        let tallies = self.tallies.load();
+        let Some(tally) = tallies.get(name.as_str()) else {
+            return Ok(());
+        };
+        let after = tally.lock().estimate() + growth;
+        for (quota, limit, growth, after) in [
+            ("keys-max", settings.keys_max, growth.keys, after.keys),
+            ("bytes-max", settings.bytes_max, growth.bytes, after.bytes),
+        ] {
+            let limit = limit.map_or(u64::MAX, NonZeroU64::get);
+            if growth > 0 && u64::try_from(after).is_ok_and(|after| after > limit) {
+                return Err(Error::QuotaReached { quota, limit });
+            }
+        }
+        Ok(())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.tallies.load().is_empty() && self.rates.load().is_empty()
+    }
+
+    /// Waits for the next round of a task. Without quotas there is none.
+    async fn next_round<T>(&self, core: &NodeCore<T>, wake: &Notify) {
+        tokio::select! {
+            biased;
+            () = wake.notified() => {}
+            () = tokio::time::sleep(core.config.gossip_interval()), if !self.is_empty() => {}
+        }
+    }
+}
+
+/// Counts and reports for as long as the node runs.
+pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+    let quotas = &core.features.quotas;
+    let count = async {
+        loop {
+            if let Err(error) = counting::count_owned(&core).await {
+                tracing::warn!(%error, "usage of keyspaces not counted");
+            }
+            quotas.next_round(&core, &quotas.count_now).await;
+        }
+    };
+    let report = async {
+        loop {
+            exchange_reports(&core);
+            quotas.next_round(&core, &quotas.report_now).await;
+        }
+    };
+    tokio::join!(biased; count, report);
+}
+
+/// Gives the meters what the other live members report, and gossips this node's reports.
+fn exchange_reports<T: Transport>(core: &NodeCore<T>) {
+    let (quotas, gossip) = (&core.features.quotas, core.cluster.gossip());
+    let view = core.cluster.view();
+    let others = |keyspace: &str| -> Vec<UsageReport> {
+        gossip.with(|gossip| {
+            let others = view.live.iter().filter(|node| **node != core.me);
+            let texts = others.filter_map(|node| gossip.kv(*node, KEY_USAGE));
+            texts
+                .filter_map(|text| UsageReport::find(text, keyspace))
+                .collect()
+        })
+    };
+    let mut own = BTreeMap::new();
+    for (name, tally) in quotas.tallies.load().iter() {
+        let others = others(name);
+        own.insert(name.clone(), tally.lock().next_round(others));
+    }
+    for (name, rate) in quotas.rates.load().iter() {
+        let others = others(name);
+        let report: &mut UsageReport = own.entry(name.clone()).or_default();
+        report.requests = rate.lock().next_round(&others, Instant::now());
+    }
+    let own = UsageReport::format_all(&own);
+    if let Err(error) = gossip.with(|gossip| gossip.set_kv(KEY_USAGE, own)) {
+        tracing::warn!(%error, "usage of keyspaces not gossiped");
+    }
+}

@@ -1,0 +1,120 @@
+//! This node's part of the requests a second that a keyspace allows: a token bucket.
+
+use std::num::NonZeroU64;
+
+use dynamokv_gossip::UsageReport;
+use tokio::time::Instant;
+
+#[derive(Debug)]
+pub(super) struct Rate {
+    limit: NonZeroU64,
+    /// Tokens a second. The bucket holds those of one second, and one at least.
+    allowance: f64,
+    tokens: f64,
+    filled_at: Instant,
+    /// Requests since the last round, the refused ones too.
+    asked: u64,
+    asked_since: Instant,
+}
+
+impl Rate {
+    /// `limit` is that of the whole cluster.
+    pub(super) fn new(limit: NonZeroU64, now: Instant) -> Self {
+        Self {
+            limit,
+            allowance: limit.get() as f64,
+            tokens: limit.get() as f64,
+            filled_at: now,
+            asked: 0,
+            asked_since: now,
+        }
+    }
+
+    pub(super) fn limit(&self) -> NonZeroU64 {
+        self.limit
+    }
+
+    /// Returns whether a request is accepted.
+    pub(super) fn take(&mut self, now: Instant) -> bool {
+        let elapsed = now.saturating_duration_since(self.filled_at);
+        let tokens = self.tokens + elapsed.as_secs_f64() * self.allowance;
+        self.tokens = tokens.min(self.allowance.max(1.0));
+        self.filled_at = self.filled_at.max(now);
+        self.asked += 1;
+        let is_accepted = self.tokens >= 1.0;
+        self.tokens -= f64::from(is_accepted);
+        is_accepted
+    }
+
+    /// Takes this node's part anew, and returns the requests a second since the last round. More
+    /// than the limit would tell the others nothing, and change the report in every round.
+    pub(super) fn next_round(&mut self, others: &[UsageReport], now: Instant) -> u64 {
+        self.allowance = UsageReport::allowance(self.limit.get(), others);
+        let elapsed = now.saturating_duration_since(self.asked_since);
+        self.asked_since = now;
+        let demand = std::mem::take(&mut self.asked) as f64 / elapsed.as_secs_f64();
+        (demand.round() as u64).min(self.limit.get())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Returns the requests that nodes with these steady loads accept in seconds 10 to 20. Reports
+    /// take two rounds to arrive.
+    fn accepted(limit: u64, loads: &[u64]) -> u64 {
+        let start = Instant::now();
+        let limit = NonZeroU64::new(limit).unwrap();
+        let mut rates: Vec<Rate> = loads.iter().map(|_| Rate::new(limit, start)).collect();
+        let mut rounds = vec![vec![UsageReport::default(); loads.len()]; 2];
+        let mut accepted = 0;
+        for second in 0..20 {
+            let began = start + Duration::from_secs(second);
+            let mut reports = Vec::new();
+            for (me, (rate, load)) in rates.iter_mut().zip(loads).enumerate() {
+                for nth in 0..*load {
+                    let is_accepted =
+                        rate.take(began + Duration::from_micros(nth * 1_000_000 / load));
+                    accepted += u64::from(is_accepted && second >= 10);
+                }
+                let mut others = rounds[second as usize].clone();
+                others.remove(me);
+                reports.push(UsageReport {
+                    requests: rate.next_round(&others, began + Duration::from_secs(1)),
+                    ..UsageReport::default()
+                });
+            }
+            rounds.push(reports);
+        }
+        accepted
+    }
+
+    #[test]
+    fn the_cluster_keeps_the_limit_however_the_load_is_spread() {
+        for loads in [
+            &[5_000, 0, 0][..],
+            &[2_000, 2_000, 2_000],
+            &[3_000, 100, 10, 0, 700],
+            &[20; 100],
+        ] {
+            let accepted = accepted(1_000, loads);
+            assert!(
+                (9_900..=10_100).contains(&accepted),
+                "{accepted}: {loads:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_load_below_the_limit_is_never_refused() {
+        assert_eq!(accepted(1_000, &[900, 50, 0]), 9_500);
+    }
+
+    #[test]
+    fn a_limit_below_the_number_of_nodes_is_kept() {
+        assert!((18..=22).contains(&accepted(2, &[100; 5])));
+    }
+}

@@ -1,0 +1,186 @@
+//! Estimates the keys and bytes of a keyspace in the whole cluster.
+//!
+//! The reports of the members are exact, but seconds old. This node's own partitions are up to date,
+//! but only a sample. So the sample is scaled to the ring, and corrected by as much as the reports
+//! lie outside of all its recent values.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use dynamokv_gossip::UsageReport;
+use dynamokv_ring::{Token, TokenRange};
+use dynamokv_storage::Usage;
+
+/// Rounds that the reports may be behind.
+const ROUNDS_BEHIND: usize = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// The counted partitions by their last token, each with its first one.
+    partitions: BTreeMap<Token, (Token, Usage)>,
+    sum: Usage,
+    /// Their part of the ring, as in a report.
+    share: u64,
+    /// Whether all owned partitions are counted. Fewer may be a poor sample.
+    is_complete: bool,
+    /// The sample in the last rounds.
+    recent: VecDeque<Usage>,
+    /// The total of all reports in the last round.
+    reported: Option<Usage>,
+}
+
+impl Tally {
+    pub(super) fn has(&self, partition: TokenRange) -> bool {
+        self.partitions.contains_key(&partition.last)
+    }
+
+    /// Adds a partition that was missing.
+    pub(super) fn insert(&mut self, partition: TokenRange, usage: Usage) {
+        self.partitions
+            .insert(partition.last, (partition.first, usage));
+        self.sum += usage;
+        self.share += share_of(partition);
+    }
+
+    pub(super) fn remove(&mut self, partition: TokenRange) {
+        if let Some((_, usage)) = self.partitions.remove(&partition.last) {
+            self.sum -= usage;
+            self.share -= share_of(partition);
+            self.set_complete(false);
+        }
+    }
+
+    pub(super) fn set_complete(&mut self, is_complete: bool) {
+        if self.is_complete != is_complete {
+            self.is_complete = is_complete;
+            self.recent = [self.sample()].into();
+        }
+    }
+
+    /// Applies the change of a key. Partitions that are not counted get it when they are.
+    pub(super) fn change(&mut self, token: Token, change: Usage) {
+        if let Some((_, (first, usage))) = self.partitions.range_mut(token..).next()
+            && *first <= token
+        {
+            *usage += change;
+            self.sum += change;
+        }
+    }
+
+    /// Takes the reports of the other members, and returns that of this node.
+    pub(super) fn next_round(&mut self, mut reports: Vec<UsageReport>) -> UsageReport {
+        reports.push(self.report());
+        self.reported = total(&reports);
+        self.recent.push_front(self.sample());
+        self.recent.truncate(ROUNDS_BEHIND);
+        self.report()
+    }
+
+    /// Returns the usage of one copy of the keyspace.
+    pub(super) fn estimate(&self) -> Usage {
+        let Some(reported) = self.reported else {
+            return self.sample();
+        };
+        let correction = |of: fn(&Usage) -> i64| {
+            let (recent, reported) = (|| self.recent.iter().map(of), of(&reported));
+            reported - reported.clamp(recent().min().unwrap_or(0), recent().max().unwrap_or(0))
+        };
+        self.sample()
+            + Usage {
+                keys: correction(|usage| usage.keys),
+                bytes: correction(|usage| usage.bytes),
+            }
+    }
+
+    fn sample(&self) -> Usage {
+        let sample = total(&[self.report()]).filter(|_| self.is_complete);
+        sample.unwrap_or_default()
+    }
+
+    fn report(&self) -> UsageReport {
+        UsageReport {
+            share: self.share,
+            keys: self.sum.keys.try_into().unwrap_or(0),
+            bytes: self.sum.bytes.try_into().unwrap_or(0),
+            requests: 0,
+        }
+    }
+}
+
+fn total(reports: &[UsageReport]) -> Option<Usage> {
+    // Far from an overflow, whatever a report says.
+    let bounded = |number: u64| number.min(1 << 60) as i64;
+    UsageReport::total(reports).map(|(keys, bytes)| Usage {
+        keys: bounded(keys),
+        bytes: bounded(bytes),
+    })
+}
+
+fn share_of(partition: TokenRange) -> u64 {
+    let tokens_a_share = u64::MAX / UsageReport::WHOLE_RING + 1;
+    (partition.last.0 - partition.first.0) / tokens_a_share + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOWER: TokenRange = TokenRange {
+        first: Token(0),
+        last: Token(u64::MAX / 2),
+    };
+    const UPPER: TokenRange = TokenRange {
+        first: Token(u64::MAX / 2 + 1),
+        last: Token(u64::MAX),
+    };
+
+    fn keys(keys: i64) -> Usage {
+        Usage { keys, bytes: 0 }
+    }
+
+    fn other(keys: u64) -> Vec<UsageReport> {
+        vec![UsageReport {
+            share: UsageReport::WHOLE_RING / 2,
+            keys,
+            ..UsageReport::default()
+        }]
+    }
+
+    fn of_upper_half(count: i64) -> Tally {
+        let mut tally = Tally::default();
+        tally.insert(UPPER, keys(count));
+        tally.set_complete(true);
+        tally
+    }
+
+    #[test]
+    fn growth_counts_before_it_is_reported() {
+        let mut tally = of_upper_half(0);
+        for round in 1..=10 {
+            tally.change(UPPER.first, keys(100));
+            tally.change(LOWER.last, keys(7));
+            assert_eq!(tally.estimate(), keys(round * 200));
+            tally.next_round(other((round as u64).saturating_sub(2) * 100));
+            assert_eq!(tally.estimate(), keys(round * 200));
+        }
+    }
+
+    #[test]
+    fn reports_correct_a_sample_that_misleads() {
+        for (own, others) in [(1_000, 0), (0, 1_000)] {
+            let mut tally = of_upper_half(own);
+            tally.next_round(other(others));
+            assert_eq!(tally.estimate(), keys(1_000));
+        }
+    }
+
+    #[test]
+    fn only_reports_count_while_partitions_are_missing() {
+        let mut tally = of_upper_half(300);
+        tally.insert(LOWER, keys(100));
+        tally.remove(UPPER);
+        assert_eq!(tally.next_round(other(300)).keys, 100);
+        assert_eq!(tally.estimate(), keys(400));
+        tally.set_complete(true);
+        assert_eq!(tally.estimate(), keys(400));
+    }
+}

@@ -1,0 +1,174 @@
+//! A keyspace keeps its quotas, through whichever nodes it is used.
+
+use std::time::{Duration, Instant};
+
+use dynamokv::gossip::{KEY_USAGE, UsageReport};
+use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest};
+use futures_util::future::join_all;
+use tonic::{Code, Status};
+
+use crate::support::{Client, TestNode, cluster, eventually, grow, set_keyspace};
+
+const KEYSPACE: &str = "limited";
+
+fn put(key: &str, bytes: usize) -> PutRequest {
+    PutRequest {
+        keyspace: KEYSPACE.to_owned(),
+        key: key.to_owned().into(),
+        value: vec![b'v'; bytes].into(),
+        ..PutRequest::default()
+    }
+}
+
+fn assert_reached(refused: &Status, quota: &str) {
+    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+    assert!(refused.message().contains(quota), "{refused}");
+}
+
+/// Waits until every node reports, each knows that, and the reports give these keys and bytes.
+async fn await_usage(nodes: &[TestNode], expected: (u64, u64)) {
+    for node in nodes {
+        eventually(&format!("the usage is {expected:?}"), async || {
+            let members = node.client().members().await;
+            let texts = members.iter().filter_map(|of| of.details.get(KEY_USAGE));
+            let reports = texts.filter_map(|text| UsageReport::find(text, KEYSPACE));
+            let reports: Vec<UsageReport> = reports.collect();
+            let copies = reports.iter().map(|report| report.share).sum::<u64>();
+            copies == 3 * UsageReport::WHOLE_RING && UsageReport::total(&reports) == Some(expected)
+        })
+        .await;
+    }
+}
+
+/// Writes new keys of 8 bytes with values of 92, until each writer was refused 50 times in a row.
+/// Returns their number, and the last refusal.
+async fn fill(nodes: &[TestNode]) -> (u64, Status) {
+    let writers = nodes.iter().enumerate().map(async |(writer, node)| {
+        let (client, mut written, mut refusals) = (node.client(), 0, Vec::new());
+        while refusals.len() < 50 {
+            let key = format!("{writer}-{written:06}");
+            match client.put_request(put(&key, 92)).await {
+                Ok(_) => (written, refusals) = (written + 1, Vec::new()),
+                Err(status) => {
+                    refusals.push(status);
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            }
+        }
+        (written, refusals.pop().unwrap())
+    });
+    let mut ends = join_all(writers).await;
+    (ends.iter().map(|end| end.0).sum(), ends.remove(0).1)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_and_bytes_stop_within_five_percent_of_their_quota() {
+    for (settings, quota) in [
+        ("keys-max=1000", "`keys-max` of 1000"),
+        ("bytes-max=100000", "`bytes-max` of 100000"),
+        ("keys-max=1000 linearizable", "`keys-max` of 1000"),
+    ] {
+        let nodes = cluster(5).await;
+        set_keyspace(&nodes, KEYSPACE, settings).await;
+        let (keys, refused) = fill(&nodes).await;
+        assert!((950..=1_050).contains(&keys), "{keys} keys: {settings}");
+        assert_reached(&refused, quota);
+        await_usage(&nodes, (keys, keys * 100)).await;
+        nodes[0].client().put("other", "v", b"").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_keyspace_takes_writes_that_do_not_grow_and_deletes_make_room() {
+    for kind in ["", " linearizable"] {
+        let nodes = cluster(3).await;
+        let settings = format!("bytes-max=20 keys-max=2{kind}");
+        set_keyspace(&nodes, KEYSPACE, &settings).await;
+        let client = nodes[0].client();
+        let context = client.put_request(put("a", 9)).await.unwrap().context;
+        client.put_request(put("b", 4)).await.unwrap();
+        await_usage(&nodes, (2, 15)).await;
+        let refused = client.put_request(put("c", 1)).await.unwrap_err();
+        assert_reached(&refused, "keys-max");
+
+        let replace = |bytes| PutRequest {
+            context: context.clone(),
+            ..put("a", bytes)
+        };
+        let refused = client.put_request(replace(15)).await.unwrap_err();
+        assert_reached(&refused, "bytes-max");
+        let context = client.put_request(replace(14)).await.unwrap().context;
+        await_usage(&nodes, (2, 20)).await;
+
+        let delete = DeleteRequest {
+            keyspace: KEYSPACE.to_owned(),
+            key: "a".into(),
+            context,
+            ..DeleteRequest::default()
+        };
+        client.delete_request(delete).await.unwrap();
+        await_usage(&nodes, (1, 5)).await;
+        eventually("there is room", async || {
+            client.put_request(put("c", 1)).await.is_ok()
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_count_that_are_older_than_the_quota_a_start_or_a_member() {
+    let mut nodes = cluster(3).await;
+    let client = nodes[0].client();
+    for number in 100..300 {
+        let request = put(&number.to_string(), 10_000);
+        client.put_request(request).await.unwrap();
+    }
+    let usage = (200, 200 * 10_003);
+    set_keyspace(&nodes, KEYSPACE, "keys-max=100").await;
+    await_usage(&nodes, usage).await;
+    nodes[1].kill().await;
+    nodes[1].restart().await.unwrap();
+    grow(&mut nodes, 4).await;
+    await_usage(&nodes, usage).await;
+    for node in &nodes {
+        let refused = node.client().put_request(put("new", 1)).await;
+        assert_reached(&refused.unwrap_err(), "keys-max");
+    }
+    set_keyspace(&nodes, KEYSPACE, "keys-max=201").await;
+    client.put_request(put("new", 1)).await.unwrap();
+}
+
+/// Reads without a pause, and returns how many reads were accepted from `from` until `until`.
+async fn read_steadily(client: Client, from: Instant, until: Instant) -> u32 {
+    let mut accepted = 0;
+    while Instant::now() < until {
+        let request = GetRequest {
+            keyspace: KEYSPACE.to_owned(),
+            key: "k".into(),
+            ..GetRequest::default()
+        };
+        match client.get_request(request).await {
+            Ok(_) => accepted += u32::from(Instant::now() >= from),
+            Err(refused) => {
+                assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+                assert!(refused.message().contains("`requests-per-second` of 40"));
+            }
+        }
+    }
+    accepted
+}
+
+/// The unit tests of the token bucket have the 5 %, in virtual time. Here a busy machine must not
+/// matter: each node alone would accept 200 reads.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_nodes_share_one_limit_of_requests() {
+    let nodes = cluster(3).await;
+    set_keyspace(&nodes, KEYSPACE, "requests-per-second=40").await;
+    let from = Instant::now() + Duration::from_secs(2);
+    let until = from + Duration::from_secs(5);
+    let readers = nodes
+        .iter()
+        .map(|node| read_steadily(node.client(), from, until));
+    let accepted: u32 = join_all(readers).await.into_iter().sum();
+    assert!((100..400).contains(&accepted), "{accepted}");
+}
