@@ -1,8 +1,9 @@
-//! The engine `log` beside other embedded engines in Rust, without the store that a node keeps on
+//! The engine `log` beside other embedded engines, without the store that a node keeps on
 //! them: values of 1 KiB under keys in random order. Prints a table in Markdown. Nothing else should
 //! run meanwhile.
 //!
-//! `cargo run --release -p dynamokv-benches --features engines --example engines`
+//! `cargo run --release -p dynamokv-benches --features engines --example engines`; with
+//! `--features rocksdb` that engine is measured too.
 #![allow(missing_docs)]
 
 mod peers;

@@ -30,6 +30,12 @@ pub(crate) const ALL: &[(&str, Open)] = &[
         let engine = LogEngine::open(folder, Family::CLUSTER, &LogOptions::default())?;
         Ok(Box::new(Ours(engine)))
     }),
+    #[cfg(feature = "rocksdb")]
+    ("RocksDB", |folder| {
+        use dynamokv_storage::{RocksEngine, RocksOptions};
+        let engine = RocksEngine::open(folder, Family::CLUSTER, &RocksOptions::default())?;
+        Ok(Box::new(Ours(engine)))
+    }),
     ("fjall", |folder| Ok(Box::new(Fjall::open(folder)?))),
     ("redb", |folder| {
         Ok(Box::new(Database::create(folder.join("redb"))?))

@@ -74,16 +74,6 @@ impl KeyspaceSettings {
         self.linearizable || self.ttl_max_s.is_some()
     }
 
-    /// Returns the settings that members without [`Feature::KeyspaceLimits`] cannot read.
-    fn limits(&self) -> [Option<NonZeroU64>; 4] {
-        [
-            self.bytes_max,
-            self.keys_max,
-            self.requests_per_second,
-            self.ttl_max_s,
-        ]
-    }
-
     /// Returns the settings that an order makes of those `before`; `None` stands for no settings.
     /// The error says why the order is refused.
     pub(crate) fn ordered(
@@ -148,6 +138,15 @@ impl KeyspaceSettings {
         if self.linearizable && !cluster.is_on(Feature::Linearizable) {
             return Some(
                 "this kind of keyspace needs `linearizable=on`, which `dynamokv settings` shows with the members that prevent it",
+            );
+        }
+        let quota = self
+            .bytes_max
+            .or(self.keys_max)
+            .or(self.requests_per_second);
+        if quota.or(self.ttl_max_s).is_some() && !cluster.is_on(Feature::KeyspaceLimits) {
+            return Some(
+                "quotas and `ttl-max-s` need `keyspace-limits=on`, which `dynamokv settings` shows with the members that prevent it",
             );
         }
         let expires = self.ttl_s.is_some() || self.ttl_max_s.is_some();
@@ -260,15 +259,6 @@ impl ClusterSettings {
             Some((keyspace.to_owned(), value.parse().ok()?))
         });
         readable.collect()
-    }
-
-    /// Returns whether a keyspace has a limit that it does not have `before`.
-    pub(crate) fn has_limits_beyond(&self, before: &Self) -> bool {
-        let (before, none) = (before.keyspaces(), KeyspaceSettings::default());
-        self.keyspaces().iter().any(|(name, settings)| {
-            let before = before.get(name).unwrap_or(&none);
-            settings.limits() != none.limits() && settings.limits() != before.limits()
-        })
     }
 }
 

@@ -297,7 +297,7 @@ impl Feature {
 
     /// Returns whether it is switched on or off. Otherwise a value of the setting uses it.
     fn is_switch(self) -> bool {
-        !matches!(self, Feature::Replicas | Feature::KeyspaceLimits)
+        self != Feature::Replicas
     }
 }
 
@@ -316,7 +316,7 @@ pub struct Definition {
 
 impl Definition {
     /// All settings of this release, sorted by name.
-    pub const ALL: [Definition; 7] = [
+    pub const ALL: [Definition; 8] = [
         Definition {
             name: "expiry",
             feature: Some(Feature::Expiry),
@@ -340,6 +340,12 @@ impl Definition {
             feature: Some(Feature::KeyspaceDrops),
             default: OFF,
             meaning: "on: keyspaces can be dropped; switched on by itself as soon as all members support it",
+        },
+        Definition {
+            name: "keyspace-limits",
+            feature: Some(Feature::KeyspaceLimits),
+            default: OFF,
+            meaning: "on: keyspaces can have quotas and a longest ttl; switched on by itself as soon as all members support it",
         },
         Definition {
             name: "linearizable",
@@ -511,7 +517,6 @@ impl Gossip {
                 Feature::Expiry => ordered.keyspaces() != known.keyspaces(),
                 Feature::KeyspaceDrops => ordered.drops() != known.drops(),
                 Feature::Linearizable => ordered.pending_keyspaces() != known.pending_keyspaces(),
-                Feature::KeyspaceLimits => ordered.has_limits_beyond(&known),
                 _ => false,
             };
             if !begins && !needed {

@@ -122,6 +122,7 @@ fn a_feature_is_switched_on_once_all_members_support_it() {
         Feature::KeyspaceDrops,
         Feature::Items,
         Feature::Linearizable,
+        Feature::KeyspaceLimits,
     ];
     let known = |cluster: &Cluster| cluster.all(|node| node.features_to_come() == coming);
     cluster.run_until(SECOND * 100, known).expect("all know it");

@@ -4,8 +4,8 @@
 use dynamokv_antientropy::SubtreeHash;
 use dynamokv_ring::Token;
 use dynamokv_storage::{
-    Engine, Failing, Family, FaultEngine, FaultPoint, Keyspace, ObjectKey, State, StoreOptions,
-    SyncMode, Value,
+    Engine, Failing, Family, FaultEngine, FaultPoint, Keyspace, ObjectKey, State, StateHash,
+    StoreOptions, SyncMode, Value,
 };
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use proptest::collection::vec;

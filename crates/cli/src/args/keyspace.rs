@@ -55,14 +55,19 @@ pub(crate) struct KeyspaceArgs {
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u64>,
     /// Quota of keys and items
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = quota)]
     keys_max: Option<NonZeroU64>,
     /// Quota of the bytes of all keys and values, in one copy
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = quota)]
     bytes_max: Option<NonZeroU64>,
     /// Quota of requests a second, for all nodes together
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = quota)]
     requests_per_second: Option<NonZeroU64>,
+}
+
+fn quota(text: &str) -> Result<NonZeroU64, &'static str> {
+    let wrong = |_| "write a whole number, at least 1; leave the option out for no quota";
+    text.parse().map_err(wrong)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -237,7 +237,9 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     let message = format!("{what}: {error}");
     match error {
         Cause::Config { .. } | Cause::Invalid(_) => Error::Usage(message),
-        Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message),
+        Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
+            "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
+        ),
         Cause::VersionDiffers { .. } => Error::Refused(message)
             .with_hint("`dynamokv get` shows the present value and its version"),
         Cause::Denied(_) => Error::denied(message),
