@@ -8,7 +8,7 @@ use dynamokv_coordinator::Membership;
 use dynamokv_handoff::RateLimiter;
 use dynamokv_register::Slot;
 use dynamokv_ring::TokenRange;
-use dynamokv_storage::{Error, ObjectKey, ObjectStore, Usage};
+use dynamokv_storage::{Error, ObjectKey, ObjectStore, StoreSnapshot, Usage};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -50,13 +50,21 @@ pub(super) async fn count_owned<T: Transport>(core: &NodeCore<T>) -> Result<(), 
         step_bytes: 0,
     };
     for range in missing {
-        let usage = reader.count(range).await?;
-        for (name, tally) in tallies.iter() {
+        // The tallies follow all changes from the moment of the reader's snapshot.
+        let lacking = tallies.iter().filter(|(_, tally)| !tally.lock().has(range));
+        let lacking: Vec<_> = lacking.collect();
+        for (_, tally) in &lacking {
+            tally.lock().insert(range);
+        }
+        let counted = reader.count(range).await;
+        for (name, tally) in lacking {
             let mut tally = tally.lock();
-            if !tally.has(range) {
-                tally.insert(range, usage.get(name).copied().unwrap_or_default());
+            match &counted {
+                Ok(sums) => tally.change(range.first, sums.get(name).copied().unwrap_or_default()),
+                Err(_) => tally.remove(range),
             }
         }
+        counted?;
     }
     for tally in tallies.values() {
         tally.lock().set_complete(true);
@@ -72,9 +80,11 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Returns the usage by keyspace. It misses what is written meanwhile to keys that were read.
+    /// Returns the usage by keyspace. Ordinary keys are read at one moment. Linearizable ones are read
+    /// step by step, so the few that change meanwhile may count twice.
     async fn count(&mut self, range: TokenRange) -> Result<BTreeMap<String, Usage>, Error> {
         let mut sums = BTreeMap::<String, Usage>::new();
+        let snapshot = self.store.snapshot();
         self.step_bytes += OVERHEAD_BYTES;
         for linearizable in [false, true] {
             let mut after = None;
@@ -90,7 +100,11 @@ impl Reader<'_> {
                     after = Some(key);
                     ControlFlow::Break(())
                 };
-                walk(self.store, linearizable, range, from.as_ref(), visit)?;
+                if linearizable {
+                    walk_linearizable(self.store, range, from.as_ref(), visit)?;
+                } else {
+                    walk_ordinary(&snapshot, range, from.as_ref(), visit)?;
+                }
                 if after.is_none() {
                     break;
                 }
@@ -109,21 +123,26 @@ impl Reader<'_> {
     }
 }
 
-/// Visits the linearizable or the ordinary keys of a range, each with its usage and the bytes of its
-/// record.
-pub(crate) fn walk(
-    store: &ObjectStore,
-    linearizable: bool,
+/// Visits the ordinary keys of a range, each with its usage and the bytes of its record.
+pub(crate) fn walk_ordinary(
+    snapshot: &StoreSnapshot<'_>,
     range: TokenRange,
     after: Option<&ObjectKey>,
     mut visit: impl FnMut(ObjectKey, Usage, usize) -> ControlFlow<()>,
 ) -> Result<(), Error> {
-    if !linearizable {
-        return store.snapshot().walk_after(range, after, |record| {
-            let usage = Usage::of(&record.key, &record.state);
-            visit(record.key, usage, record.bytes)
-        });
-    }
+    snapshot.walk_after(range, after, |record| {
+        let usage = Usage::of(&record.key, &record.state);
+        visit(record.key, usage, record.bytes)
+    })
+}
+
+/// Visits the linearizable keys likewise.
+pub(crate) fn walk_linearizable(
+    store: &ObjectStore,
+    range: TokenRange,
+    after: Option<&ObjectKey>,
+    mut visit: impl FnMut(ObjectKey, Usage, usize) -> ControlFlow<()>,
+) -> Result<(), Error> {
     let walked = store.walk_registers([range], after, |key, record| {
         let bytes = key.key().len() + record.len();
         let body = Slot::decode(record)

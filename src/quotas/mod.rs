@@ -1,7 +1,7 @@
 //! Quotas of keyspaces: keys, bytes, and requests a second.
 //!
-//! No request waits for another node. Each node counts what it stores ([`counting`], [`tally`]) and
-//! what it is asked ([`rate`]), gossips that, and decides from its own numbers and the reported ones.
+//! Each node counts what it stores ([`counting`], [`tally`]) and what it is asked ([`rate`]), gossips
+//! that, and decides from its own numbers and the reported ones.
 
 pub(crate) mod counting;
 mod rate;

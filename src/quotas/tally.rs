@@ -20,7 +20,7 @@ pub(super) struct Tally {
     sum: Usage,
     /// Their part of the ring, as in a report.
     share: u64,
-    /// Whether all owned partitions are counted. Fewer may be a poor sample.
+    /// Whether all owned partitions are counted. Fewer may be a poor sample, and are not reported.
     is_complete: bool,
     /// The sample in the last rounds.
     recent: VecDeque<Usage>,
@@ -33,11 +33,10 @@ impl Tally {
         self.partitions.contains_key(&partition.last)
     }
 
-    /// Adds a partition that was missing.
-    pub(super) fn insert(&mut self, partition: TokenRange, usage: Usage) {
+    /// Begins to follow the changes of a missing partition. What it has so far must come as one more.
+    pub(super) fn insert(&mut self, partition: TokenRange) {
         self.partitions
-            .insert(partition.last, (partition.first, usage));
-        self.sum += usage;
+            .insert(partition.last, (partition.first, Usage::default()));
         self.share += share_of(partition);
     }
 
@@ -77,7 +76,8 @@ impl Tally {
 
     /// Returns the usage of one copy of the keyspace.
     pub(super) fn estimate(&self) -> Usage {
-        let Some(reported) = self.reported else {
+        let is_exact = self.report().share == UsageReport::WHOLE_RING;
+        let Some(reported) = self.reported.filter(|_| !is_exact) else {
             return self.sample();
         };
         let correction = |of: fn(&Usage) -> i64| {
@@ -92,11 +92,13 @@ impl Tally {
     }
 
     fn sample(&self) -> Usage {
-        let sample = total(&[self.report()]).filter(|_| self.is_complete);
-        sample.unwrap_or_default()
+        total(&[self.report()]).unwrap_or_default()
     }
 
     fn report(&self) -> UsageReport {
+        if !self.is_complete {
+            return UsageReport::default();
+        }
         UsageReport {
             share: self.share,
             keys: self.sum.keys.try_into().unwrap_or(0),
@@ -147,7 +149,8 @@ mod tests {
 
     fn of_upper_half(count: i64) -> Tally {
         let mut tally = Tally::default();
-        tally.insert(UPPER, keys(count));
+        tally.insert(UPPER);
+        tally.change(UPPER.first, keys(count));
         tally.set_complete(true);
         tally
     }
@@ -176,11 +179,20 @@ mod tests {
     #[test]
     fn only_reports_count_while_partitions_are_missing() {
         let mut tally = of_upper_half(300);
-        tally.insert(LOWER, keys(100));
         tally.remove(UPPER);
-        assert_eq!(tally.next_round(other(300)).keys, 100);
-        assert_eq!(tally.estimate(), keys(400));
+        tally.insert(LOWER);
+        tally.change(LOWER.first, keys(100));
+        assert_eq!(tally.next_round(other(300)), UsageReport::default());
+        assert_eq!(tally.estimate(), keys(600));
         tally.set_complete(true);
-        assert_eq!(tally.estimate(), keys(400));
+        assert_eq!(tally.next_round(other(300)).keys, 100);
+    }
+
+    #[test]
+    fn a_node_that_owns_everything_needs_no_reports() {
+        let mut tally = of_upper_half(300);
+        tally.insert(LOWER);
+        tally.next_round(other(9));
+        assert_eq!(tally.estimate(), keys(300));
     }
 }

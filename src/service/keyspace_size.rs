@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 use dynamokv_coordinator::Membership;
 use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{AdminError, pb};
-use dynamokv_storage::Keyspace;
+use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 
 use super::admin_format::keyspace_named;
 use crate::node::core::NodeCore;
-use crate::quotas::counting::walk;
+use crate::quotas::counting::{walk_linearizable, walk_ordinary};
 use crate::transport::Transport;
 
 /// Records that are read at most. Keys are spread evenly over the tokens, so the numbers for a part
@@ -63,25 +63,23 @@ impl Sample {
         keyspace: &Keyspace,
     ) -> Result<(), dynamokv_storage::Error> {
         let (mut last, mut read) = (range.last, 0);
-        let linearizable = core.features.keyspaces.get(keyspace).linearizable;
-        walk(
-            &core.store,
-            linearizable,
-            range,
-            None,
-            |key, usage, bytes| {
-                read += 1;
-                if key.keyspace() == keyspace {
-                    self.keys += usage.keys.unsigned_abs();
-                    self.bytes += bytes as u64;
-                }
-                if read < STEP_RECORDS {
-                    return ControlFlow::Continue(());
-                }
-                last = key.token();
-                ControlFlow::Break(())
-            },
-        )?;
+        let count = |key: ObjectKey, usage: Usage, bytes| {
+            read += 1;
+            if key.keyspace() == keyspace {
+                self.keys += usage.keys.unsigned_abs();
+                self.bytes += bytes as u64;
+            }
+            if read < STEP_RECORDS {
+                return ControlFlow::Continue(());
+            }
+            last = key.token();
+            ControlFlow::Break(())
+        };
+        if core.features.keyspaces.get(keyspace).linearizable {
+            walk_linearizable(&core.store, range, None, count)?;
+        } else {
+            walk_ordinary(&core.store.snapshot(), range, None, count)?;
+        }
         self.records += read;
         self.tokens += u128::from(last.0 - range.first.0) + 1;
         Ok(())

@@ -1,13 +1,14 @@
 //! Reads and writes of clients.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv_coordinator::{
     Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
 };
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, KvService, Topology};
-use dynamokv_storage::{Keyspace, Usage};
+use dynamokv_storage::{Keyspace, State, Usage, Value};
 use tokio::time::Instant;
 
 use super::topology::describe;
@@ -62,7 +63,7 @@ impl<T: Transport> KvService for Service<T> {
             .and_then(|()| expiry::admit(&self.core, &mut request))
             .and_then(|()| self.count_request(&keyspace, request.key.keyspace()));
         if prepared.is_ok() && keyspace.keys_max.or(keyspace.bytes_max).is_some() {
-            prepared = Box::pin(self.check_room(&keyspace, &request)).await;
+            prepared = Box::pin(self.check_room(&keyspace, &mut request)).await;
         }
         let answer = match prepared {
             Ok(()) if keyspace.linearizable => {
@@ -86,7 +87,10 @@ impl<T: Transport> KvService for Service<T> {
         self.await_start().await?;
         let settings = self.core.features.keyspaces.get(&request.keyspace);
         keyspaces::check(&settings, &request.keyspace)?;
-        self.count_request(&settings, &request.keyspace)?;
+        // Pages follow each other without a pause, so a long listing would never end.
+        if request.after.is_none() {
+            self.count_request(&settings, &request.keyspace)?;
+        }
         keys::list(&self.core, request).await
     }
 
@@ -135,25 +139,52 @@ impl<T: Transport> Service<T> {
     async fn check_room(
         &self,
         keyspace: &KeyspaceSettings,
-        write: &PutRequest,
+        write: &mut PutRequest,
     ) -> Result<(), Error> {
-        let (key, quotas) = (&write.key, &self.core.features.quotas);
+        let (key, quotas) = (write.key.clone(), &self.core.features.quotas);
         let check = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
-        if check(Usage::of_values(key, &write.value)).is_ok() {
+        if check(Usage::of_values(&key, &write.value)).is_ok() {
             return Ok(());
         }
-        let read = GetRequest {
-            key: key.clone(),
+        let state = self.read_before(keyspace, write).await?;
+        // The first attempt of a repeated write takes no further room.
+        let is_replaced = |dot, value: &Value| {
+            keyspace.linearizable
+                || write.context.covers(dot)
+                || (write.idempotency_key.is_some() && value.body == write.value)
+        };
+        let kept = state
+            .values()
+            .filter(|(dot, value)| !is_replaced(*dot, value));
+        let bodies = kept.filter_map(|(_, value)| value.body.as_ref());
+        check(Usage::of_values(&key, bodies.chain(&write.value)) - Usage::of(&key, &state))
+    }
+
+    /// Reads the key of a write, within the write's time: none may begin after its client has given
+    /// up.
+    async fn read_before(
+        &self,
+        keyspace: &KeyspaceSettings,
+        write: &mut PutRequest,
+    ) -> Result<State, Error> {
+        let pauses = &self.core.pauses;
+        let (began, period, waited) = (Instant::now(), pauses.period(), pauses.lag());
+        let usual = Duration::from_millis(self.core.config.timeout_ms);
+        let timeout = write.options.timeout.unwrap_or(usual);
+        let mut read = GetRequest {
+            key: write.key.clone(),
             options: Options {
-                timeout: write.options.timeout,
+                timeout: Some(timeout),
                 ..Options::default()
             },
         };
+        keyspaces::complete_read(keyspace, &mut read)?;
         let state = self.read(keyspace, read).await?.state;
-        let kept = state
-            .values()
-            .filter(|(dot, _)| !keyspace.linearizable && !write.context.covers(dot))
-            .filter_map(|(_, value)| value.body.as_ref());
-        check(Usage::of_values(key, kept.chain(&write.value)) - Usage::of(key, &state))
+        let left = timeout.saturating_sub(waited + began.elapsed());
+        if left.is_zero() || !pauses.is_current(period) {
+            return Err(Error::TooLate);
+        }
+        write.options.timeout = Some(left);
+        Ok(state)
     }
 }

@@ -147,7 +147,8 @@ fn lacks(proof: Option<TombstoneConfirmation>, change: u64, now_ms: u64, grace: 
 /// old disk and no repeated write brings back anything that a reader could get.
 fn grace(config: &NodeConfig, ttl_max_s: Option<NonZeroU64>) -> Duration {
     let expired = ttl_max_s.map_or(Duration::MAX, |ttl_s| {
-        Duration::from_secs(ttl_s.get()) + expiry::SKEW + clock_skew::skew_max(config)
+        // The clock may have been behind at the confirmation, and be ahead now.
+        Duration::from_secs(ttl_s.get()) + expiry::SKEW + 2 * clock_skew::skew_max(config)
     });
     expired.min(config.tombstone_grace())
 }
@@ -474,7 +475,7 @@ mod tests {
         let config = NodeConfig::default();
         let grace = |ttl_max_s| grace(&config, NonZeroU64::new(ttl_max_s));
         assert_eq!(grace(0), config.tombstone_grace());
-        assert_eq!(grace(1_800), Duration::from_secs(1_800 + 1 + 600));
+        assert_eq!(grace(1_800), Duration::from_secs(1_800 + 1 + 1_200));
         assert_eq!(grace(30 * 86_400), config.tombstone_grace());
     }
 

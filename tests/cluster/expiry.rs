@@ -136,6 +136,10 @@ async fn with_a_longest_ttl_tombstones_go_early_and_an_old_disk_brings_nothing_b
     client.put_request(session(None)).await.unwrap();
     let key = ObjectKey::new("sessions", "k").unwrap();
     let old = nodes[0].record_of(&key).unwrap();
+    eventually("the value is deleted", async || {
+        nodes[0].record_of(&key).as_ref() != Some(&old)
+    })
+    .await;
     let is_gone = |nodes: &[TestNode]| nodes.iter().all(|node| node.record_of(&key).is_none());
     eventually("the tombstone is gone", async || is_gone(&nodes)).await;
     assert!(nodes.iter().all(|node| node.record("k").is_some()));

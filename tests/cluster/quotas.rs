@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use dynamokv::gossip::{KEY_USAGE, UsageReport};
 use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest};
+use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use tonic::{Code, Status};
 
@@ -25,7 +26,7 @@ fn assert_reached(refused: &Status, quota: &str) {
     assert!(refused.message().contains(quota), "{refused}");
 }
 
-/// Waits until every node reports, each knows that, and the reports give these keys and bytes.
+/// Waits until every node has counted, each knows that, and the reports give these keys and bytes.
 async fn await_usage(nodes: &[TestNode], expected: (u64, u64)) {
     for node in nodes {
         eventually(&format!("the usage is {expected:?}"), async || {
@@ -34,7 +35,10 @@ async fn await_usage(nodes: &[TestNode], expected: (u64, u64)) {
             let reports = texts.filter_map(|text| UsageReport::find(text, KEYSPACE));
             let reports: Vec<UsageReport> = reports.collect();
             let copies = reports.iter().map(|report| report.share).sum::<u64>();
-            copies == 3 * UsageReport::WHOLE_RING && UsageReport::total(&reports) == Some(expected)
+            let counted = reports.iter().filter(|report| report.share > 0).count();
+            counted == nodes.len()
+                && copies == 3 * UsageReport::WHOLE_RING
+                && UsageReport::total(&reports) == Some(expected)
         })
         .await;
     }
@@ -64,14 +68,14 @@ async fn fill(nodes: &[TestNode]) -> (u64, Status) {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_and_bytes_stop_within_five_percent_of_their_quota() {
     for (settings, quota) in [
-        ("keys-max=1000", "`keys-max` of 1000"),
-        ("bytes-max=100000", "`bytes-max` of 100000"),
-        ("keys-max=1000 linearizable", "`keys-max` of 1000"),
+        ("keys-max=5000", "`keys-max` of 5000"),
+        ("bytes-max=500000", "`bytes-max` of 500000"),
+        ("keys-max=5000 linearizable", "`keys-max` of 5000"),
     ] {
         let nodes = cluster(5).await;
         set_keyspace(&nodes, KEYSPACE, settings).await;
         let (keys, refused) = fill(&nodes).await;
-        assert!((950..=1_050).contains(&keys), "{keys} keys: {settings}");
+        assert!((4_750..=5_250).contains(&keys), "{keys} keys: {settings}");
         assert_reached(&refused, quota);
         await_usage(&nodes, (keys, keys * 100)).await;
         nodes[0].client().put("other", "v", b"").await.unwrap();
@@ -97,8 +101,13 @@ async fn a_full_keyspace_takes_writes_that_do_not_grow_and_deletes_make_room() {
         };
         let refused = client.put_request(replace(15)).await.unwrap_err();
         assert_reached(&refused, "bytes-max");
-        let context = client.put_request(replace(14)).await.unwrap().context;
+        let repeated = PutRequest {
+            idempotency_key: "once".into(),
+            ..replace(14)
+        };
+        let context = client.put_request(repeated.clone()).await.unwrap().context;
         await_usage(&nodes, (2, 20)).await;
+        client.put_request(repeated).await.unwrap();
 
         let delete = DeleteRequest {
             keyspace: KEYSPACE.to_owned(),
@@ -135,7 +144,10 @@ async fn keys_count_that_are_older_than_the_quota_a_start_or_a_member() {
         assert_reached(&refused.unwrap_err(), "keys-max");
     }
     set_keyspace(&nodes, KEYSPACE, "keys-max=201").await;
-    client.put_request(put("new", 1)).await.unwrap();
+    eventually("there is room", async || {
+        client.put_request(put("new", 1)).await.is_ok()
+    })
+    .await;
 }
 
 /// Reads without a pause, and returns how many reads were accepted from `from` until `until`.
@@ -171,4 +183,19 @@ async fn the_nodes_share_one_limit_of_requests() {
         .map(|node| read_steadily(node.client(), from, until));
     let accepted: u32 = join_all(readers).await.into_iter().sum();
     assert!((100..400).contains(&accepted), "{accepted}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_of_several_pages_counts_as_one_request() {
+    let nodes = cluster(3).await;
+    let client = nodes[0].client();
+    for number in 0..1_500 {
+        let request = put(&number.to_string(), 1);
+        client.put_request(request).await.unwrap();
+    }
+    set_keyspace(&nodes, KEYSPACE, "requests-per-second=1").await;
+    let client = dynamokv_client::Client::connect([nodes[0].address()]).await;
+    let client = client.unwrap().in_keyspace(KEYSPACE);
+    let keys: Vec<_> = client.keys().try_collect().await.unwrap();
+    assert_eq!(keys.len(), 1_500);
 }

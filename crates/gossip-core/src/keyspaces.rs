@@ -74,6 +74,15 @@ impl KeyspaceSettings {
         self.linearizable || self.ttl_max_s.is_some()
     }
 
+    /// Returns whether only nodes with [`Feature::KeyspaceLimits`] can read these settings.
+    fn has_limits(&self) -> bool {
+        let quota = self
+            .bytes_max
+            .or(self.keys_max)
+            .or(self.requests_per_second);
+        quota.or(self.ttl_max_s).is_some()
+    }
+
     /// Returns the settings that an order makes of those `before`; `None` stands for no settings.
     /// The error says why the order is refused.
     pub(crate) fn ordered(
@@ -140,11 +149,7 @@ impl KeyspaceSettings {
                 "this kind of keyspace needs `linearizable=on`, which `dynamokv settings` shows with the members that prevent it",
             );
         }
-        let quota = self
-            .bytes_max
-            .or(self.keys_max)
-            .or(self.requests_per_second);
-        if quota.or(self.ttl_max_s).is_some() && !cluster.is_on(Feature::KeyspaceLimits) {
+        if self.has_limits() && !cluster.is_on(Feature::KeyspaceLimits) {
             return Some(
                 "quotas and `ttl-max-s` need `keyspace-limits=on`, which `dynamokv settings` shows with the members that prevent it",
             );
@@ -259,6 +264,10 @@ impl ClusterSettings {
             Some((keyspace.to_owned(), value.parse().ok()?))
         });
         readable.collect()
+    }
+
+    pub(crate) fn has_limits(&self) -> bool {
+        self.keyspaces().values().any(KeyspaceSettings::has_limits)
     }
 }
 

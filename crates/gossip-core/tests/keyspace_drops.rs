@@ -208,3 +208,16 @@ fn a_member_that_cannot_read_a_quota_is_named() {
     assert_eq!(refused, Error::FeatureUnknown { feature, node });
     set(&mut nodes[0], SESSIONS, "strict").unwrap();
 }
+
+#[test]
+fn a_node_that_cannot_read_a_quota_does_not_join() {
+    let mut nodes = members(0);
+    set(&mut nodes[0], "keyspace-limits", "on").unwrap();
+    set(&mut nodes[0], SESSIONS, "keys-max=5").unwrap();
+    nodes.insert(0, machine(4, &[1, 2, 3], Instant::now()));
+    tell(&mut nodes, &[0, 1, 2, 3]);
+    assert_eq!(nodes[1].pending(), []);
+    nodes[0].announce_features().unwrap();
+    tell(&mut nodes, &[0, 1, 2, 3]);
+    assert_eq!(nodes[1].pending().len(), 1);
+}

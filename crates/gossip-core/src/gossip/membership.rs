@@ -149,11 +149,13 @@ impl Gossip {
             live: self.is_live(state.id),
             replaces: state.replaces(),
         };
-        // An earlier release would take partitions without their linearizable keys.
+        // An earlier release would take partitions without their linearizable keys, and ignore all
+        // settings of a keyspace with limits.
         let may_own = |state: &&NodeState| {
+            let lacks = |feature| !self.supports(state.id, feature);
             self.in_a_ring(state.id)
-                || self.supports(state.id, Feature::Linearizable)
-                || !self.settings().has_linearizable()
+                || !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
+                    || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
         };
         self.members().filter(may_own).map(candidate).collect()
     }
