@@ -8,6 +8,7 @@ use std::time::Duration;
 use dynamokv_gossip::{ClusterSettings, Feature, Gossip, GossipHandle};
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, ObjectStore};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::Error;
@@ -35,8 +36,9 @@ pub(crate) struct Features {
     pub(crate) keyspaces: Keyspaces,
     /// The meters of their quotas.
     pub(crate) quotas: Arc<Quotas>,
-    /// Held while settings are saved, so that an older version never overwrites a newer one.
-    saving: tokio::sync::Mutex<()>,
+    /// Held while settings are saved, so that an older version never overwrites a newer one. It has
+    /// them until they are synced.
+    saving: Mutex<Option<ClusterSettings>>,
 }
 
 impl Features {
@@ -100,10 +102,10 @@ pub(crate) async fn change<T: Transport>(
     core: &NodeCore<T>,
     changes: &[(&str, Option<&str>)],
 ) -> Result<ClusterSettings, Error> {
-    let _saving = core.features.saving.lock().await;
+    let mut saving = lock(core).await?;
     let gossip = core.cluster.gossip();
     let ordered = gossip.with(|gossip| gossip.order_settings(changes.iter().copied()))?;
-    save(core, &ordered).await?;
+    save(core, &mut saving, &ordered).await?;
     gossip.gossip_now();
     Ok(ordered)
 }
@@ -116,19 +118,39 @@ pub(super) async fn advance<T: Transport>(
     core: &NodeCore<T>,
     next: impl FnOnce(&Gossip) -> Option<ClusterSettings>,
 ) -> Result<(), Error> {
-    let _saving = core.features.saving.lock().await;
+    let mut saving = lock(core).await?;
     let gossip = core.cluster.gossip();
     if let Some(settings) = gossip.with(|gossip| next(gossip)) {
-        save(core, &settings).await?;
+        save(core, &mut saving, &settings).await?;
         gossip.gossip_now();
     }
     Ok(())
 }
 
-async fn save<T: Transport>(core: &NodeCore<T>, settings: &ClusterSettings) -> Result<(), Error> {
+type Saving<'a> = MutexGuard<'a, Option<ClusterSettings>>;
+
+/// Locks the settings, and finishes a change whose caller has given up. It is on the disk, and would
+/// otherwise take effect at the next start, however much later that is.
+async fn lock<T: Transport>(core: &NodeCore<T>) -> Result<Saving<'_>, Error> {
+    let mut saving = core.features.saving.lock().await;
+    if let Some(interrupted) = saving.take() {
+        save(core, &mut saving, &interrupted).await?;
+    }
+    Ok(saving)
+}
+
+async fn save<T: Transport>(
+    core: &NodeCore<T>,
+    saving: &mut Saving<'_>,
+    settings: &ClusterSettings,
+) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, SETTINGS, settings.to_string());
-    core.store.wait_fsync(core.store.write(batch)?).await?;
+    let written = core.store.write(batch)?;
+    **saving = Some(settings.clone());
+    let synced = core.store.wait_fsync(written).await;
+    **saving = None;
+    synced?;
     core.features
         .apply(&core.store, core.cluster.gossip(), settings)
 }
@@ -184,7 +206,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) -> Error {
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
 pub(crate) async fn follow<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let _saving = core.features.saving.lock().await;
+    let mut saving = lock(core).await?;
     let gossip = core.cluster.gossip();
     if let Some(newer) = gossip.with(|gossip| gossip.newer_settings()) {
         let has_missed_drop = gossip.with(|gossip| gossip.has_missed_drop(&newer));
@@ -200,7 +222,7 @@ pub(crate) async fn follow<T: Transport>(core: &NodeCore<T>) -> Result<(), Error
             saved_state::save_stale_mark(&core.store, why)?;
             return Err(Error::OlderDisk { why: why.into() });
         }
-        save(core, &newer).await?;
+        save(core, &mut saving, &newer).await?;
         let (version, writer) = (newer.version(), newer.writer());
         tracing::info!(version, %writer, "cluster settings changed");
     }

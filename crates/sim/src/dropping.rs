@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::gossip::KeyspaceSettings;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{ChangeSettingsRequest, GetRequest, PutRequest, QuorumMode, SettingChange};
+use dynamokv::rpc::{AdminError, AdminService};
 use tokio::time::sleep;
 
 use crate::dice::Dice;
@@ -31,6 +31,8 @@ pub(crate) struct Dropping {
     gone: Vec<Bytes>,
     /// Number of the drop that is not finished.
     open: Option<u64>,
+    /// Whether its order has no answer yet.
+    is_ordering: bool,
 }
 
 impl Dropping {
@@ -43,6 +45,7 @@ impl Dropping {
             lasting: Vec::new(),
             gone: Vec::new(),
             open: None,
+            is_ordering: false,
         }
     }
 
@@ -92,8 +95,18 @@ impl Dropping {
                 value: Some(KeyspaceSettings::DROP.to_owned()),
             }],
         };
-        if let Ok(settings) = parts.service().change_settings(request).await {
-            self.open = Some(settings.version);
+        // The end of the workload may cancel the call, and the order may be carried out all the same.
+        let known = parts
+            .gossip()
+            .with(|gossip| gossip.newer_settings().unwrap_or_else(|| gossip.settings()));
+        (self.open, self.is_ordering) = (Some(known.version() + 1), true);
+        let answer = parts.service().change_settings(request).await;
+        self.is_ordering = false;
+        match answer {
+            Ok(settings) => self.open = Some(settings.version),
+            // The order may be on the disk of a node that has stopped.
+            Err(AdminError::Failed(_)) => {}
+            Err(_) => self.open = None,
         }
     }
 
@@ -147,6 +160,9 @@ impl Dropping {
         if !self.world.plan().has(Fault::KeyspaceDrop) {
             return;
         }
+        if self.is_ordering {
+            sleep(CANCELLED_ORDER_MAX).await;
+        }
         let deadline = self.world.now() + ENDING_MAX;
         while self.open.is_some() {
             if self.world.now() >= deadline {
@@ -182,4 +198,31 @@ const CLIENT: u32 = 996;
 const KEYSPACE: &str = "dropped";
 const THINK_MAX: Duration = Duration::from_millis(800);
 const ENDING_MAX: Duration = Duration::from_secs(150);
+/// A node carries out an order within this time if its caller has given up.
+const CANCELLED_ORDER_MAX: Duration = Duration::from_secs(15);
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Plan;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_order_whose_caller_gives_up_does_not_wait_for_the_next_start() {
+        let world = World::new(Plan::new(1, 1), false);
+        world.start(0).unwrap();
+        sleep(CANCELLED_ORDER_MAX).await;
+        let mut dropping = Dropping::new(&world);
+        tokio::select! {
+            biased;
+            () = dropping.order(0) => panic!("answered before the sync"),
+            () = std::future::ready(()) => {}
+        }
+        sleep(CANCELLED_ORDER_MAX).await;
+        let parts = world.host(0, |host| host.parts().cloned()).unwrap();
+        let drops = parts.gossip().with(|gossip| gossip.settings().drops());
+        assert_eq!(drops.number(KEYSPACE), dropping.open);
+        assert!(dropping.open.is_some());
+        world.end();
+    }
+}

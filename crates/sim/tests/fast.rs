@@ -202,3 +202,13 @@ fn a_drop_of_a_keyspace_waits_for_no_node_that_has_left_and_is_down() {
     );
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// The call is cancelled during its sync, or fails because the node stops, and the drop begins at the
+/// node's next start.
+#[test]
+fn a_drop_whose_order_has_no_answer_may_be_carried_out() {
+    for operations in [142, 500] {
+        let report = elsewhere(Plan::new(43006353, operations), false);
+        assert_eq!(report.violation, None, "{}", report.plan);
+    }
+}
