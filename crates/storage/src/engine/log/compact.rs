@@ -126,7 +126,7 @@ impl Core {
             // Otherwise, the key was written again since.
             if let Some(family) = index.newest(family, key, *value) {
                 let copy = values.get(*value);
-                let copy = copy.map_or_else(|| self.read(&segment, *value), Ok)?;
+                let copy = copy.map_or_else(|| self.read_file(&segment, *value), Ok)?;
                 batch.put(&family, Bytes::copy_from_slice(key), copy);
             }
         }

@@ -147,6 +147,11 @@ impl Core {
         {
             return Ok(found);
         }
+        self.read_file(segment, value)
+    }
+
+    /// Reads a value that is no longer in the head's buffer. The caller may hold the head's lock.
+    fn read_file(&self, segment: &Segment, value: Place) -> Result<Bytes> {
         let read = || {
             files::read(
                 segment.file.as_ref(),
