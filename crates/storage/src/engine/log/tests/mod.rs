@@ -333,3 +333,27 @@ fn the_thread_writes_a_mark_and_statistics_count() {
     assert_eq!(now.log_syncs, 2, "one for the mark");
     assert!(now.log_bytes > 0 && now.table_bytes == now.log_bytes && now.memory_bytes > 0);
 }
+
+#[test]
+fn compaction_reports_a_complete_file_that_was_cut_short() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = || LogEngine::open(folder.path(), FAMILIES, &by_hand()).unwrap();
+    let engine = open();
+    (0..200).for_each(|number| write(&engine, number, 1_000));
+    engine.sync().unwrap();
+    upkeep(&engine);
+    drop(engine);
+    let oldest = std::fs::File::options()
+        .write(true)
+        .open(&logs(folder.path())[0]);
+    oldest.unwrap().set_len(10_000).unwrap();
+
+    let engine = open();
+    (0..500).for_each(|_| write(&engine, 199, 1_000));
+    engine.sync().unwrap();
+    let failure = (0..100).find_map(|_| engine.run_upkeep().err());
+    assert!(
+        matches!(failure, Some(Error::Corrupted { .. })),
+        "{failure:?}"
+    );
+}
