@@ -86,6 +86,9 @@ async fn carry_out<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
         tracing::info!(%keyspace, number, records, "dropped keyspace deleted");
     }
     if !due.is_empty() {
+        // A delivery of hints may have read deleted values, and goes on after a message is lost.
+        let drain = core.coordinator.drain();
+        drain.ended_before(core.cluster.refresh()).await;
         // Copies of earlier writes may still be on their way, and are refused until then.
         tokio::time::sleep(core.config.operations_ended_after()).await;
     }

@@ -16,6 +16,7 @@ use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::phone::Phone;
 use crate::plan::Fault;
+use crate::run::FURTHER_KEYS;
 use crate::world::World;
 
 /// The client, and what it knows of the keyspace.
@@ -72,6 +73,7 @@ impl Dropping {
 
     async fn write(&mut self, place: usize) {
         self.written += 1;
+        self.world.count(FURTHER_KEYS, 1);
         let key = Bytes::from(format!("dropped-{}", self.written));
         let request = PutRequest {
             keyspace: KEYSPACE.to_owned(),

@@ -17,6 +17,7 @@ use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::phone::Phone;
 use crate::plan::Fault;
+use crate::run::FURTHER_KEYS;
 use crate::world::World;
 
 /// The client, and what it knows of its keys.
@@ -59,6 +60,7 @@ impl Expiring {
         if !self.world.plan().has(Fault::Expiry) {
             return std::future::pending().await;
         }
+        self.world.count(FURTHER_KEYS, KEYS as u64);
         loop {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
             let at = self.dice.index(self.keys.len());

@@ -316,12 +316,13 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
         seen: counts.get(what).copied().unwrap_or_default(),
         bound,
     };
+    let further_keys = counts.get(FURTHER_KEYS).copied().unwrap_or_default();
     let writes = plan.operations as u64;
     vec![
         // A request and its retries, each with a read's or a write's tail behind it, until the deadline at the latest.
         of(OPERATIONS, clients * OPERATIONS_A_CLIENT),
         // Markers fold by key: one for each target at most, removed nodes among them.
-        of(HINTS, keys * places * 2),
+        of(HINTS, (keys + further_keys) * places * 2),
         of(SIBLINGS, writes.min(SIBLINGS_HARD)),
         of(CONTEXT, writes),
     ]
@@ -356,6 +357,8 @@ pub(crate) const READER: u32 = 999;
 const MERGER: u32 = 998;
 /// N changes during a run.
 pub(crate) const COPIES: &str = "most copies of a key";
+/// Keys that expire or are dropped, which the plan does not count.
+pub(crate) const FURTHER_KEYS: &str = "further keys";
 const OPERATIONS: &str = "most operations under way on a node";
 const HINTS: &str = "most hints on a node";
 const SIBLINGS: &str = "most siblings of a key";

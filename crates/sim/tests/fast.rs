@@ -212,3 +212,11 @@ fn a_drop_whose_order_has_no_answer_may_be_carried_out() {
         assert_eq!(report.violation, None, "{}", report.plan);
     }
 }
+
+/// A delivery of hints waited for a lost message during the whole drop, and then sent what it had read
+/// before.
+#[test]
+fn a_drop_waits_for_deliveries_that_are_in_progress() {
+    let report = elsewhere(Plan::new(43011778, 500), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

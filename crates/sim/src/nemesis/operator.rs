@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dynamokv::Parts;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::{
     ChangeSettingsRequest, LeaveRequest, RemoveRequest, SetPlaceRequest, SettingChange,
 };
+use dynamokv::rpc::{AdminError, AdminService};
 
 use super::{LONG, SHORT};
 use crate::dice::Dice;
@@ -461,7 +461,16 @@ impl Operator {
                 node: node.to_string(),
                 ..RemoveRequest::default()
             };
-            let answer = asked.service().remove(request).await;
+            let mut answer = asked.service().remove(request.clone()).await;
+            // A node that ran on a foreign snapshot has nothing of its own, so the operator insists.
+            let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
+            if interim == Some(node) && answer.as_ref().is_err_and(warns) {
+                let request = RemoveRequest {
+                    without_majority: true,
+                    ..request
+                };
+                answer = asked.service().remove(request).await;
+            }
             self.world.note(
                 Place::Node(place),
                 format_args!("{} is asked to remove {node}: {answer:?}", asked.id()),
