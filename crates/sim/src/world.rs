@@ -114,10 +114,8 @@ impl World {
     /// Those of the [running](Self::running) nodes that have their id to themselves: of a node and its clone the others decide who is the
     /// member, and only the operator, who has yet to notice, knows which is which.
     pub fn undisputed(&self) -> Vec<usize> {
-        let clone_of = |place| {
-            let is_clone = |host: &mut Host| host.parts().is_some() && host.clone;
-            self.host(place, |host| host.id.filter(|_| is_clone(host)))
-        };
+        // What a clone has said holds while it is down, too.
+        let clone_of = |place| self.host(place, |host| host.id.filter(|_| host.clone));
         let cloned: BTreeSet<NodeId> = (0..self.places()).filter_map(clone_of).collect();
         let id_of = |place: usize| self.host(place, |host| host.id);
         let mut places = self.running();
@@ -305,7 +303,10 @@ mod tests {
         world.host(1, |host| host.become_clone(copy, Vec::new()));
         world.start(1).unwrap();
         assert_eq!(world.knowing(), [0; 0], "who of them is the member");
+        world.crash(1, 0);
+        assert_eq!(world.knowing(), [0; 0], "the copy is only down");
         world.end_for_good(1);
+        world.host(1, Host::vacate);
         assert_eq!((world.running(), world.knowing()), (vec![0], vec![]));
         world.host(0, |host| host.outrun = false);
         assert_eq!(world.knowing(), [0]);
