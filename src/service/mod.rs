@@ -70,7 +70,8 @@ impl<T: Transport> Service<T> {
             return true;
         }
         let until = self.started + START_MAX;
-        let ended = tokio::time::timeout_at(until, cluster.quarantine_ended());
+        // Boxed, so that the future of each request stays small.
+        let ended = Box::pin(tokio::time::timeout_at(until, cluster.quarantine_ended()));
         ended.await.is_ok()
     }
 

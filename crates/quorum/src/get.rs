@@ -107,7 +107,7 @@ impl GetOp {
             joined: State::default(),
             responded: false,
             ended: false,
-            actions: VecDeque::new(),
+            actions: VecDeque::with_capacity(plan.quorum),
         }
     }
 
@@ -170,8 +170,9 @@ impl GetOp {
 
     fn proceed(&mut self) {
         if !self.responded {
-            while self.counted() + self.pending() < self.quorum && self.ask_next() {}
-            if self.counted() >= self.quorum || self.pending() == 0 {
+            let counted = self.counted();
+            while counted + self.pending() < self.quorum && self.ask_next() {}
+            if counted >= self.quorum || self.pending() == 0 {
                 self.respond();
             }
         }

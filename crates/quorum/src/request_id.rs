@@ -31,7 +31,10 @@ impl RequestId {
 
     /// Creates an id from a random number.
     pub fn from_random(number: u64) -> Self {
-        Self(format!("{number:016x}").into())
+        // Each request draws one, and `format!` would allocate three times.
+        let digit = |at: usize| b"0123456789abcdef"[(number >> (60 - 4 * at)) as usize & 15];
+        let digits: [u8; 16] = std::array::from_fn(digit);
+        Self(str::from_utf8(&digits).unwrap_or_default().into())
     }
 
     /// The id as text.

@@ -1,9 +1,11 @@
 //! States in the form that clients and operators get.
 
+use std::fmt::Write;
+
 use bytes::Bytes;
 use dynamokv_coordinator::ReplicaState;
 use dynamokv_storage::{ObjectKey, Part, State, StateHash, Value, visible_values};
-use dynamokv_vclock::{CausalContext, ContextToken};
+use dynamokv_vclock::{CausalContext, ContextToken, Dot};
 
 use crate::convert::saturating_u32;
 use crate::pb;
@@ -20,12 +22,20 @@ pub fn values(state: &State) -> Vec<pb::Value> {
             value: value.body.clone().unwrap_or_default(),
             content_type: value.content_type.as_ref().map(ToString::to_string),
             time_ms: value.time.millis(),
-            clock: dot.to_string(),
+            clock: text_of(dot),
             hybrid_time: value.time.0,
             expires_ms: value.expires_ms,
         })
     };
     visible_values(state).into_iter().filter_map(show).collect()
+}
+
+/// As `to_string`, which would allocate three times.
+fn text_of(dot: &Dot) -> String {
+    let mut text = String::with_capacity(64);
+    // Writing to a string cannot fail.
+    let _ = write!(text, "{dot}");
+    text
 }
 
 /// Returns a node's own copy as the response to [`ReadLocal`](crate::AdminService::read_local).
@@ -54,7 +64,7 @@ pub(crate) fn seal(context: &CausalContext, key: &ObjectKey) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
+    use dynamokv_vclock::{ActorId, Epoch, HybridTime};
 
     use super::*;
 

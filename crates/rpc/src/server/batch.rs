@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::future::Either::{Left, Right};
+use futures_util::{StreamExt, TryFutureExt, stream};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -20,8 +20,8 @@ pub(super) async fn run_all(
 ) -> Result<Vec<pb::OperationResult>, pb::Failure> {
     check_count(operations.len())?;
     let received = Instant::now();
-    let runs = operations.into_iter().map(|operation| async move {
-        run_one(store, operation, carried, received.elapsed()).await
+    let runs = operations.into_iter().map(|mut operation| async move {
+        run_one(store, &mut operation, carried, received.elapsed()).await
     });
     let mut results = stream::iter(runs).buffered(AT_ONCE_MAX);
     let (mut bytes, mut answers) = (0_usize, Vec::new());
@@ -36,33 +36,44 @@ pub(super) async fn run_all(
     Ok(answers)
 }
 
-/// Runs one operation. `carried` is the timeout of the whole call, of which `waited` has passed.
+/// Takes an operation and runs it. `carried` is the timeout of the whole call, of which `waited` has
+/// passed. The operation is borrowed, since each future around this one would hold a copy of it.
 pub(super) async fn run_one(
     store: &impl KeyValue,
-    operation: pb::Operation,
+    operation: &mut pb::Operation,
     carried: Option<Duration>,
     waited: Duration,
 ) -> pb::OperationResult {
     let left = |asked| deadline::time_left(deadline::shorter_ms(asked, carried), waited);
-    let done = async {
-        match operation.operation {
-            Some(Asked::Get(mut get)) => {
-                get.timeout_ms = left(get.timeout_ms)?;
-                store.get(get).await.map(Answered::Get)
-            }
-            Some(Asked::Put(mut put)) => {
-                put.timeout_ms = left(put.timeout_ms)?;
-                store.put(put).await.map(Answered::Put)
-            }
-            Some(Asked::Delete(mut delete)) => {
-                delete.timeout_ms = left(delete.timeout_ms)?;
-                store.delete(delete).await.map(Answered::Delete)
-            }
-            None => Err(invalid("operation: missing, or unknown to this node")),
-        }
+    let done = match start(store, operation.operation.take(), left) {
+        Ok(started) => started.await,
+        Err(failure) => Err(failure),
     };
     pb::OperationResult {
-        result: Some(done.await.unwrap_or_else(Answered::Failure)),
+        result: Some(done.unwrap_or_else(Answered::Failure)),
+    }
+}
+
+/// Passes an operation to the store, with the time that is `left` of its timeout.
+fn start(
+    store: &impl KeyValue,
+    operation: Option<Asked>,
+    left: impl FnOnce(Option<u32>) -> Result<Option<u32>, pb::Failure>,
+) -> Result<impl Future<Output = Result<Answered, pb::Failure>>, pb::Failure> {
+    match operation {
+        Some(Asked::Get(mut get)) => {
+            get.timeout_ms = left(get.timeout_ms)?;
+            Ok(Left(store.get(get).map_ok(Answered::Get)))
+        }
+        Some(Asked::Put(mut put)) => {
+            put.timeout_ms = left(put.timeout_ms)?;
+            Ok(Right(Left(store.put(put).map_ok(Answered::Put))))
+        }
+        Some(Asked::Delete(mut delete)) => {
+            delete.timeout_ms = left(delete.timeout_ms)?;
+            Ok(Right(Right(store.delete(delete).map_ok(Answered::Delete))))
+        }
+        None => Err(invalid("operation: missing, or unknown to this node")),
     }
 }
 

@@ -66,10 +66,9 @@ impl<K: KeyValue, I: Stream> Pipeline<K, I> {
     fn start(&mut self, numbered: pb::NumberedOperation) {
         let (store, waited) = (Arc::clone(&self.store), self.waited);
         let pb::NumberedOperation { id, operation } = numbered;
-        let request_id = self.ids.draw();
+        let (mut operation, request_id) = (operation.unwrap_or_default(), self.ids.draw());
         self.in_progress.push(Box::pin(async move {
-            let operation = operation.unwrap_or_default();
-            let run = run_one(store.as_ref(), operation, None, waited);
+            let run = run_one(store.as_ref(), &mut operation, None, waited);
             let result = Some(run_traced(request_id, run).await);
             pb::NumberedResult { id, result }
         }));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite};
+use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaWrite};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
@@ -77,7 +77,8 @@ impl<S: PeerService, I> Replication<S, I> {
                     writes.push(write);
                 }
                 Ok(Replicated::Read(read, part)) => {
-                    let answered = read_one(Arc::clone(&self.service), id, read, part);
+                    let service = Arc::clone(&self.service);
+                    let answered = async move { copy(id, &part, service.internal_get(read).await) };
                     self.reads.push(holding(Arc::clone(&permit), answered));
                 }
                 Err(error) => {
@@ -151,13 +152,12 @@ fn holding<R>(
     Box::pin(work.inspect(move |_| drop(permit)))
 }
 
-async fn read_one<S: PeerService>(
-    service: Arc<S>,
+fn copy(
     id: u64,
-    read: ReplicaRead,
-    part: WantedPart,
+    part: &WantedPart,
+    answer: Result<ReplicaAnswer, ReplicaError>,
 ) -> pb::ReplicaResult {
-    let outcome = match service.internal_get(read).await {
+    let outcome = match answer {
         Ok(ReplicaAnswer::Copy(copy)) => Outcome::State(part.of(copy)),
         Ok(ReplicaAnswer::Same { marked }) => Outcome::SameAndMarked(marked),
         Err(error) => Outcome::Failure(error.into()),

@@ -77,9 +77,12 @@ where
 }
 
 /// Runs one of the operations of a stream as a request of its own.
-pub(super) async fn run_traced<F: Future>(id: RequestId, operation: F) -> F::Output {
+pub(super) fn run_traced<F: Future>(
+    id: RequestId,
+    operation: F,
+) -> impl Future<Output = F::Output> {
     let span = span_of(&id);
-    id.scope(operation).instrument(span).await
+    id.scope(operation).instrument(span)
 }
 
 /// An error span, because it is enabled at every log level: a warning needs its request id.
