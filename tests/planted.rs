@@ -15,7 +15,7 @@ use dynamokv::coordinator::{
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
 use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
-use dynamokv::register::{Acceptor, Register, Slot};
+use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::{KeyScan, KeyStates, KvService, PeerService};
 use dynamokv::storage::planted::{self, Bug};
@@ -264,20 +264,65 @@ fn a_ticket_is_redeemed_once_unless_it_is_not_struck_out() {
     assert!(!run(bug, a_ticket_is_redeemed_once()));
 }
 
+const PARTITION: PartitionId = PartitionId(0);
+
+/// The acceptor of a node with an empty disk.
+fn acceptor(node: u64) -> Acceptor {
+    let disk = Arc::new(MemoryEngine::new(Family::CLUSTER));
+    Acceptor::open(ObjectStore::open(disk, StoreOptions::new(node, 1)).unwrap()).unwrap()
+}
+
+/// Returns whether a write counts as decided that only one of three owners has: another one has
+/// accepted it, lost its disk and caught up before the write arrived there.
+fn a_lost_vote_decides() -> bool {
+    let ring = PartitionRing::new(1, 1, []).unwrap();
+    let key = ObjectKey::new("locks", "key").unwrap();
+    let accept = |node, acceptor: &Acceptor| {
+        let step = |slot: &mut Slot| Ok::<_, Error>(slot.accept(10, &Register::default()));
+        let (mut response, _) = acceptor.update(PARTITION, &key, step).unwrap();
+        Vote {
+            node: NodeId(node),
+            standing: response.standings.remove(0),
+            slot: response.slot,
+        }
+    };
+    let [first, second] = [1, 2].map(acceptor);
+    for acceptor in [&first, &second] {
+        assert!(acceptor.promote(PARTITION, 0, 0).unwrap());
+    }
+    let lost = accept(1, &first);
+    let mut learner = acceptor(1).standing(PARTITION).unwrap();
+    learner.generations.insert(1, 1);
+    let survey = Survey {
+        standings: vec![learner],
+        ..Survey::default()
+    };
+    assert_eq!(second.survey(&ring, &survey).unwrap().0.listed, []);
+    let owners = Owners {
+        deciding: vec![[1, 2, 3].map(NodeId).to_vec()],
+        ..Owners::default()
+    };
+    owners.is_quorum(&[lost, accept(2, &second)])
+}
+
+#[test]
+fn a_lost_vote_decides_only_if_generations_are_ignored() {
+    assert!(!a_lost_vote_decides());
+    let bug = Some(Bug::GenerationIgnored);
+    assert!(planted::with(bug, a_lost_vote_decides));
+}
+
 #[test]
 fn a_late_message_revives_a_forgotten_register_only_without_the_floor() {
     let is_revived = || {
-        let disk = Arc::new(MemoryEngine::new(Family::CLUSTER));
-        let acceptor =
-            Acceptor::open(ObjectStore::open(disk, StoreOptions::new(1, 1)).unwrap()).unwrap();
-        let (ring, partition) = (PartitionRing::new(1, 1, []).unwrap(), PartitionId(0));
+        let (acceptor, ring) = (acceptor(1), PartitionRing::new(1, 1, []).unwrap());
         let key = ObjectKey::new("locks", "key").unwrap();
         let accepts = |ballot| {
             let step = |slot: &mut Slot| Ok::<_, Error>(slot.accept(ballot, &Register::default()));
-            !acceptor.update(partition, &key, step).unwrap().0.is_outbid
+            !acceptor.update(PARTITION, &key, step).unwrap().0.is_outbid
         };
         assert!(accepts(20));
-        let page = acceptor.list(&ring, &[partition], None).unwrap();
+        let page = acceptor.list(&ring, &[PARTITION], None).unwrap();
         acceptor.forget(&ring, &page.listed[0]).unwrap();
         accepts(10)
     };

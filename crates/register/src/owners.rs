@@ -95,6 +95,7 @@ fn is_voter(votes: &[Vote], node: NodeId) -> bool {
     own.is_some_and(|Vote { standing, .. }| {
         let knows_later =
             |other: &Vote| other.standing.generation(node) > standing.generation(node);
-        (standing.is_voter && !votes.iter().any(knows_later)) || planted::is(Bug::LearnerCounted)
+        let has_forgotten = votes.iter().any(knows_later) && !planted::is(Bug::GenerationIgnored);
+        (standing.is_voter && !has_forgotten) || planted::is(Bug::LearnerCounted)
     })
 }

@@ -35,8 +35,9 @@ const CATCHING: [(Bug, [u64; 3]); 25] = [
 ];
 
 /// Tests of the root package catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 3] = [
+const CAUGHT_ELSEWHERE: [Bug; 4] = [
     Bug::FloorNotRaised,
+    Bug::GenerationIgnored,
     Bug::TicketRedeemedTwice,
     Bug::MemberNotAsked,
 ];

@@ -105,6 +105,8 @@ bugs! {
     OwnWriteOverlooked = "own-write-overlooked",
     /// A deleted register is forgotten together with its promise.
     FloorNotRaised = "floor-not-raised",
+    /// The vote of an owner counts although another one knows that it has lost its disk since.
+    GenerationIgnored = "generation-ignored",
 }
 
 thread_local! {
