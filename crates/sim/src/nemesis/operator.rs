@@ -187,6 +187,26 @@ impl Operator {
         }
     }
 
+    /// Empties the disk of a node that is in no ring and is turned away, as its error says. Nobody
+    /// waited for it, so it may have missed the drop of a keyspace.
+    pub(super) fn renew_outsiders(&self) {
+        for place in self.world.occupied() {
+            let refused = |host: &mut Host| host.id.filter(|_| host.turned_away);
+            let is_replaced = self.replacing.is_some_and(|lost| lost.place == place);
+            let Some(id) = self.world.host(place, refused).filter(|_| !is_replaced) else {
+                continue;
+            };
+            let others = self.others(place);
+            if !others.is_empty() && !others.iter().any(|parts| is_in_a_ring(parts, id)) {
+                let seeds = self.addresses_but(place);
+                self.world
+                    .host(place, |host| host.replace_disk(seeds, None));
+                self.world
+                    .note(Place::Node(place), format_args!("{id} is turned away"));
+            }
+        }
+    }
+
     /// Gives a node another weight and zone.
     pub(super) async fn give_place(&mut self, place: usize, dice: &mut Dice) {
         let weight = WEIGHTS[dice.index(WEIGHTS.len())];
