@@ -3,6 +3,7 @@ mod mark;
 mod range;
 mod rebuild;
 mod resume;
+mod reversed;
 mod setup;
 mod snapshot;
 mod stalls;

@@ -78,15 +78,19 @@ fn cursor<'a>(
     from: &[u8],
     end: Option<&[u8]>,
 ) -> Cursor<'a> {
+    let mut cursor = snapshot.view.raw_iterator_cf_opt(family, read_options(end));
+    cursor.seek(from);
+    cursor
+}
+
+pub(super) fn read_options(end: Option<&[u8]>) -> ReadOptions {
     let mut options = ReadOptions::default();
     // Scans do not fill the block cache, so that a scrub does not evict data that is in use.
     options.fill_cache(false);
     if let Some(end) = end {
         options.set_iterate_upper_bound(end);
     }
-    let mut cursor = snapshot.view.raw_iterator_cf_opt(family, options);
-    cursor.seek(from);
-    cursor
+    options
 }
 
 impl Iterator for Entries<'_> {

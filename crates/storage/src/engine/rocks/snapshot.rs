@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::RocksEngine;
 use super::range::Entries;
+use super::reversed::Reversed;
 use crate::Result;
 use crate::engine::{self, Family, KeyRange, Snapshot, holds_nothing};
 
@@ -30,21 +31,33 @@ impl Snapshot for RocksSnapshot<'_> {
 
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<engine::Entries<'_>> {
         let handle = self.engine.handle(family)?;
-        if holds_nothing(range) {
-            return Ok(Box::new(std::iter::empty()));
-        }
-        let first = match range.0 {
-            Bound::Included(start) => start.to_vec(),
-            Bound::Excluded(start) => successor(start),
-            Bound::Unbounded => Vec::new(),
-        };
-        let end = match range.1 {
-            Bound::Included(end) => Some(successor(end)),
-            Bound::Excluded(end) => Some(end.to_vec()),
-            Bound::Unbounded => None,
-        };
-        Ok(Box::new(Entries::new(self, handle, first, end)))
+        Ok(match limits(range) {
+            Some((first, end)) => Box::new(Entries::new(self, handle, first, end)),
+            None => Box::new(std::iter::empty()),
+        })
     }
+
+    fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<engine::Entries<'_>> {
+        match limits(range) {
+            Some((first, end)) => Ok(Box::new(Reversed::new(self, family, first, end)?)),
+            None => self.range(family, range),
+        }
+    }
+}
+
+/// The first key of a range and the first one after it; `None` if the range is empty.
+fn limits(range: KeyRange<'_>) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
+    let first = match range.0 {
+        Bound::Included(start) => start.to_vec(),
+        Bound::Excluded(start) => successor(start),
+        Bound::Unbounded => Vec::new(),
+    };
+    let end = match range.1 {
+        Bound::Included(end) => Some(successor(end)),
+        Bound::Excluded(end) => Some(end.to_vec()),
+        Bound::Unbounded => None,
+    };
+    (!holds_nothing(range)).then_some((first, end))
 }
 
 /// The least key that is greater than `key`.

@@ -108,6 +108,23 @@ fn table(folder: &Path, records: u64) {
 }
 
 #[test]
+fn a_reversed_range_continues_after_a_damaged_block() {
+    let folder = tempfile::tempdir().unwrap();
+    table(folder.path(), 5_000);
+    change(&greatest(folder.path(), "sst"), |bytes| bytes / 2);
+    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let view = engine.snapshot();
+    let ascending = view.range(&Family::OBJECTS, EVERYTHING).unwrap();
+    let mut expected: Vec<_> = ascending.flatten().collect();
+    expected.reverse();
+    let descending = view.range_reversed(&Family::OBJECTS, EVERYTHING).unwrap();
+    let (readable, damaged): (Vec<_>, Vec<_>) = descending.partition(Result::is_ok);
+    assert!(matches!(damaged[..], [Err(Error::Corrupted { .. })]));
+    assert!((4_900..5_000).contains(&expected.len()));
+    assert!(readable.into_iter().flatten().eq(expected));
+}
+
+#[test]
 fn a_rebuild_keeps_everything_outside_of_damaged_blocks() {
     const RECORDS: u64 = 5_000;
     let folder = tempfile::tempdir().unwrap();
