@@ -176,7 +176,11 @@ impl RetryState {
         self.in_flight = self.in_flight.saturating_sub(1);
         let cause = failed.cause;
         self.uncertain |= self.kind != Kind::Read && retry(cause) == Retry::IfIdempotent;
-        self.last = Some(failed.at(node));
+        // What a node has said tells more than that another one was not reached.
+        let has_answer = |last: &Failed| matches!(last.cause, Cause::Said(_));
+        if cause != Cause::NotSent || !self.last.as_ref().is_some_and(has_answer) {
+            self.last = Some(failed.at(node));
+        }
         let next = after(self.kind, cause);
         if next == Next::Fail {
             self.finished = true;

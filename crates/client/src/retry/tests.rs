@@ -268,3 +268,18 @@ fn even_the_longest_pauses_are_random() {
         }
     }
 }
+
+#[test]
+fn the_error_has_the_answer_of_a_node_although_a_later_one_was_not_reached() {
+    let (config, now) = (ClientConfig::default(), Instant::now());
+    let timeout = Duration::from_secs(4);
+    let mut operation = RetryState::new((Kind::Read, 0), &config, now, timeout, None, 1);
+    let mut retries = Budget::new(0.0, 5);
+    let said = Failed::new(Cause::Said(ErrorKind::NotApplied), "no majority");
+    for (node, failed) in [(1, said), (2, Failed::new(Cause::NotSent, "refused"))] {
+        operation.sent(NodeId(node));
+        operation.failed(NodeId(node), failed, now, &mut retries);
+    }
+    let error = operation.error().to_string();
+    assert!(error.contains("no majority"), "{error}");
+}
