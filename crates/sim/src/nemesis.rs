@@ -115,7 +115,7 @@ impl Nemesis {
         self.down_until.retain(|_, until| *until > now);
         let on_older = self.operator.on_older();
         self.operator.see_off();
-        self.operator.renew_outsiders();
+        self.operator.renew_outsiders().await;
         for place in self.world.occupied() {
             if Some(place) == on_older {
                 continue;

@@ -187,9 +187,9 @@ impl Operator {
         }
     }
 
-    /// Empties the disk of a node that is in no ring and is turned away, as its error says. Nobody
-    /// waited for it, so it may have missed the drop of a keyspace.
-    pub(super) fn renew_outsiders(&self) {
+    /// Removes a node that is turned away before it is a member, and empties its disk, as its error
+    /// says. Nobody waited for it, so it may have missed the drop of a keyspace.
+    pub(super) async fn renew_outsiders(&self) {
         for place in self.world.occupied() {
             let refused = |host: &mut Host| host.id.filter(|_| host.turned_away);
             let is_replaced = self.replacing.is_some_and(|lost| lost.place == place);
@@ -197,12 +197,21 @@ impl Operator {
                 continue;
             };
             let others = self.others(place);
-            if !others.is_empty() && !others.iter().any(|parts| is_in_a_ring(parts, id)) {
+            if others.is_empty() || others.iter().any(|parts| parts.view().current.contains(id)) {
+                continue;
+            }
+            if let Some(asked) = others.iter().find(|parts| is_in_a_ring(parts, id)) {
+                let request = RemoveRequest {
+                    node: id.to_string(),
+                    ..RemoveRequest::default()
+                };
+                let answer = asked.service().remove(request).await;
+                let story = format_args!("{id} is turned away and removed: {answer:?}");
+                self.world.note(Place::Node(place), story);
+            } else {
                 let seeds = self.addresses_but(place);
                 self.world
                     .host(place, |host| host.replace_disk(seeds, None));
-                self.world
-                    .note(Place::Node(place), format_args!("{id} is turned away"));
             }
         }
     }
