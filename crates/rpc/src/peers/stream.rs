@@ -209,7 +209,7 @@ impl SendQueue {
             (requests.waiting.take_all(), requests.sent_below)
         };
         for (id, waiting) in waiting {
-            let outcome = if id < sent_below {
+            let outcome = if id < sent_below || matches!(reason, ReplicaError::Unreachable(_)) {
                 reason.clone()
             } else {
                 unreachable(reason.to_string())
