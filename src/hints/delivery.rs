@@ -157,18 +157,11 @@ async fn try_deliver<T: Transport>(
     let (guard, view) = core.coordinator.begin();
     let is_member = view.has_member(target);
     if !is_member || view.live.contains(&target) {
-        // If N falls, owners that stay gain keys too, and must not wait for a lost one either.
-        let next = view.next.as_ref().map(|ring| ring.replicas_wanted());
-        let gone = if next.is_some_and(|next| next < view.current.replicas_wanted()) {
-            core.cluster.gossip().with(|gossip| gossip.removals())
-        } else {
-            BTreeSet::new()
+        let gone = match view.next {
+            Some(_) => core.cluster.gossip().with(|gossip| gossip.removals()),
+            None => BTreeSet::new(),
         };
-        let recipients = |token| {
-            let mut recipients = recipients(&view, target, token);
-            recipients.retain(|node| *node == target || !gone.contains(node));
-            recipients
-        };
+        let recipients = |token| without_gone(recipients(&view, target, token), target, &gone);
         let delivered = deliver_page(core, &view, retries, (&job, &limits), recipients).await;
         let taken = |delivered: &Delivered| delivered.released > 0 || delivered.left == 0;
         let is_aged = || is_aged(core, target, settings.age_max);
@@ -385,6 +378,21 @@ fn recipients(view: &View, target: NodeId, token: Token) -> Vec<NodeId> {
     recipients
 }
 
+/// Leaves out the recipients that are being removed, unless no other one is left. The change that
+/// removes them may wait for this hint: a transfer to `target` ends only after its hints, and a
+/// slice also has keys of partitions that `target` does not get.
+fn without_gone(
+    mut recipients: Vec<NodeId>,
+    target: NodeId,
+    gone: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
+    let stays = |node: &NodeId| *node == target || !gone.contains(node);
+    if recipients.iter().any(stays) {
+        recipients.retain(stays);
+    }
+    recipients
+}
+
 /// Returns the nodes that get an expired hint in place of `target`: all other owners, from which
 /// the target gets it later.
 ///
@@ -466,6 +474,19 @@ pub(crate) mod tests {
             "the target owns it no longer"
         );
         assert_eq!(sorted(WriteRings::Current, 7), [1, 2], "the target left");
+    }
+
+    #[test]
+    fn a_hint_does_not_wait_for_removed_nodes_unless_no_other_one_takes_it() {
+        let of = |target, gone: &[u64]| {
+            let all = recipients(&view(WriteRings::Both), NodeId(target), Token(0));
+            let gone = gone.iter().copied().map(NodeId).collect();
+            let left = without_gone(all, NodeId(target), &gone);
+            left.into_iter().map(|id| id.0).collect::<BTreeSet<_>>()
+        };
+        assert_eq!(of(7, &[2]), [1, 3, 4].into());
+        assert_eq!(of(1, &[1, 3]), [1, 4].into());
+        assert_eq!(of(7, &[1, 2, 3, 4]), [1, 2, 3, 4].into());
     }
 
     #[test]
