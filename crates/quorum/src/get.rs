@@ -107,7 +107,7 @@ impl GetOp {
             joined: State::default(),
             responded: false,
             ended: false,
-            actions: VecDeque::with_capacity(plan.quorum),
+            actions: VecDeque::new(),
         }
     }
 
