@@ -33,6 +33,8 @@ pub(crate) struct PeerLiveness {
     received_at: Timestamp,
     /// When the latest sign of life of any kind was sent, or when watching began.
     sign_at: Timestamp,
+    /// When the node last responded or sent a message to this one.
+    answered_at: Timestamp,
 }
 
 /// What the decision depends on besides the liveness of the node itself.
@@ -65,6 +67,7 @@ impl PeerLiveness {
             sent_at: sent_at.unwrap_or(long_ago),
             received_at: now,
             sign_at: if sent_at.is_some() { now } else { long_ago },
+            answered_at: long_ago,
         }
     }
 
@@ -96,7 +99,13 @@ impl PeerLiveness {
     /// Records that the node responded or sent a message, to this node or to one that reports it.
     pub(crate) fn record_success(&mut self, now: Timestamp) {
         self.sign_at = self.sign_at.max(now);
+        self.answered_at = now;
         self.failures = 0;
+    }
+
+    /// Returns whether the node has responded or sent a message to this one after `moment`.
+    pub(crate) fn has_answered_after(&self, moment: Timestamp) -> bool {
+        self.answered_at > moment
     }
 
     /// Records that another node has reached this one. It may still be unreachable from here.

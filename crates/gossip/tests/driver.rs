@@ -34,6 +34,8 @@ struct Network {
     exchanges: Arc<Mutex<u64>>,
     /// Every third message is lost.
     lossy: Arc<Mutex<bool>>,
+    /// Messages that are sent meanwhile never get a response.
+    partitioned: Arc<Mutex<bool>>,
 }
 
 impl GossipTransport for Network {
@@ -47,6 +49,9 @@ impl GossipTransport for Network {
             *exchanges += 1;
             *exchanges
         };
+        if *self.partitioned.lock() {
+            return std::future::pending().await;
+        }
         // Some nodes are closer than others.
         let distance = to_address.bytes().map(u64::from).sum::<u64>() % 7;
         sleep(Duration::from_millis(1 + distance)).await;
@@ -162,6 +167,24 @@ async fn a_crash_is_noticed_and_a_stop_is_announced() {
     network.nodes.lock().remove(&address(3));
     nodes[2].1.abort();
     until(30 * SECOND, || all_see(&nodes[..2], 2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeouts_from_a_partition_do_not_convict_a_node_that_has_answered_since() {
+    let (network, nodes) = cluster(5).await;
+    *network.partitioned.lock() = true;
+    until(60 * SECOND, || all_see(&nodes, 1)).await;
+    *network.partitioned.lock() = false;
+    let node = &nodes[0].0;
+    let now = Instant::now().into_std();
+    for id in 2..=5 {
+        node.with(|gossip| gossip.report_success(NodeId(id), now));
+    }
+    let before = node.metrics();
+    sleep(10 * SECOND).await;
+    let after = node.metrics();
+    assert!(after.exchanges_failed > before.exchanges_failed);
+    assert_eq!(after.downs, before.downs);
 }
 
 #[tokio::test(start_paused = true)]

@@ -55,6 +55,15 @@ impl Gossip {
         }
     }
 
+    /// As [`report_failure`](Self::report_failure), unless the node has answered since the request
+    /// was `sent`. Requests that a partition has swallowed fail seconds after its end.
+    pub fn report_failure_since(&mut self, id: NodeId, sent: Instant, now: Instant) {
+        let (sent, row) = (self.timestamp_of(sent), self.nodes.get(id));
+        if !row.is_some_and(|row| row.liveness.has_answered_after(sent)) {
+            self.report_failure(id, now);
+        }
+    }
+
     /// Records that the node itself sent a message to this one, or responded to it.
     pub(super) fn answered_by(&mut self, id: NodeId) {
         let now = self.timestamp();

@@ -105,7 +105,10 @@ impl<T: GossipTransport> Rounds<T> {
         if let Err(panicked) = ended {
             tracing::error!(to, %panicked, "gossip transport panicked");
             self.handle.counters().panics.fetch_add(1, Relaxed);
-            failed(&self.handle, to_node);
+            if let Some(node) = to_node {
+                self.handle
+                    .with(|gossip| gossip.report_failure(node, now()));
+            }
         }
         if let Some(node) = to_node.filter(|node| self.passed_over.remove(node)) {
             self.begin(|gossip, now| gossip.contact(now, node).into_iter().collect());
@@ -167,6 +170,7 @@ async fn send<T: GossipTransport>(
     message: Message,
 ) -> Option<Message> {
     handle.count_sent(&message);
+    let began = now();
     let sent = timeout(EXCHANGE_MAX, transport.exchange_with(to_node, to, message)).await;
     if !matches!(sent, Ok(Ok(_))) {
         handle.counters().exchanges_failed.fetch_add(1, Relaxed);
@@ -191,16 +195,13 @@ async fn send<T: GossipTransport>(
         Err(_elapsed) => format!("no response within {EXCHANGE_MAX:?}"),
     };
     tracing::debug!(to, reason, "gossip exchange failed");
-    handle.with(|gossip| gossip.note_contact(to, Contact::Failed { reason }));
-    failed(handle, to_node);
+    handle.with(|gossip| {
+        gossip.note_contact(to, Contact::Failed { reason });
+        if let Some(node) = to_node {
+            gossip.report_failure_since(node, began, now());
+        }
+    });
     None
-}
-
-fn failed(handle: &GossipHandle, to_node: Option<NodeId>) {
-    if let Some(id) = to_node {
-        let now = now();
-        handle.with(|gossip| gossip.report_failure(id, now));
-    }
 }
 
 const EXCHANGE_MAX: Duration = Duration::from_secs(5);
