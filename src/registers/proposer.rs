@@ -1,6 +1,7 @@
 //! Reads and writes of one register, in rounds.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_storage::ObjectKey;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::peers::{Peers, epoch};
@@ -90,14 +91,26 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     /// Writes the present value again, to all live owners.
     pub(super) async fn rewrite(&mut self) -> Result<(), Error> {
-        let mut promise = self.lock().await?;
+        let (mut promise, slow) = (self.lock().await?, self.slow());
+        let mut rounds = pin!(self.rewrite_in_rounds());
+        if let Ok(rewritten) = timeout(slow, &mut rounds).await {
+            *promise = Some(rewritten?);
+            return Ok(());
+        }
+        // Clients must not queue behind a repair that waits for a silent owner.
+        drop(promise);
+        rounds.await.map(drop)
+    }
+
+    async fn rewrite_in_rounds(&mut self) -> Result<Promise, Error> {
         loop {
             if let Some((ballot, mut register)) = self.prepare().await {
                 // Without a good clock the value is written as it is.
                 let _ = self.expire(&mut register);
-                *promise = self.accept(ballot, &register, Reach::All).await;
-                if promise.is_some() && self.own_slot().is_some_and(|own| own.accepted >= ballot) {
-                    return Ok(());
+                if let Some(promise) = self.accept(ballot, &register, Reach::All).await
+                    && self.own_slot().is_some_and(|own| own.accepted >= ballot)
+                {
+                    return Ok(promise);
                 }
             }
             self.pause().await?;
@@ -217,7 +230,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
         });
         let ask = |&node: &NodeId| async move { (node, peers.ask(node, request, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
-        let slow = Duration::from_millis(peers.core.config.slow_ms);
+        let slow = self.slow();
         let (mut votes, mut is_outbid) = (Vec::new(), false);
         loop {
             let is_quorum = peers.owners.is_quorum(&votes);
@@ -226,10 +239,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
             }
             // After a refusal, another attempt is more promising than a slow owner.
             let next = if is_quorum || is_outbid || !rest.is_empty() {
-                tokio::time::timeout(slow, calls.next())
-                    .await
-                    .ok()
-                    .flatten()
+                timeout(slow, calls.next()).await.ok().flatten()
             } else {
                 calls.next().await
             };
@@ -309,6 +319,10 @@ impl<'a, T: Transport> Proposer<'a, T> {
     fn expire(&self, register: &mut Register) -> Result<bool, Error> {
         Ok(register.expires_ms.is_some()
             && register.expire(expiry::hidden_until_ms(self.peers.core)?))
+    }
+
+    fn slow(&self) -> Duration {
+        Duration::from_millis(self.peers.core.config.slow_ms)
     }
 
     fn has_live_quorum(&self) -> bool {

@@ -220,3 +220,12 @@ fn a_drop_waits_for_deliveries_that_are_in_progress() {
     let report = elsewhere(Plan::new(43011778, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// The repair of a register waited for a lost message, and reads of that key waited for the repair.
+#[test]
+fn a_read_does_not_wait_for_a_slow_repair() {
+    let mut plan = Plan::new(47019937, 437).with(&[Fault::Registers]);
+    plan.keys = 18;
+    let report = elsewhere(plan, false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}
