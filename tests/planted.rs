@@ -1,25 +1,29 @@
 //! Deliberate bugs that the simulator finds too rarely. Each breaks a promise that holds without
-//! it. Two nodes in virtual time.
+//! it. The nodes run in virtual time.
 #![cfg(feature = "planted-bugs")]
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv::coordinator::{
-    Error, Fence, Forwarded, Options, PutReply, PutRequest, ReplicaAnswer, ReplicaError,
-    ReplicaRead, ReplicaTransport, ReplicaWrite,
+    Error, Fence, Forwarded, GetRequest, Options, PutReply, PutRequest, ReplicaAnswer,
+    ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite,
 };
-use dynamokv::gossip::{GossipTransport, Message, TransportError};
+use dynamokv::gossip::{GossipTransport, KeyspaceSettings, Message, TransportError};
 use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
 use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
-use dynamokv::rpc::{KeyScan, KeyStates, KvService, PeerService};
+use dynamokv::rpc::pb::{ChangeSettingsRequest, RemoveRequest, SettingChange};
+use dynamokv::rpc::{AdminService, KeyScan, KeyStates, KvService, PeerService};
 use dynamokv::storage::planted::{self, Bug};
-use dynamokv::storage::{Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode};
+use dynamokv::storage::{
+    Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode, visible_values,
+};
 use dynamokv::vclock::CausalContext;
 use dynamokv::{
     EngineKind, ExchangeTransport, HandoverTransport, ListingTransport, NodeConfig, Parts, Service,
@@ -32,15 +36,27 @@ use tokio::time::{Instant, sleep, timeout};
 /// hints, these are not delivered.
 #[derive(Clone, Default)]
 struct Network {
+    sender: Option<NodeId>,
+    /// Nodes that reach only each other.
+    apart: Arc<Mutex<BTreeSet<NodeId>>>,
     services: Arc<Mutex<BTreeMap<NodeId, Arc<Service<Network>>>>>,
     broken: Arc<AtomicBool>,
     keeps_hints: Arc<AtomicBool>,
 }
 
 impl Network {
+    fn on_this_side(&self, to: NodeId) -> Option<Arc<Service<Self>>> {
+        let apart = self.apart.lock();
+        let is_together = apart.contains(&self.sender?) == apart.contains(&to);
+        self.services
+            .lock()
+            .get(&to)
+            .filter(|_| is_together)
+            .cloned()
+    }
+
     fn reach(&self, to: NodeId) -> Result<Arc<Service<Self>>, ReplicaError> {
-        let service = self.services.lock().get(&to).cloned();
-        service
+        self.on_this_side(to)
             .filter(|_| !self.broken.load(Ordering::Relaxed))
             .ok_or_else(|| ReplicaError::Unreachable("broken".to_owned()))
     }
@@ -87,6 +103,8 @@ impl ReplicaTransport for Network {
     ) -> Result<Result<PutReply, Error>, ReplicaError> {
         Ok(self.reach(to)?.forward_put(request).await)
     }
+
+    reached! { ask_acceptor(Bytes) -> Bytes; }
 }
 
 impl GossipTransport for Network {
@@ -97,8 +115,8 @@ impl GossipTransport for Network {
     ) -> Result<Option<Message>, TransportError> {
         let unreachable = |reason: String| TransportError::Unreachable { reason };
         let to = NodeId(to_address.trim_start_matches("node:").parse().unwrap());
-        let service = self.services.lock().get(&to).cloned();
-        let service = service.ok_or_else(|| unreachable("not started".to_owned()))?;
+        let service = self.on_this_side(to);
+        let service = service.ok_or_else(|| unreachable("not reached".to_owned()))?;
         let answer = service.push_gossip(message).await;
         answer.map_err(|error| unreachable(error.to_string()))
     }
@@ -133,8 +151,8 @@ impl ExchangeTransport for Network {
     reached! { exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry>; }
 }
 
-/// Starts node `id`. The first one creates a cluster with this number of replicas, the other joins
-/// it.
+/// Starts node `id`. The first one creates a cluster with this number of replicas, the others
+/// join it.
 fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
     let mut config = NodeConfig::default();
     config.id = Some(NodeId(id).to_string());
@@ -157,7 +175,11 @@ fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
         wall_clock: Arc::new(move || 1_000 + began.elapsed().as_millis() as u64),
         address: format!("node:{id}"),
     };
-    let parts = Parts::start(&config, around, |_| network.clone()).unwrap();
+    let transport = Network {
+        sender: Some(NodeId(id)),
+        ..network.clone()
+    };
+    let parts = Parts::start(&config, around, |_| transport.clone()).unwrap();
     network.services.lock().insert(NodeId(id), parts.service());
     let store = Arc::clone(parts.store());
     tokio::spawn(async move {
@@ -169,20 +191,27 @@ fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
     parts
 }
 
-/// Starts two members of a cluster with this number of replicas.
-async fn two(replicas: usize, network: &Network) -> (Parts<Network>, Parts<Network>) {
-    let (one, other) = (start(1, replicas, network), start(2, replicas, network));
-    let joined = timeout(Duration::from_secs(60), async {
-        let is_open = |parts: &Parts<Network>| {
-            let view = parts.view();
-            view.current.members().len() < 2 || view.next.is_some()
-        };
-        while is_open(&one) || is_open(&other) {
+async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let held = timeout(Duration::from_secs(120), async {
+        while !holds().await {
             sleep(Duration::from_millis(100)).await;
         }
     });
-    joined.await.unwrap();
-    (one, other)
+    held.await.unwrap();
+}
+
+/// Starts the members of a cluster with this number of replicas.
+async fn members<const COUNT: usize>(
+    replicas: usize,
+    network: &Network,
+) -> [Parts<Network>; COUNT] {
+    let nodes = std::array::from_fn(|index| start(index as u64 + 1, replicas, network));
+    let has_all = |parts: &Parts<Network>| {
+        let view = parts.view();
+        view.current.members().len() == COUNT && view.next.is_none()
+    };
+    until(async || nodes.iter().all(has_all)).await;
+    nodes
 }
 
 /// Writes through a node. A delete has no value.
@@ -208,7 +237,7 @@ async fn put(
 /// owner, for longer than tombstones are kept.
 async fn the_deleted_value_stays_deleted() -> bool {
     let network = Network::default();
-    let (owner, holder) = two(1, &network).await;
+    let [owner, holder] = members(1, &network).await;
     let of_owner = |key: &ObjectKey| owner.view().current.owners(key.token()) == [owner.id()];
     let keys = (0..).map(|n| ObjectKey::new("default", format!("key-{n}")).unwrap());
     let key = keys.into_iter().find(of_owner).unwrap();
@@ -229,7 +258,7 @@ async fn the_deleted_value_stays_deleted() -> bool {
 /// ticket.
 async fn a_ticket_is_redeemed_once() -> bool {
     let network = Network::default();
-    let (keeper, stopped) = two(2, &network).await;
+    let [keeper, stopped] = members(2, &network).await;
     let service = keeper.service();
     let ticket = async |redeem| {
         service
@@ -239,6 +268,54 @@ async fn a_ticket_is_redeemed_once() -> bool {
     };
     assert!(ticket(false).await && ticket(true).await);
     !ticket(true).await
+}
+
+/// Returns whether an acknowledged linearizable write is there after its two owners were cut off, an
+/// operator has ordered their removal, and the network was mended.
+async fn a_register_outlasts_removals() -> bool {
+    let network = Network::default();
+    let nodes: [_; 5] = members(3, &network).await;
+    let setting = SettingChange {
+        name: KeyspaceSettings::name_of("locks"),
+        value: Some("linearizable".to_owned()),
+    };
+    let order = ChangeSettingsRequest {
+        changes: vec![setting],
+    };
+    let service = nodes[0].service();
+    until(async || service.change_settings(order.clone()).await.is_ok()).await;
+    let is_open = |parts: &Parts<Network>| {
+        let keyspaces = parts.gossip().with(|gossip| gossip.settings().keyspaces());
+        keyspaces.get("locks").is_some_and(|locks| !locks.pending)
+    };
+    until(async || nodes.iter().all(is_open)).await;
+
+    let key = ObjectKey::new("locks", "key").unwrap();
+    let owners = nodes[0].view().current.owners(key.token()).to_vec();
+    let node = |id: NodeId| nodes.iter().find(|parts| parts.id() == id).unwrap();
+    let (cut_off, third) = (&owners[..2], node(owners[2]).service());
+    network.apart.lock().extend(cut_off);
+    put(node(cut_off[0]), &key, Some("v"), CausalContext::new()).await;
+    for id in cut_off {
+        let order = RemoveRequest {
+            node: id.to_string(),
+            without_majority: false,
+        };
+        // The second order is refused, unless the bug is planted.
+        let _ = third.remove(order).await;
+    }
+    sleep(Duration::from_secs(60)).await;
+    network.apart.lock().clear();
+
+    let (options, mut values) = (Options::default(), None);
+    let request = GetRequest { key, options };
+    until(async || {
+        let read = third.get(request.clone()).await;
+        values = read.ok().map(|reply| visible_values(&reply.state).len());
+        values.is_some()
+    })
+    .await;
+    values == Some(1)
 }
 
 fn run(bug: Option<Bug>, promise: impl Future<Output = bool>) -> bool {
@@ -262,6 +339,13 @@ fn a_ticket_is_redeemed_once_unless_it_is_not_struck_out() {
     assert!(run(None, a_ticket_is_redeemed_once()));
     let bug = Some(Bug::TicketRedeemedTwice);
     assert!(!run(bug, a_ticket_is_redeemed_once()));
+}
+
+#[test]
+fn a_register_outlasts_removals_unless_its_loss_is_accepted_unasked() {
+    assert!(run(None, a_register_outlasts_removals()));
+    let bug = Some(Bug::LossAcceptedUnasked);
+    assert!(!run(bug, a_register_outlasts_removals()));
 }
 
 const PARTITION: PartitionId = PartitionId(0);

@@ -8,6 +8,7 @@ use dynamokv_gossip::{KEY_REMOVE, Status, TEXT_BYTES_MAX};
 use dynamokv_handoff::Held;
 use dynamokv_ring::{NodeId, Zone};
 use dynamokv_rpc::{AdminError, AdminService, local_copy, pb};
+use dynamokv_storage::planted::{self, Bug};
 
 use super::admin_format::{
     count, locate, members, object_key, open_change, pending_requests, problem, ring_shares,
@@ -301,7 +302,7 @@ impl<T: Transport> AdminService for Service<T> {
         let saved = saved_state::save_removals(&self.core.store, &earlier).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;
         let asked = gossip.with(|gossip| {
-            match request.without_majority {
+            match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {
                 true => gossip.request_removal_without_majority(node),
                 false => gossip.request_removal(node),
             }?;

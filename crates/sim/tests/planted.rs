@@ -35,9 +35,10 @@ const CATCHING: [(Bug, [u64; 3]); 25] = [
 ];
 
 /// Tests of the root package catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 4] = [
+const CAUGHT_ELSEWHERE: [Bug; 5] = [
     Bug::FloorNotRaised,
     Bug::GenerationIgnored,
+    Bug::LossAcceptedUnasked,
     Bug::TicketRedeemedTwice,
     Bug::MemberNotAsked,
 ];

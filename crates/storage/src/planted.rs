@@ -107,6 +107,8 @@ bugs! {
     FloorNotRaised = "floor-not-raised",
     /// The vote of an owner counts although another one knows that it has lost its disk since.
     GenerationIgnored = "generation-ignored",
+    /// A majority of a register's owners is removed although the order does not accept the loss.
+    LossAcceptedUnasked = "loss-accepted-unasked",
 }
 
 thread_local! {
