@@ -112,7 +112,7 @@ enum ArrivalTimes {
 /// How requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Mode {
-    /// One call for each request
+    /// One call of the client for each request; four or more at once share streams
     #[default]
     Unary,
     /// Many requests in the messages of long-lived streams
