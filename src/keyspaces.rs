@@ -24,6 +24,14 @@ impl Keyspaces {
         self.0.load().values().any(|settings| settings.linearizable)
     }
 
+    /// As [`has_linearizable`](Self::has_linearizable), without those that are being created.
+    pub(crate) fn serves_linearizable(&self) -> bool {
+        let known = self.0.load();
+        known
+            .values()
+            .any(|settings| settings.linearizable && !settings.pending)
+    }
+
     pub(crate) fn has_pending(&self) -> bool {
         self.0.load().values().any(|settings| settings.pending)
     }

@@ -119,7 +119,10 @@ fn membership<T: Transport>(core: &NodeCore<T>, view: &View) {
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
     let mut left: BTreeSet<_> = left.copied().collect();
-    left.extend(catch_up::behind(core, view));
+    // Every node catches up when the first linearizable keyspace is created.
+    if core.features.keyspaces.serves_linearizable() {
+        left.extend(catch_up::behind(core, view));
+    }
     let left = Some(left.len()).filter(|left| *left > 0);
     let left = left.map(|left| format!("{left} are left"));
     problems.replace(Kind::Refill, own(left));
