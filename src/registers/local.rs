@@ -1,13 +1,30 @@
-//! Lists and deletes this node's own records of registers.
+//! Reads, lists and deletes this node's own records of registers.
 
-use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError};
+use dynamokv_coordinator::{Membership, RECOVERING, ReplicaError, ReplicaState};
 use dynamokv_ring::{PartitionId, Placement, TokenRange};
 use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
-use dynamokv_storage::{Error, Keyspace, ObjectKey, StateHash};
+use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
+use super::requests::state_of;
 use crate::expiry;
 use crate::node::core::NodeCore;
 use crate::transport::Transport;
+
+/// Returns the value that this node has accepted last, which a majority may not have.
+pub(crate) fn own_copy<T: Transport>(
+    core: &NodeCore<T>,
+    key: &ObjectKey,
+) -> Result<ReplicaState, Error> {
+    let partition = core.cluster.view().current.partition_of(key.token());
+    let acceptor = &core.registers.acceptor;
+    let (response, _) = acceptor.update(partition, key, |_| Ok::<_, Error>(true))?;
+    let state = match response.slot.register {
+        register if register.version == 0 => State::new(),
+        register => state_of(register),
+    };
+    let marked = false;
+    Ok(ReplicaState { state, marked })
+}
 
 /// Returns a page of the keys of a linearizable keyspace, with the ballot in place of a hash.
 pub(crate) fn keys<T: Transport>(

@@ -3,7 +3,7 @@
 use dynamokv_coordinator::{
     Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
 };
-use dynamokv_register::Write;
+use dynamokv_register::{Register, Write};
 use dynamokv_rpc::{Condition, version_dot};
 use dynamokv_storage::{ObjectKey, State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
@@ -21,14 +21,8 @@ pub(crate) async fn get<T: Transport>(
     let (deadline, _permit) = core.coordinator.reserve(request.options.timeout)?;
     let mut proposer = Proposer::new(core, &request.key, deadline);
     let register = proposer.read().await?;
-    let value = Value {
-        time: HybridTime::new(register.time_ms, 0),
-        body: register.body,
-        content_type: register.content_type.map(Into::into),
-        expires_ms: register.expires_ms,
-    };
     Ok(GetReply {
-        state: state(register.version, value),
+        state: state_of(register),
         answers: proposer.answers,
         coordinator: core.me,
     })
@@ -111,6 +105,17 @@ fn write_id(request: &PutRequest, condition: Condition) -> Option<u64> {
             .flatten()
             .fold(seed, |id, part| xxh3_64_with_seed(part, id)),
     )
+}
+
+/// Returns a register in the form in which replies have an ordinary key.
+pub(super) fn state_of(register: Register) -> State {
+    let value = Value {
+        time: HybridTime::new(register.time_ms, 0),
+        body: register.body,
+        content_type: register.content_type.map(Into::into),
+        expires_ms: register.expires_ms,
+    };
+    state(register.version, value)
 }
 
 fn state(version: u64, value: Value) -> State {

@@ -22,7 +22,7 @@ use crate::membership::cluster_settings;
 use crate::node::saved_state::{self, WeightAndZone};
 use crate::node::startup::configured_weight_and_zone;
 use crate::transport::Transport;
-use crate::{Error, health};
+use crate::{Error, health, registers};
 
 impl<T: Transport> AdminService for Service<T> {
     async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
@@ -145,11 +145,21 @@ impl<T: Transport> AdminService for Service<T> {
         request: pb::ReadLocalRequest,
     ) -> Result<pb::ReadLocalResponse, AdminError> {
         let key = object_key(&request.keyspace, request.key)?;
-        let copy = self
+        let copy = if self
             .core
-            .replica
-            .own_copy(&key)
-            .map_err(|error| AdminError::Failed(error.to_string()))?;
+            .features
+            .keyspaces
+            .get(key.keyspace())
+            .linearizable
+        {
+            registers::local::own_copy(&self.core, &key).map_err(|error| error.to_string())
+        } else {
+            self.core
+                .replica
+                .own_copy(&key)
+                .map_err(|error| error.to_string())
+        };
+        let copy = copy.map_err(AdminError::Failed)?;
         Ok(local_copy(&key, &copy))
     }
 

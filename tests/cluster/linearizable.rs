@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::time::{Duration, Instant};
 
-use dynamokv::rpc::pb::RemoveRequest;
+use dynamokv::rpc::pb::{ReadLocalRequest, RemoveRequest};
 use dynamokv::storage::Family;
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv_client::{Client, Error, NewValue, Value};
@@ -83,6 +83,31 @@ async fn one_client_wins_and_the_others_get_its_version() {
     assert_eq!(client.get("key").await.unwrap().values[0].bytes, "next++++");
     let item = client.items_of("room").put("1", "x").await;
     assert!(matches!(item, Err(Error::Invalid(_))), "{item:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_owner_shows_its_own_copy() {
+    let nodes = cluster(3).await;
+    let written = locks(&nodes).await.create("key", "x").await.unwrap();
+    let version = format!("@{}", written.version.unwrap());
+    for node in &nodes {
+        let own = async |key: &'static str| {
+            let request = ReadLocalRequest {
+                keyspace: "locks".to_owned(),
+                key: key.into(),
+            };
+            let mut admin = node.client().admin();
+            admin.read_local(request).await.unwrap().into_inner()
+        };
+        eventually("it has the value", async || {
+            let values = own("key").await.values;
+            values
+                .iter()
+                .any(|value| value.value == "x" && value.clock.ends_with(&version))
+        })
+        .await;
+        assert_eq!(own("never written").await.state_hash, "");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
