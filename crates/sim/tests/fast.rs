@@ -229,3 +229,15 @@ fn a_read_does_not_wait_for_a_slow_repair() {
     let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// The simulator's own: its operator left a member alone whose disk was refused after a copy of it had
+/// run, and a membership change waited for that member.
+#[test]
+fn a_node_that_its_copy_has_outdated_is_replaced() {
+    let mut plan = Plan::new(50000562, 178)
+        .with(&[Fault::Registers])
+        .without(&[Fault::Crash]);
+    (plan.keys, plan.engine) = (13, EngineKind::Log);
+    let report = elsewhere(plan, false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

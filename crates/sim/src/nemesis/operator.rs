@@ -78,6 +78,8 @@ struct Replacement {
     copied: Option<usize>,
     /// Another node that ran at the place meanwhile, on another one's snapshot: it is gone as well, and a change may wait for it.
     interim: Option<NodeId>,
+    /// The node whose snapshot ran in its name for so long that its own disk is refused.
+    outdated: Option<NodeId>,
 }
 
 impl Operator {
@@ -308,6 +310,7 @@ impl Operator {
             clone,
             copied: None,
             interim: None,
+            outdated: None,
         };
         if let Some((free, _)) = clone {
             self.clone_node(place, free);
@@ -438,11 +441,13 @@ impl Operator {
             self.throw_disk_away(replacement);
         }
         self.tend_clone();
+        self.give_up_outdated();
         let Some(Replacement {
             place,
             gone,
             loss,
             interim,
+            outdated,
             ..
         }) = self.replacing
         else {
@@ -455,7 +460,7 @@ impl Operator {
         let others = self.others(place);
         let asked = dice.pick(&others).cloned();
         let is_left = |gone: &NodeId| others.iter().any(|parts| is_known(parts, *gone));
-        let left: Vec<NodeId> = [Some(gone), interim]
+        let left: Vec<NodeId> = [Some(gone), interim, outdated]
             .into_iter()
             .flatten()
             .filter(is_left)
@@ -488,7 +493,7 @@ impl Operator {
             // Refused where it is not known yet or any more, and asked again until it is gone.
             let request = RemoveRequest {
                 node: node.to_string(),
-                ..RemoveRequest::default()
+                without_majority: outdated == Some(node),
             };
             let mut answer = asked.service().remove(request.clone()).await;
             // A node that ran on a foreign snapshot has nothing of its own, so the operator insists.
@@ -505,6 +510,26 @@ impl Operator {
                 format_args!("{} is asked to remove {node}: {answer:?}", asked.id()),
             );
         }
+    }
+
+    /// Other faults may keep a copied node from learning of its copy for longer than the grace time.
+    /// Its disk is then refused, and so is the second one lost. It is emptied, as the error says.
+    fn give_up_outdated(&mut self) {
+        let Some(replacement) = &mut self.replacing else {
+            return;
+        };
+        let is_refused = |place: &mut usize| self.world.host(*place, |host| host.turned_away);
+        let Some(place) = replacement.copied.take_if(is_refused) else {
+            return;
+        };
+        replacement.outdated = self.world.host(place, |host| host.id);
+        let (loss, replacement) = (Loss::Empty, *replacement);
+        self.world.history(|history| history.give_up());
+        self.throw_disk_away(Replacement {
+            place,
+            loss,
+            ..replacement
+        });
     }
 
     /// A node that was there to the end is gone for good once a member has let it go.
