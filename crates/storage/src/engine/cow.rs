@@ -1,4 +1,5 @@
-use std::collections::BTreeMap;
+//! A copy-on-write B+ tree.
+
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -6,52 +7,58 @@ use bytes::Bytes;
 
 use super::{KeyRange, holds_nothing};
 
-type Chunk<V> = BTreeMap<Bytes, V>;
-
-/// An ordered map with O(1) snapshots: a clone shares all data, and the first write after it copies
-/// one chunk and the chunk index, O(n / `CHUNK_ENTRIES_MAX` + `CHUNK_ENTRIES_MAX`), not the map.
-///
-/// Invariant: the index key of a chunk is not greater than its least entry, and greater than every
-/// entry of the chunk before. The index key of the first chunk is empty.
+/// An ordered map with O(1) snapshots: a clone shares all nodes, and a write copies those on its path
+/// that are still shared.
 #[derive(Clone)]
 pub(super) struct CowMap<V> {
-    chunks: Arc<BTreeMap<Bytes, Arc<Chunk<V>>>>,
+    root: Arc<Node<V>>,
 }
 
-const CHUNK_ENTRIES_MAX: usize = 512;
+/// Nodes are sorted by key. They are removed when they are empty, and never merged.
+#[derive(Clone)]
+enum Node<V> {
+    Leaf(Vec<(Bytes, V)>),
+    /// The key of the first child is not used: that child has everything below the second one.
+    Branch(Vec<Child<V>>),
+}
+
+/// A node, and a key that is not greater than its entries and greater than those before it.
+type Child<V> = (Bytes, Arc<Node<V>>);
+type Entries<'a, V> = Box<dyn DoubleEndedIterator<Item = (&'a Bytes, &'a V)> + 'a>;
+
+/// A node is split at this size. It is small because nearly every write to a large map copies a leaf
+/// while a scan holds a snapshot.
+const NODE_ENTRIES_MAX: usize = 32;
 
 impl<V> Default for CowMap<V> {
     fn default() -> Self {
-        Self {
-            chunks: Arc::default(),
-        }
+        let root = Arc::new(Node::Leaf(Vec::new()));
+        Self { root }
     }
 }
 
 impl<V: Clone> CowMap<V> {
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
-        self.chunk_for(key)?.1.get(key)
+        let mut node = self.root.as_ref();
+        loop {
+            match node {
+                Node::Leaf(entries) => return Some(&entries[search(entries, key).ok()?].1),
+                Node::Branch(children) => node = &children[child_for(children, key)].1,
+            }
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.chunks.values().all(|chunk| chunk.is_empty())
+        self.root.len() == 0
     }
 
     /// Returns the previous value.
     pub(super) fn insert(&mut self, key: Bytes, value: V) -> Option<V> {
-        let chunks = Arc::make_mut(&mut self.chunks);
-        let Some((_, shared)) = chunks.range_mut::<[u8], _>(up_to(&key)).next_back() else {
-            let first = Chunk::from([(key, value)]);
-            chunks.insert(Bytes::new(), Arc::new(first));
-            return None;
-        };
-        let chunk = Arc::make_mut(shared);
-        let old = chunk.insert(key, value);
-        if chunk.len() > CHUNK_ENTRIES_MAX
-            && let Some(middle) = chunk.keys().nth(CHUNK_ENTRIES_MAX / 2).cloned()
-        {
-            let upper = chunk.split_off(&middle);
-            chunks.insert(middle, Arc::new(upper));
+        let root = Arc::make_mut(&mut self.root);
+        let old = root.insert(key, value);
+        if let Some(upper) = root.split_if_full() {
+            let lower = (Bytes::new(), Arc::clone(&self.root));
+            self.root = Arc::new(Node::Branch(vec![lower, upper]));
         }
         old
     }
@@ -59,13 +66,9 @@ impl<V: Clone> CowMap<V> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
         // Copies nothing if there is nothing to remove.
         self.get(key)?;
-        let chunks = Arc::make_mut(&mut self.chunks);
-        let (bound, shared) = chunks.range_mut::<[u8], _>(up_to(key)).next_back()?;
-        let chunk = Arc::make_mut(shared);
-        let old = chunk.remove(key);
-        if chunk.is_empty() && !bound.is_empty() {
-            let bound = bound.clone();
-            chunks.remove(&bound);
+        let old = Arc::make_mut(&mut self.root).remove(key);
+        if self.is_empty() {
+            *self = Self::default();
         }
         old
     }
@@ -80,53 +83,133 @@ impl<V: Clone> CowMap<V> {
         removed.collect()
     }
 
-    pub(super) fn range<'a>(
-        &'a self,
-        range: KeyRange<'_>,
-    ) -> Box<dyn DoubleEndedIterator<Item = (&'a Bytes, &'a V)> + 'a> {
+    pub(super) fn range<'a>(&'a self, range: KeyRange<'_>) -> Entries<'a, V> {
         if holds_nothing(range) {
             return Box::new(std::iter::empty());
         }
-        let first = match range.0 {
-            Bound::Included(start) | Bound::Excluded(start) => {
-                self.chunk_for(start).map(|(bound, _)| bound.as_ref())
-            }
-            Bound::Unbounded => None,
-        };
-        let last = match range.1 {
-            Bound::Included(end) | Bound::Excluded(end) => Bound::Included(end),
-            Bound::Unbounded => Bound::Unbounded,
-        };
-        let chunks = self
-            .chunks
-            .range::<[u8], _>((first.map_or(Bound::Unbounded, Bound::Included), last));
-        let (start, end) = (
-            range.0.map(Bytes::copy_from_slice),
-            range.1.map(Bytes::copy_from_slice),
-        );
-        Box::new(
-            chunks.flat_map(move |(_, chunk)| {
-                chunk.range::<Bytes, _>((start.as_ref(), end.as_ref()))
-            }),
-        )
-    }
-
-    fn chunk_for(&self, key: &[u8]) -> Option<(&Bytes, &Arc<Chunk<V>>)> {
-        self.chunks.range::<[u8], _>(up_to(key)).next_back()
+        let owned = |bound: Bound<&[u8]>| bound.map(Bytes::copy_from_slice);
+        self.root.range(owned(range.0), owned(range.1))
     }
 }
 
-/// The key belongs into the last of these chunks.
-fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (Bound::Unbounded, Bound::Included(key))
+impl<V: Clone> Node<V> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Leaf(entries) => entries.len(),
+            Self::Branch(children) => children.len(),
+        }
+    }
+
+    fn insert(&mut self, key: Bytes, value: V) -> Option<V> {
+        match self {
+            Self::Leaf(entries) => match search(entries, &key) {
+                Ok(at) => Some(std::mem::replace(&mut entries[at].1, value)),
+                Err(at) => {
+                    entries.insert(at, (key, value));
+                    None
+                }
+            },
+            Self::Branch(children) => {
+                let at = child_for(children, &key);
+                let child = Arc::make_mut(&mut children[at].1);
+                let old = child.insert(key, value);
+                if let Some(upper) = child.split_if_full() {
+                    children.insert(at + 1, upper);
+                }
+                old
+            }
+        }
+    }
+
+    /// Returns the upper half of a full node.
+    fn split_if_full(&mut self) -> Option<Child<V>> {
+        const HALF: usize = NODE_ENTRIES_MAX / 2;
+        if self.len() < NODE_ENTRIES_MAX {
+            return None;
+        }
+        let (key, upper) = match self {
+            Self::Leaf(lower) => (lower[HALF].0.clone(), Self::Leaf(lower.split_off(HALF))),
+            Self::Branch(lower) => (lower[HALF].0.clone(), Self::Branch(lower.split_off(HALF))),
+        };
+        Some((key, Arc::new(upper)))
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<V> {
+        match self {
+            Self::Leaf(entries) => {
+                let (_, old) = entries.remove(search(entries, key).ok()?);
+                if entries.len() * 4 < entries.capacity() {
+                    entries.shrink_to_fit();
+                }
+                Some(old)
+            }
+            Self::Branch(children) => {
+                let at = child_for(children, key);
+                let child = Arc::make_mut(&mut children[at].1);
+                let old = child.remove(key);
+                if child.len() == 0 {
+                    children.remove(at);
+                }
+                old
+            }
+        }
+    }
+
+    /// `start` must not be greater than `end`.
+    fn range(&self, start: Bound<Bytes>, end: Bound<Bytes>) -> Entries<'_, V> {
+        match self {
+            Self::Leaf(entries) => {
+                let from = entries.partition_point(|(key, _)| match &start {
+                    Bound::Included(start) => key < start,
+                    Bound::Excluded(start) => key <= start,
+                    Bound::Unbounded => false,
+                });
+                let rest = &entries[from..];
+                let count = rest.partition_point(|(key, _)| match &end {
+                    Bound::Included(end) => key <= end,
+                    Bound::Excluded(end) => key < end,
+                    Bound::Unbounded => true,
+                });
+                Box::new(rest[..count].iter().map(|(key, value)| (key, value)))
+            }
+            Self::Branch(children) => {
+                let at = |bound: &Bound<Bytes>, unbounded| match bound {
+                    Bound::Included(key) | Bound::Excluded(key) => child_for(children, key),
+                    Bound::Unbounded => unbounded,
+                };
+                let within = children[at(&start, 0)..=at(&end, children.len() - 1)].iter();
+                Box::new(within.flat_map(move |(_, child)| child.range(start.clone(), end.clone())))
+            }
+        }
+    }
+}
+
+fn search<V>(entries: &[(Bytes, V)], key: &[u8]) -> Result<usize, usize> {
+    entries.binary_search_by(|(other, _)| other.as_ref().cmp(key))
+}
+
+fn child_for<V>(children: &[Child<V>], key: &[u8]) -> usize {
+    children[1..].partition_point(|(least, _)| least.as_ref() <= key)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::ops::RangeBounds;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
+
+    fn bounds(key: &[u8]) -> impl Iterator<Item = Bound<&[u8]>> {
+        [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded].into_iter()
+    }
+
+    fn key(number: u32) -> Bytes {
+        Bytes::copy_from_slice(&number.to_be_bytes())
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
@@ -135,6 +218,7 @@ mod tests {
         fn agrees_with_a_plain_map_and_clones_never_change(
             ops in vec((0u16..4_000, 0u8..6, any::<u8>()), 0..3_000),
             snapshot_at in 0usize..3_000,
+            ranges in vec((0u16..4_000, 0u16..4_000), 8),
         ) {
             let (mut map, mut model) = (CowMap::default(), BTreeMap::<Bytes, Bytes>::new());
             let mut frozen = None;
@@ -160,6 +244,14 @@ mod tests {
                 let everything = (Bound::Unbounded, Bound::Unbounded);
                 prop_assert!(map.range(everything).eq(model.iter()));
                 prop_assert!(map.range(everything).rev().eq(model.iter().rev()));
+                for (start, end) in &ranges {
+                    let (start, end) = (start.to_be_bytes(), end.to_be_bytes());
+                    for range in bounds(&start).flat_map(|start| bounds(&end).map(move |end| (start, end))) {
+                        let within = model.iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&range, key.as_ref()));
+                        prop_assert!(map.range(range).eq(within.clone()));
+                        prop_assert!(map.range(range).rev().eq(within.rev()));
+                    }
+                }
                 for key in 0u16..4_000 {
                     let key = key.to_be_bytes();
                     prop_assert_eq!(map.get(&key), model.get(key.as_slice()));
@@ -169,18 +261,39 @@ mod tests {
     }
 
     #[test]
-    fn a_large_map_is_split_into_bounded_chunks() {
+    fn a_deep_map_can_be_emptied_from_below_and_filled_again() {
+        const KEYS: u32 = 40_000;
         let mut map = CowMap::default();
-        for key in 0u32..10_000 {
-            map.insert(Bytes::copy_from_slice(&key.to_be_bytes()), Bytes::new());
+        for removed in [KEYS / 2, KEYS] {
+            for number in (0..KEYS).rev() {
+                map.insert(key(number), number);
+            }
+            let all = map.range((Bound::Unbounded, Bound::Unbounded));
+            assert!(all.map(|(_, number)| *number).eq(0..KEYS));
+            assert_eq!(map.remove_range(&[], &key(removed)).len(), removed as usize);
         }
-        assert!(map.chunks.len() > 10);
-        assert!(
-            map.chunks
-                .values()
-                .all(|chunk| chunk.len() <= CHUNK_ENTRIES_MAX)
-        );
-        map.remove_range(&[], &[0xff; 5]);
-        assert_eq!(map.chunks.len(), 1, "emptied chunks are dropped");
+        assert!(map.is_empty());
+        assert_eq!(map.get(&key(0)), None);
+    }
+
+    #[test]
+    fn a_write_after_a_snapshot_copies_few_values() {
+        struct Counted<'a>(&'a AtomicUsize);
+
+        impl Clone for Counted<'_> {
+            fn clone(&self) -> Self {
+                self.0.fetch_add(1, Relaxed);
+                Self(self.0)
+            }
+        }
+
+        let (mut map, copies) = (CowMap::default(), AtomicUsize::new(0));
+        for number in 0..10_000 {
+            map.insert(key(number), Counted(&copies));
+        }
+        assert_eq!(copies.load(Relaxed), 0);
+        let _snapshot = map.clone();
+        map.insert(key(5_000), Counted(&copies));
+        assert!((1..32).contains(&copies.load(Relaxed)), "{copies:?}");
     }
 }
