@@ -17,13 +17,21 @@ pub(super) struct CowMap<V> {
 /// Nodes are sorted by key. They are removed when they are empty, and never merged.
 #[derive(Clone)]
 enum Node<V> {
-    Leaf(Vec<(Bytes, V)>),
+    Leaf(Vec<(Key, V)>),
     /// The key of the first child is not used: that child has everything below the second one.
     Branch(Vec<Child<V>>),
 }
 
+/// A key with its [head](head_of), which decides most comparisons without a cache miss: the keys of
+/// objects begin with a hash.
+#[derive(Clone, Default)]
+struct Key {
+    head: u64,
+    bytes: Bytes,
+}
+
 /// A node, and a key that is not greater than its entries and greater than those before it.
-type Child<V> = (Bytes, Arc<Node<V>>);
+type Child<V> = (Key, Arc<Node<V>>);
 type Entries<'a, V> = Box<dyn DoubleEndedIterator<Item = (&'a Bytes, &'a V)> + 'a>;
 
 /// A node is split at this size. It is small because nearly every write to a large map copies a leaf
@@ -57,7 +65,7 @@ impl<V: Clone> CowMap<V> {
         let root = Arc::make_mut(&mut self.root);
         let old = root.insert(key, value);
         if let Some(upper) = root.split_if_full() {
-            let lower = (Bytes::new(), Arc::clone(&self.root));
+            let lower = (Key::default(), Arc::clone(&self.root));
             self.root = Arc::new(Node::Branch(vec![lower, upper]));
         }
         old
@@ -105,7 +113,8 @@ impl<V: Clone> Node<V> {
             Self::Leaf(entries) => match search(entries, &key) {
                 Ok(at) => Some(std::mem::replace(&mut entries[at].1, value)),
                 Err(at) => {
-                    entries.insert(at, (key, value));
+                    let head = head_of(&key);
+                    entries.insert(at, (Key { head, bytes: key }, value));
                     None
                 }
             },
@@ -160,17 +169,17 @@ impl<V: Clone> Node<V> {
         match self {
             Self::Leaf(entries) => {
                 let from = entries.partition_point(|(key, _)| match &start {
-                    Bound::Included(start) => key < start,
-                    Bound::Excluded(start) => key <= start,
+                    Bound::Included(start) => key.bytes < *start,
+                    Bound::Excluded(start) => key.bytes <= *start,
                     Bound::Unbounded => false,
                 });
                 let rest = &entries[from..];
                 let count = rest.partition_point(|(key, _)| match &end {
-                    Bound::Included(end) => key <= end,
-                    Bound::Excluded(end) => key < end,
+                    Bound::Included(end) => key.bytes <= *end,
+                    Bound::Excluded(end) => key.bytes < *end,
                     Bound::Unbounded => true,
                 });
-                Box::new(rest[..count].iter().map(|(key, value)| (key, value)))
+                Box::new(rest[..count].iter().map(|(key, value)| (&key.bytes, value)))
             }
             Self::Branch(children) => {
                 let at = |bound: &Bound<Bytes>, unbounded| match bound {
@@ -184,12 +193,28 @@ impl<V: Clone> Node<V> {
     }
 }
 
-fn search<V>(entries: &[(Bytes, V)], key: &[u8]) -> Result<usize, usize> {
-    entries.binary_search_by(|(other, _)| other.as_ref().cmp(key))
+/// Returns the first eight bytes, filled with zeros, as a number. It never falls as keys grow.
+fn head_of(key: &[u8]) -> u64 {
+    let short = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(short))
+}
+
+/// As `binary_search`. The heads are passed in order, so that the processor fetches them ahead.
+fn search<T>(entries: &[(Key, T)], key: &[u8]) -> Result<usize, usize> {
+    let head = head_of(key);
+    let below = entries.iter().take_while(|(other, _)| other.head < head);
+    let from = below.count();
+    let same = entries[from..]
+        .iter()
+        .take_while(|(other, _)| other.head == head);
+    entries[from..from + same.count()]
+        .binary_search_by(|(other, _)| other.bytes.as_ref().cmp(key))
+        .map(|at| from + at)
+        .map_err(|at| from + at)
 }
 
 fn child_for<V>(children: &[Child<V>], key: &[u8]) -> usize {
-    children[1..].partition_point(|(least, _)| least.as_ref() <= key)
+    search(&children[1..], key).map_or_else(|at| at, |at| at + 1)
 }
 
 #[cfg(test)]
@@ -213,6 +238,16 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn keys_of_any_length_stay_in_order(keys in vec(vec(0u8..2, 0..12), 0..300)) {
+            let keys = keys.into_iter().map(Bytes::from);
+            let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
+            for (value, key) in keys.enumerate() {
+                prop_assert_eq!(map.insert(key.clone(), value), model.insert(key, value));
+            }
+            prop_assert!(map.range((Bound::Unbounded, Bound::Unbounded)).eq(model.iter()));
+        }
 
         #[test]
         fn agrees_with_a_plain_map_and_clones_never_change(

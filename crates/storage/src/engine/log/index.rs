@@ -29,7 +29,7 @@ pub(super) struct Size {
 }
 
 /// Memory of an entry with the overhead of allocator and tree.
-const ENTRY_BYTES: u64 = 100;
+const ENTRY_BYTES: u64 = 110;
 
 impl Index {
     pub(super) fn new(families: impl IntoIterator<Item = Family>) -> Self {

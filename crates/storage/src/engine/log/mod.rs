@@ -97,7 +97,7 @@ impl Default for LogOptions {
 }
 
 /// A log-structured engine in pure Rust, in a folder of its own. Its index of all keys is in memory
-/// and takes about 100 bytes for each, plus the key.
+/// and takes about 110 bytes for each, plus the key.
 ///
 /// Writes are cheap. Reading a value that the operating system has not cached costs one disk
 /// access. The same holds for each step of an iteration, since values are stored in the order of
