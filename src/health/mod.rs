@@ -119,8 +119,8 @@ fn membership<T: Transport>(core: &NodeCore<T>, view: &View) {
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
     let mut left: BTreeSet<_> = left.copied().collect();
-    // Every node catches up when the first linearizable keyspace is created.
-    if core.features.keyspaces.serves_linearizable() {
+    // Every node catches up when the first linearizable keyspace is created, and after a start.
+    if core.features.keyspaces.serves_linearizable() && !starting {
         left.extend(catch_up::behind(core, view));
     }
     let left = Some(left.len()).filter(|left| *left > 0);

@@ -1,4 +1,5 @@
-//! Makes this node a voter in partitions that it gains, or of which it may have lost something.
+//! Makes this node a voter in partitions that it gains, or of which it may have lost something. That
+//! is so after every start.
 //!
 //! 1. A quorum learns its new generation, which voids its earlier votes that are still on their way.
 //! 2. It takes over their floors.
@@ -10,8 +11,9 @@ use std::time::Duration;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
+use tokio::time::Instant;
 
-use super::next_turn;
+use super::has_registers;
 use super::peers::{epoch, sorted_owners};
 use super::survey::{Survey, groups};
 use crate::health::problems::Kind;
@@ -21,14 +23,39 @@ use crate::transport::Transport;
 const RETRY: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "linearizable keys";
 
-/// Catches up whenever this node is a learner in one of its partitions.
+/// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
+    let wait = Duration::from_secs(core.config.catch_up_wait_s);
+    let mut failing_since = None;
     loop {
-        next_turn(core, core.config.gossip_interval()).await;
-        let view = core.cluster.view();
-        if let Err(error) = catch_up(core, &view, behind(core, &view)).await {
-            tracing::debug!(%error, "registers not caught up");
+        core.cluster.quarantine_ended().await;
+        if has_registers(core) {
+            let (view, began) = (core.cluster.view(), Instant::now());
+            match catch_up(core, &view, behind(core, &view)).await {
+                Ok(()) => failing_since = None,
+                Err(error) => {
+                    tracing::debug!(%error, "registers not caught up");
+                    if failing_since.get_or_insert(began).elapsed() >= wait {
+                        trust_the_disk(core, &view, &error);
+                    }
+                }
+            }
         }
+        tokio::time::sleep(core.config.gossip_interval()).await;
+    }
+}
+
+/// Lets this node vote where only its start is in doubt. Otherwise a majority that has restarted
+/// could not answer while the other owners are away.
+fn trust_the_disk<T: Transport>(core: &NodeCore<T>, view: &View, error: &ReplicaError) {
+    let trusted = |id: &PartitionId| core.registers.acceptor.trust(*id).unwrap_or(false);
+    let partitions = behind(core, view).into_iter().filter(trusted).count();
+    if partitions > 0 {
+        tracing::warn!(
+            partitions, %error,
+            "linearizable keys not compared with their other owners within `catch-up-wait-s`: \
+             this node votes with what its disk has"
+        );
     }
 }
 
@@ -39,7 +66,7 @@ pub(crate) fn behind<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<Parti
     }
     let is_behind = |id: &PartitionId| {
         let token = view.current.range_of(*id).first;
-        let votes = || core.registers.acceptor.is_voter(*id).unwrap_or(false);
+        let votes = || core.registers.acceptor.counts(*id).unwrap_or(false);
         view.answers(token) && view.takes_writes(core.me, token) && !votes()
     };
     view.current.partition_ids().filter(is_behind).collect()
@@ -85,15 +112,20 @@ async fn catch_up_group<T: Transport>(
     let _alone = core.registers.catching_up.lock().await;
     let (me, acceptor) = (core.me, &core.registers.acceptor);
     let losses = acceptor.losses();
-    let mut survey = Survey::new(core, view, group)?;
     // The others know which generations this node has used.
-    survey.page(None).await?;
-    let mut generations = Vec::new();
-    for standing in &mut survey.standings {
-        let generation = standing.generation(me) + u64::from(!standing.is_voter);
-        standing.generations.insert(me.0, generation);
-        generations.push(generation);
+    Survey::new(core, view, group)?.page(None).await?;
+    let mut written = None;
+    for id in group {
+        if !acceptor.counts(*id)? {
+            written = acceptor.raise_generation(*id)?;
+        }
     }
+    if let Some(written) = written {
+        core.store.wait_fsync(written).await?;
+    }
+    let mut survey = Survey::new(core, view, group)?;
+    let generations = survey.standings.iter().map(|own| own.generation(me));
+    let generations: Vec<u64> = generations.collect();
     let mut after = None;
     loop {
         let page = survey.page(after).await?;

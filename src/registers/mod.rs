@@ -4,7 +4,7 @@
 //!
 //! - [`requests`]: reads and writes of clients, which a [`proposer`] decides in rounds.
 //! - [`peers`]: whom a round asks; [`answer`]: the side of an owner.
-//! - [`catch_up`]: an owner that is new or has lost data becomes a voter.
+//! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //!
 //! Rule: a register is never copied. Only a round of the protocol writes it.
@@ -20,7 +20,6 @@ mod survey;
 mod sweep;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_register::Acceptor;
@@ -60,12 +59,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
     tokio::join!(biased; catch_up::run(&core), sweep::run(&core));
 }
 
-/// Waits for `pause`, and then until this node is a member of a cluster with registers.
-async fn next_turn<T: Transport>(core: &NodeCore<T>, pause: Duration) {
-    loop {
-        tokio::time::sleep(pause).await;
-        if core.features.keyspaces.has_linearizable() && core.cluster.view().has_member(core.me) {
-            return;
-        }
-    }
+/// Returns whether this node is a member of a cluster with registers.
+fn has_registers<T: Transport>(core: &NodeCore<T>) -> bool {
+    core.features.keyspaces.has_linearizable() && core.cluster.view().has_member(core.me)
 }

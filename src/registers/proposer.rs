@@ -256,13 +256,13 @@ impl<'a, T: Transport> Proposer<'a, T> {
                     is_outbid |= response.is_outbid;
                     match response.standings.pop().filter(|_| !response.is_outbid) {
                         Some(standing) => {
-                            let (is_voter, slot) = (standing.is_voter, response.slot);
+                            let (counts, slot) = (standing.counts(), response.slot);
                             votes.push(Vote {
                                 node,
                                 standing,
                                 slot,
                             });
-                            if is_voter {
+                            if counts {
                                 AnswerKind::Replica
                             } else {
                                 AnswerKind::Failed(LEARNER.to_owned())

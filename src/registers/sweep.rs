@@ -8,7 +8,7 @@ use dynamokv_register::{Action, Forget, Listed};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::next_turn;
+use super::has_registers;
 use super::survey::{Page, Survey, TIMEOUT, groups};
 use crate::expiry;
 use crate::node::core::NodeCore;
@@ -23,7 +23,10 @@ const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
     loop {
-        next_turn(core, core.config.gossip_interval() * EVERY).await;
+        tokio::time::sleep(core.config.gossip_interval() * EVERY).await;
+        if !has_registers(core) {
+            continue;
+        }
         let view = core.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
             let mut owners = view.current.owners_of(*id).iter();

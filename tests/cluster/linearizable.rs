@@ -1,11 +1,12 @@
 //! In a linearizable keyspace only one client wins, whatever happens to a minority of the owners.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dynamokv::rpc::pb::{ReadLocalRequest, RemoveRequest};
-use dynamokv::storage::Family;
 use dynamokv::storage::engine::EVERYTHING;
+use dynamokv::storage::{Engine, Family, FaultEngine};
 use dynamokv_client::{Client, Error, NewValue, Value};
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -146,28 +147,69 @@ async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_dro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_owner_votes_only_after_it_has_caught_up() {
-    let mut nodes = cluster_with(3, |_, config| {
-        config.exchange_interval_ms = 50;
-        memory()
+    votes_only_after_it_has_caught_up(0, |_| memory()).await;
+}
+
+/// No member can tell such a copy from a disk after a crash.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_owner_on_a_recent_copy_of_its_disk_votes_only_after_it_has_caught_up() {
+    votes_only_after_it_has_caught_up(3_600, |disk| Arc::new(disk.image(0))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_has_restarted_answers_without_the_third_owner() {
+    let mut nodes = cluster(3).await;
+    let client = locks(&nodes).await;
+    let version = client.create("key", "x").await.unwrap().version.unwrap();
+    for node in &mut nodes {
+        node.kill().await;
+    }
+    for node in &mut nodes[..2] {
+        node.restart().await.unwrap();
+    }
+    eventually("they answer", async || client.get("key").await.is_ok()).await;
+    client.replace("key", version, "y").await.unwrap();
+}
+
+/// Two owners have a write, and one of them starts on a disk that was made before it.
+async fn votes_only_after_it_has_caught_up(
+    wait_s: u64,
+    make_disk: impl FnOnce(&FaultEngine) -> Arc<dyn Engine>,
+) {
+    let disks = [(); 3].map(|()| FaultEngine::new(Family::CLUSTER));
+    let mut nodes = cluster_with(3, |number, config| {
+        (config.exchange_interval_ms, config.catch_up_wait_s) = (50, wait_s);
+        Arc::new(disks[number - 1].clone())
     })
     .await;
     let client = locks(&nodes).await;
+    client.create("earlier", "x").await.unwrap();
+    let outdated = make_disk(&disks[1]);
     nodes[2].stop().await;
     let version = client.create("key", "x").await.unwrap().version;
     nodes[1].config.id = Some(nodes[1].id());
     nodes[1].config.seeds = vec![nodes[2].config.listen.clone()];
-    nodes[1].stop().await;
+    nodes[1].kill().await;
     assert!(client.get("key").await.is_err(), "a minority has answered");
 
     nodes[0].stop().await;
-    nodes[1].replace_disk(memory());
+    nodes[1].replace_disk(outdated);
     nodes[2].restart().await.unwrap();
     nodes[1].restart().await.unwrap();
     await_settings(nodes[1].address(), Some("linearizable")).await;
-    assert!(client.create("key", "y").await.is_err());
+    let direct = Client::connect([nodes[1].address()]).await.unwrap();
+    assert!(
+        direct
+            .in_keyspace("locks")
+            .create("key", "y")
+            .await
+            .is_err()
+    );
 
     nodes[0].restart().await.unwrap();
-    eventually("it has caught up", async || !is_recovering(&nodes[1]).await).await;
+    for node in &nodes[1..] {
+        eventually("it has caught up", async || !is_recovering(node).await).await;
+    }
     nodes[0].stop().await;
     eventually("the two others answer", async || {
         client.get("key").await.is_ok()

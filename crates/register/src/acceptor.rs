@@ -1,6 +1,7 @@
 //! The slots and standings of one node, on disk.
 //!
 //! A node is a learner in every partition until it is promoted there, so an empty disk never votes.
+//! After each opening it is unproven, since an old copy of a disk looks like the disk itself.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -96,6 +97,26 @@ impl Acceptor {
         self.losses.load(SeqCst)
     }
 
+    /// Begins a catch-up with the next generation, which voids earlier votes. The write must be
+    /// synced before others learn the generation: one that only they know makes the node a learner.
+    pub fn raise_generation(&self, id: PartitionId) -> Result<Option<WriteSeq>> {
+        self.locked(id, |partition| {
+            let mut saved = partition.saved.clone();
+            *saved.standing.generations.entry(self.me().0).or_default() += 1;
+            partition.save(saved, |batch| self.store.write(batch))?;
+            Ok(partition.written)
+        })
+    }
+
+    /// Lets an unproven voter count without a catch-up, until the next opening. Returns whether it
+    /// was one.
+    pub fn trust(&self, id: PartitionId) -> Result<bool> {
+        self.locked(id, |partition| {
+            let standing = &mut partition.saved.standing;
+            Ok(std::mem::take(&mut standing.is_unproven) && standing.is_voter)
+        })
+    }
+
     /// Makes the node a voter after it has caught up, unless its generation or the number of
     /// [`losses`](Self::losses) has changed meanwhile. Returns whether it did. Not synced.
     pub fn promote(&self, id: PartitionId, generation: u64, losses: u64) -> Result<bool> {
@@ -105,6 +126,7 @@ impl Acceptor {
                 return Ok(false);
             }
             (saved.era, saved.standing.is_voter) = (self.era.load(SeqCst), true);
+            saved.standing.is_unproven = false;
             let era = saved.era.to_be_bytes();
             partition.save(saved, |mut batch| {
                 ObjectStore::stage_meta(&mut batch, ERA, era);
@@ -114,7 +136,12 @@ impl Acceptor {
         })
     }
 
-    /// Returns whether this node votes in a partition.
+    /// Returns whether the votes of this node [count](Standing::counts) in a partition.
+    pub fn counts(&self, id: PartitionId) -> Result<bool> {
+        self.locked(id, |partition| Ok(partition.saved.standing.counts()))
+    }
+
+    /// Returns whether this node is a voter in a partition, proven or not.
     pub fn is_voter(&self, id: PartitionId) -> Result<bool> {
         self.locked(id, |partition| Ok(partition.saved.standing.is_voter))
     }
@@ -164,13 +191,13 @@ impl Acceptor {
         ring: &dyn Placement,
         survey: &Survey,
     ) -> Result<(Response, Option<WriteSeq>)> {
-        let (mut ids, mut were_voters) = (Vec::new(), Vec::new());
+        let (mut ids, mut before) = (Vec::new(), Vec::new());
         for theirs in &survey.standings {
             let id = PartitionId(theirs.partition);
             self.locked(id, |partition| {
                 let mut saved = partition.saved.clone();
                 saved.standing.merge(self.me(), theirs);
-                were_voters.push(saved.standing.is_voter);
+                before.push((saved.standing.is_voter, saved.standing.is_unproven));
                 if saved == partition.saved {
                     return Ok(());
                 }
@@ -182,12 +209,13 @@ impl Acceptor {
         let mut response = self.list(ring, &ids, after.as_ref())?;
         let mut written = None;
         // Read after the page, so that the floor covers every register that it lacks.
-        for (id, was_voter) in ids.into_iter().zip(were_voters) {
+        for (id, (was_voter, was_unproven)) in ids.into_iter().zip(before) {
             let mut standing = self.locked(id, |partition| {
                 written = written.max(partition.written);
                 Ok::<_, Error>(partition.saved.standing.clone())
             })?;
             standing.is_voter &= was_voter;
+            standing.is_unproven |= was_unproven;
             response.standings.push(standing);
         }
         Ok((response, written))
@@ -313,6 +341,7 @@ impl Acceptor {
                     saved => decode(saved?.unwrap_or_default())?,
                 };
                 saved.standing.partition = id.0;
+                saved.standing.is_unproven = !planted::is(Bug::StartTrusted);
                 vacant.insert(Partition {
                     saved,
                     written: None,

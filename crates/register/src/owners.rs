@@ -43,8 +43,8 @@ impl Owners {
         self.suffice(has, has)
     }
 
-    /// Returns whether the votes are a quorum: in each ring a majority of voters, or all owners that
-    /// are not removed, since no other node could know more.
+    /// Returns whether the votes are a quorum: in each ring a majority of proven voters, or all
+    /// owners that are not removed, since no other node could know more.
     pub fn is_quorum(&self, votes: &[Vote]) -> bool {
         self.is_quorum_of(votes, |_| true)
     }
@@ -60,21 +60,30 @@ impl Owners {
 
     /// Returns the slot from which phase 2 must continue, if the votes are a quorum.
     ///
-    /// A learner may have a value whose delete the others have forgotten. So learners count only
-    /// where the voters are too few to meet every majority.
+    /// An old disk may have a value whose delete the others have forgotten. So unproven voters, and
+    /// then learners, are heard only where the others are too few to meet every majority.
     pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
-        let voters_know = self.deciding.iter().all(|ring| {
-            let voters = ring.iter().filter(|node| is_voter(votes, **node));
-            voters.count() * 2 >= ring.len()
-        });
-        let trusted = |vote: &&Vote| !voters_know || is_voter(votes, vote.node);
+        let meet_every_majority = |is: fn(&Standing) -> bool| {
+            self.deciding.iter().all(|ring| {
+                let voters = ring.iter().filter(|node| is_still(votes, **node, is));
+                voters.count() * 2 >= ring.len()
+            })
+        };
+        let proven_know = meet_every_majority(Standing::counts);
+        let voters_know = meet_every_majority(|standing| standing.is_voter);
+        let trusted = |vote: &&Vote| match proven_know {
+            true => is_still(votes, vote.node, Standing::counts),
+            false => !voters_know || vote.standing.is_voter,
+        };
         let slots = votes.iter().filter(trusted).map(|vote| &vote.slot);
         slots.max_by_key(|slot| (slot.accepted, slot.register.horizon))
     }
 
     fn is_quorum_of(&self, votes: &[Vote], counts: impl Fn(&Vote) -> bool) -> bool {
         let has = |node| votes.iter().any(|vote| vote.node == node && counts(vote));
-        self.suffice(has, |node| has(node) && is_voter(votes, node))
+        self.suffice(has, |node| {
+            has(node) && is_still(votes, node, Standing::counts)
+        })
     }
 
     fn suffice(&self, has: impl Fn(NodeId) -> bool, votes: impl Fn(NodeId) -> bool) -> bool {
@@ -88,14 +97,14 @@ impl Owners {
     }
 }
 
-/// Returns whether the node has answered as a voter, and no other one knows that it has lost its
-/// memory since.
-fn is_voter(votes: &[Vote], node: NodeId) -> bool {
+/// Returns whether the node has answered with such a standing, and no other one knows that it may
+/// have lost its memory since.
+fn is_still(votes: &[Vote], node: NodeId, is: fn(&Standing) -> bool) -> bool {
     let own = votes.iter().find(|vote| vote.node == node);
     own.is_some_and(|Vote { standing, .. }| {
         let knows_later =
             |other: &Vote| other.standing.generation(node) > standing.generation(node);
         let has_forgotten = votes.iter().any(knows_later) && !planted::is(Bug::GenerationIgnored);
-        (standing.is_voter && !has_forgotten) || planted::is(Bug::LearnerCounted)
+        (is(standing) && !has_forgotten) || planted::is(Bug::LearnerCounted)
     })
 }

@@ -21,9 +21,17 @@ pub struct Standing {
     /// For each node id, a number that grows whenever that node begins to catch up.
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub generations: BTreeMap<u64, u64>,
+    /// Whether this owner has started and not caught up since. Its disk may be an old copy.
+    #[prost(bool, tag = "5")]
+    pub is_unproven: bool,
 }
 
 impl Standing {
+    /// Returns whether the votes of this owner count towards a majority.
+    pub fn counts(&self) -> bool {
+        self.is_voter && !self.is_unproven
+    }
+
     /// The latest known generation of a node.
     pub fn generation(&self, node: NodeId) -> u64 {
         self.generations.get(&node.0).copied().unwrap_or_default()

@@ -6,7 +6,7 @@ use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
-const CATCHING: [(Bug, [u64; 3]); 25] = [
+const CATCHING: [(Bug, [u64; 3]); 26] = [
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),
     (Bug::ContextIgnored, [1, 2, 3]),
@@ -32,6 +32,7 @@ const CATCHING: [(Bug, [u64; 3]); 25] = [
     (Bug::NextRingIgnored, [1, 2, 3]),
     (Bug::UndecidedValueRead, [3, 4, 6]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
+    (Bug::StartTrusted, [1, 2, 3]),
 ];
 
 /// Tests of the root package catch these, which need an accident too rare for a seed.

@@ -109,6 +109,8 @@ bugs! {
     GenerationIgnored = "generation-ignored",
     /// A majority of a register's owners is removed although the order does not accept the loss.
     LossAcceptedUnasked = "loss-accepted-unasked",
+    /// An owner of registers votes after a start without a comparison with the other owners.
+    StartTrusted = "start-trusted",
 }
 
 thread_local! {
