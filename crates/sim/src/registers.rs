@@ -138,12 +138,14 @@ impl Registers {
             Bytes::copy_from_slice(&id.to_be_bytes()),
             dice.chance(750).then_some(id),
         );
+        let expires = value.is_some() && self.world.plan().has(Fault::Expiry) && dice.chance(300);
+        let began = self.world.now();
         let event = |outcome| Event::Write {
             value,
             if_version,
             outcome,
         };
-        let index = self.begin(key, self.world.now(), event(Outcome::Unknown));
+        let index = self.begin(key, began, event(Outcome::Unknown));
         let mut outcome = Outcome::Unknown;
         for repeated in [false, true] {
             let (keyspace, idempotency_key) = (KEYSPACE.to_owned(), bytes.clone());
@@ -155,6 +157,7 @@ impl Registers {
                     idempotency_key,
                     if_version,
                     repeated,
+                    ttl_ms: expires.then_some(TTL_MS),
                     ..PutRequest::default()
                 };
                 kv.put(place, request).await.map(|reply| reply.version)
@@ -189,6 +192,9 @@ impl Registers {
             place = dice.index(self.world.places());
         }
         self.finish(key, index, event(outcome));
+        if expires {
+            self.may_expire(key, began, outcome);
+        }
         let (counted, version) = match outcome {
             Outcome::Applied(version) => (
                 "register writes applied",
@@ -200,6 +206,23 @@ impl Registers {
         };
         self.world.count(counted, 1);
         version
+    }
+
+    /// Clocks may be wrong, so an expiry is a delete of that version at any later time. The check
+    /// then shows that the value never comes back, and that no other one goes with it.
+    fn may_expire(&self, key: usize, began: Duration, outcome: Outcome) {
+        let if_version = match outcome {
+            Outcome::Applied(version) => Some(version),
+            Outcome::Unknown => None,
+            Outcome::Refused(_) | Outcome::NotApplied => return,
+        };
+        let expiry = Event::Write {
+            value: None,
+            if_version,
+            outcome: Outcome::Unknown,
+        };
+        self.begin(key, began, expiry);
+        self.world.count("register writes that expire", 1);
     }
 
     /// Reads every key after the end of all faults, and checks its history.
@@ -259,6 +282,7 @@ fn name(key: usize) -> Bytes {
 const FIRST_CLIENT: u32 = 990;
 const KEYSPACE: &str = "registers";
 const KEYS: usize = 24;
+const TTL_MS: u64 = 5_000;
 const BEAT_MS: u64 = 300;
 const PATIENCE: Duration = Duration::from_secs(60);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
