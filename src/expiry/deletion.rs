@@ -5,6 +5,7 @@
 //! the next one does so a minute later.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, Options, PutRequest, View};
@@ -31,6 +32,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
     let mut after = None;
     loop {
         let (deleted, next) = step(&core, after.as_ref()).await;
+        core.expired.fetch_add(deleted as u64, Relaxed);
         after = next;
         // Objects that are not for this node must not keep it busy.
         if deleted == 0 || after.is_none() {

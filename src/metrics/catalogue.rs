@@ -64,6 +64,7 @@ metrics! {
     HINTS_OLDEST: Gauge "hints_oldest_seconds" "Age in seconds of the oldest hint, by target"
     HINTS_DELIVERED: Counter "hints_delivered" "Objects delivered as hints, by target"
 
+    EXPIRED: Counter "expired_keys" "Ordinary keys whose expired values this node has deleted"
     TOMBSTONES_WAIT: Gauge "tombstones_wait_for" "1 for each node that must confirm tombstones before they can be deleted"
 
     EXCHANGE_LAG: Gauge "exchange_lag_seconds" "Seconds since the comparison of the pair of replicas compared least recently, of those \

@@ -1,6 +1,7 @@
 //! Metrics of gossip, the ring, hints and anti-entropy.
 
 use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dynamokv_antientropy::Prefix;
@@ -26,6 +27,7 @@ pub(super) fn write<T: Transport>(page: &mut Page<'_>, service: &Service<T>) -> 
     page.gauge(&metric::TRANSFER_PARTITIONS, gained)?;
     page.gauge(&metric::TRANSFER_COMPLETE, complete)?;
     hints(page, core)?;
+    page.counter(&metric::EXPIRED, core.expired.load(Relaxed))?;
     let waits = names(core.delays.get());
     let waits = waits
         .iter()

@@ -1,6 +1,7 @@
 //! The shared state of one node. Every background task and every request handler holds it.
 
 use std::num::NonZeroUsize;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use dynamokv_antientropy::HashTrees;
@@ -37,6 +38,8 @@ pub(crate) struct NodeCore<T> {
     pub(crate) clock: Clock,
     /// Why tombstones are still kept, by the node that they wait for.
     pub(crate) delays: Delays,
+    /// Number of keys whose expired values this node has deleted.
+    pub(crate) expired: AtomicU64,
     pub(crate) cluster: Arc<ViewPublisher>,
     pub(crate) quarantine: Quarantine,
     /// Held while the restart ticket of another node is read and changed.

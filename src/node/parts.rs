@@ -353,6 +353,7 @@ fn assemble<T: Transport>(
         pauses,
         clock,
         delays: Delays::default(),
+        expired: 0.into(),
         cluster,
         quarantine,
         tickets: Mutex::default(),

@@ -38,7 +38,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const PARTITIONS_AT_ONCE: u32 = 64;
 /// Greatest number of unconfirmed tombstones whose age is tracked. Others wait until these are
 /// confirmed.
-const MET_MAX: usize = 1 << 17;
+const MET_MAX: usize = 1 << 20;
 /// Answer of a node in the minute after a pause of its process.
 const PAUSED: &str = "this process was paused in the last minute; earlier operations may still run";
 
@@ -111,12 +111,16 @@ struct FirstSeen {
 impl FirstSeen {
     /// Returns whether the tombstone was first seen at least `after` ago.
     fn is_ripe(&mut self, tombstone: StateHash, now: Instant, after: Duration) -> bool {
-        if self.meeting.len() >= MET_MAX {
+        if self.is_full() {
             return false;
         }
         let since = self.met.get(&tombstone).copied().unwrap_or(now);
         self.meeting.insert(tombstone, since);
         now.saturating_duration_since(since) >= after
+    }
+
+    fn is_full(&self) -> bool {
+        self.meeting.len() >= MET_MAX
     }
 
     /// Forgets tombstones that the finished round has not seen.
@@ -201,7 +205,15 @@ impl<T: Transport> Round<'_, T> {
             let mut after = None;
             loop {
                 let range = ring.range_of(partition);
-                let found = core.store.tombstones(range, after.as_ref(), PAGE_ITEMS);
+                // Most tombstones only wait, and their records are not worth reading.
+                let is_wanted = |key: &_, proof| match self.lacks(key, proof, now_ms) {
+                    Lacks::Confirmation => !first_seen.is_full(),
+                    Lacks::Time => false,
+                    Lacks::Nothing => true,
+                };
+                let found =
+                    core.store
+                        .tombstones_where(range, after.as_ref(), PAGE_ITEMS, is_wanted);
                 let (found, next) = match found {
                     Ok(found) => found,
                     Err(error) => {
@@ -228,6 +240,7 @@ impl<T: Transport> Round<'_, T> {
                     Some(next) => after = Some(next),
                     None => break,
                 }
+                tokio::task::yield_now().await;
             }
         }
         unless_unreachable(self.confirm(unproven.found).await)?;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use dynamokv_ring::Token;
 
-use super::index::{Indexed, expiry_entry, read_expiry_entry};
+use super::index::{Indexed, expiry_entry, page, read_expiry_entry};
 use super::{Cursor, ObjectStore};
 use crate::engine::Family;
 use crate::key::ObjectKey;
@@ -48,14 +48,10 @@ impl ObjectStore {
             Some(Cursor(after)) => Bound::Excluded(after.as_ref()),
             None => Bound::Included(first.as_ref()),
         };
-        let snapshot = self.engine().snapshot();
         let range = (start, Bound::Excluded(end.as_ref()));
-        let (mut found, mut last) = (Vec::new(), None);
-        for (nth, entry) in snapshot.range(&Family::TOMBSTONES, range)?.enumerate() {
-            let (entry, _) = entry?;
-            if nth >= limit.max(1) {
-                return Ok((found, last.map(Cursor)));
-            }
+        let (entries, next) = page(self.engine().as_ref(), range, limit)?;
+        let mut found = Vec::new();
+        for (entry, _) in entries {
             if let Some((expires_ms, engine_key)) = read_expiry_entry(&entry)
                 && let Ok(key) = ObjectKey::decode(&engine_key)
                 && is_wanted(key.token(), expires_ms)
@@ -63,9 +59,8 @@ impl ObjectStore {
             {
                 found.push(Expired { key, expires_ms });
             }
-            last = Some(entry);
         }
-        Ok((found, None))
+        Ok((found, next))
     }
 
     /// Returns whether the entry is that of the object's state. Deletes it otherwise: the record was

@@ -8,9 +8,10 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::Cursor;
 use super::range::BEYOND_ALL;
 use crate::Result;
-use crate::engine::{Batch, Engine, Family};
+use crate::engine::{Batch, Engine, Family, KeyRange};
 use crate::expiry::next_expiry;
 use crate::value::State;
 
@@ -65,6 +66,24 @@ impl Indexed {
 /// Returns whether all values of the object are tombstones.
 pub(super) fn is_deleted(state: &State) -> bool {
     !state.is_empty() && state.values().all(|(_, value)| value.is_tombstone())
+}
+
+/// The key and the value of an entry.
+type Entry = (Bytes, Bytes);
+
+/// Returns at most `limit` entries, and where to continue. The snapshot ends before the caller reads
+/// the records, because it slows all writes down.
+pub(super) fn page(
+    engine: &dyn Engine,
+    range: KeyRange<'_>,
+    limit: usize,
+) -> Result<(Vec<Entry>, Option<Cursor>)> {
+    let snapshot = engine.snapshot();
+    let mut entries = snapshot.range(&Family::TOMBSTONES, range)?;
+    let page: Vec<Entry> = entries.by_ref().take(limit.max(1)).collect::<Result<_>>()?;
+    let last = entries.next().and(page.last());
+    let next = last.map(|(key, _)| Cursor(key.clone()));
+    Ok((page, next))
 }
 
 /// Returns whether any object has a value that expires. O(log n).

@@ -7,7 +7,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dynamokv_ring::TokenRange;
 
-use super::index::is_deleted;
+use super::index::{self, is_deleted};
 use super::range::Bounds;
 use super::{Cursor, LockedUpdate, ObjectStore};
 use crate::Result;
@@ -74,25 +74,39 @@ impl ObjectStore {
         after: Option<&Cursor>,
         limit: usize,
     ) -> Result<(Vec<Tombstone>, Option<Cursor>)> {
-        let bounds = Bounds::of(range);
-        let snapshot = self.engine().snapshot();
-        let (mut found, mut last) = (Vec::new(), None);
-        let entries = snapshot.range(&Family::TOMBSTONES, bounds.after(after))?;
-        for (nth, entry) in entries.enumerate() {
-            let (engine_key, proof) = entry?;
-            if nth >= limit.max(1) {
-                return Ok((found, last.map(Cursor)));
-            }
-            if let Ok(key) = ObjectKey::decode(&engine_key) {
+        self.tombstones_where(range, after, limit, |_, _| true)
+    }
+
+    /// As [`tombstones`](Self::tombstones), but reads only the records whose key and confirmation
+    /// `is_wanted` accepts, and lists no others.
+    ///
+    /// # Errors
+    /// The engine's failure. Objects with damaged records are skipped.
+    pub fn tombstones_where(
+        &self,
+        range: TokenRange,
+        after: Option<&Cursor>,
+        limit: usize,
+        is_wanted: impl Fn(&ObjectKey, Option<TombstoneConfirmation>) -> bool,
+    ) -> Result<(Vec<Tombstone>, Option<Cursor>)> {
+        let (entries, next) = index::page(
+            self.engine().as_ref(),
+            Bounds::of(range).after(after),
+            limit,
+        )?;
+        let mut found = Vec::new();
+        for (engine_key, proof) in entries {
+            let proof = TombstoneConfirmation::decode(&proof);
+            if let Ok(key) = ObjectKey::decode(&engine_key)
+                && is_wanted(&key, proof)
+            {
                 let stored = self.load(&key, &engine_key)?;
                 if let Some(hash) = stored.hash(&key).filter(|_| is_deleted(&stored.state)) {
-                    let proof = TombstoneConfirmation::decode(&proof);
                     found.push(Tombstone { key, hash, proof });
                 }
             }
-            last = Some(engine_key);
         }
-        Ok((found, None))
+        Ok((found, next))
     }
 
     /// Stores a confirmation for the state with this hash. Returns false if the object has another

@@ -114,7 +114,10 @@ impl Core {
             bytes += LOOK_BYTES;
             if let Some(Step::Put { family, key, value }) = step {
                 bytes += value.length as usize;
-                puts.push((family, key, value));
+                // The first search waits for memory, so it runs before the writers are locked out.
+                if self.index.read().newest(family, key, value).is_some() {
+                    puts.push((family, key, value));
+                }
             }
         }
         let values = Stretch::read(&segment, &puts);
