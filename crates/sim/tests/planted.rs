@@ -32,7 +32,7 @@ const CATCHING: [(Bug, [u64; 3]); 26] = [
     (Bug::NextRingIgnored, [1, 2, 3]),
     (Bug::UndecidedValueRead, [3, 4, 6]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
-    (Bug::StartTrusted, [1, 2, 3]),
+    (Bug::StartTrusted, [71, 152, 225]),
 ];
 
 /// Tests of the root package catch these, which need an accident too rare for a seed.
@@ -88,6 +88,12 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::FullDisk,
             Fault::OneWayLoss,
             Fault::Reordering,
+        ],
+        Bug::StartTrusted => &[
+            Fault::Registers,
+            Fault::OlderDisk,
+            Fault::OneWayLoss,
+            Fault::Partition,
         ],
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
