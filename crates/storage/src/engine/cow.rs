@@ -193,10 +193,14 @@ impl<V: Clone> Node<V> {
     }
 }
 
-/// Returns the first eight bytes, filled with zeros, as a number. It never falls as keys grow.
+/// Returns a number that never falls as keys grow: the count of leading bytes 0xff in four bits, and
+/// the 60 bits after them. The keys of registers and of expiries all begin with nine such bytes.
 fn head_of(key: &[u8]) -> u64 {
-    let short = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
-    u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(short))
+    let run = key.iter().take(15).take_while(|byte| **byte == 0xff);
+    let (run, rest) = key.split_at(run.count());
+    let short = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
+    let next = u64::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(short));
+    (run.len() as u64) << 60 | next >> 4
 }
 
 /// As `binary_search`. The heads are passed in order, so that the processor fetches them ahead.
@@ -225,6 +229,7 @@ mod tests {
 
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use proptest::sample::select;
 
     use super::*;
 
@@ -240,8 +245,11 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn keys_of_any_length_stay_in_order(keys in vec(vec(0u8..2, 0..12), 0..300)) {
-            let keys = keys.into_iter().map(Bytes::from);
+        fn keys_of_any_length_stay_in_order(
+            keys in vec((0usize..18, vec(select(&[0u8, 1, 0xfe, 0xff][..]), 0..12)), 0..300),
+        ) {
+            let keys = keys.into_iter().map(|(run, rest)| [vec![0xff; run], rest].concat());
+            let keys = keys.map(Bytes::from);
             let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
             for (value, key) in keys.enumerate() {
                 prop_assert_eq!(map.insert(key.clone(), value), model.insert(key, value));
