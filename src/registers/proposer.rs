@@ -9,6 +9,7 @@ use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
 use dynamokv_register::{Action, Decision, Proposal, Register, Slot, Vote, Write};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_storage::ObjectKey;
+use dynamokv_storage::planted::{self, Bug};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -104,7 +105,13 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     async fn rewrite_in_rounds(&mut self) -> Result<Promise, Error> {
         loop {
-            if let Some((ballot, mut register)) = self.prepare().await {
+            let prepared = if planted::is(Bug::RegisterCopied) {
+                let ballot = self.peers.core.registers.ballots.next();
+                self.own_slot().map(|own| (ballot, own.register))
+            } else {
+                self.prepare().await
+            };
+            if let Some((ballot, mut register)) = prepared {
                 // Without a good clock the value is written as it is.
                 let _ = self.expire(&mut register);
                 if let Some(promise) = self.accept(ballot, &register, Reach::All).await

@@ -6,7 +6,7 @@ use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
-const CATCHING: [(Bug, [u64; 3]); 26] = [
+const CATCHING: [(Bug, [u64; 3]); 27] = [
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),
     (Bug::ContextIgnored, [1, 2, 3]),
@@ -33,6 +33,7 @@ const CATCHING: [(Bug, [u64; 3]); 26] = [
     (Bug::UndecidedValueRead, [3, 4, 6]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [71, 152, 225]),
+    (Bug::RegisterCopied, [1, 3, 4]),
 ];
 
 /// Tests of the root package catch these, which need an accident too rare for a seed.
@@ -95,6 +96,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::OneWayLoss,
             Fault::Partition,
         ],
+        Bug::RegisterCopied => &[Fault::Registers, Fault::Partition],
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],

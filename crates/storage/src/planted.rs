@@ -111,6 +111,8 @@ bugs! {
     LossAcceptedUnasked = "loss-accepted-unasked",
     /// An owner of registers votes after a start without a comparison with the other owners.
     StartTrusted = "start-trusted",
+    /// A repair copies this node's value of a register to the other owners, without phase 1.
+    RegisterCopied = "register-copied",
 }
 
 thread_local! {
