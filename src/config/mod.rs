@@ -188,11 +188,10 @@ pub struct NodeConfig {
     /// unset it is 120, or half of `tombstone-grace-s` if that is below 240.
     #[schemars(range(min = 1, max = 86_400))]
     pub idempotency_window_s: Option<u64>,
-    /// Seconds for which a node that has started waits for the other owners of linearizable keys,
-    /// to compare its disk with theirs. Then it votes with what it has. Raise it if a disk may be
-    /// put back to an old snapshot without `dynamokv restore`.
-    #[schemars(range(min = 0, max = 31_536_000))]
-    pub catch_up_wait_s: u64,
+    /// Whether a request for a linearizable key fails rather than count an owner that has started
+    /// and not yet compared its disk with the others. Set it on all nodes if a disk may be reset to
+    /// a snapshot without `dynamokv restore`.
+    pub require_catch_up: bool,
     /// Number of siblings of one key at which a warning is logged.
     pub siblings_soft: usize,
     /// Number of siblings of one key at which further concurrent writes are refused.
@@ -295,7 +294,7 @@ impl Default for NodeConfig {
             timeout_ms: 2_000,
             slow_ms: 200,
             idempotency_window_s: None,
-            catch_up_wait_s: 1,
+            require_catch_up: false,
             zone: "default".to_owned(),
             weight: NonZeroU32::MIN.saturating_add(99),
             log: "warn".to_owned(),

@@ -121,7 +121,7 @@ fn membership<T: Transport>(core: &NodeCore<T>, view: &View) {
     let mut left: BTreeSet<_> = left.copied().collect();
     // Every node catches up when the first linearizable keyspace is created, and after a start.
     if core.features.keyspaces.serves_linearizable() && !starting {
-        left.extend(catch_up::behind(core, view));
+        left.extend(catch_up::unusable(core, view));
     }
     let left = Some(left.len()).filter(|left| *left > 0);
     let left = left.map(|left| format!("{left} are left"));

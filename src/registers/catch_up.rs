@@ -11,7 +11,6 @@ use std::time::Duration;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
-use tokio::time::Instant;
 
 use super::has_registers;
 use super::peers::{epoch, sorted_owners};
@@ -25,41 +24,19 @@ const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
-    let wait = Duration::from_secs(core.config.catch_up_wait_s);
-    let mut failing_since = None;
     loop {
         core.cluster.quarantine_ended().await;
-        if has_registers(core) {
-            let (view, began) = (core.cluster.view(), Instant::now());
-            match catch_up(core, &view, behind(core, &view)).await {
-                Ok(()) => failing_since = None,
-                Err(error) => {
-                    tracing::debug!(%error, "registers not caught up");
-                    if failing_since.get_or_insert(began).elapsed() >= wait {
-                        trust_the_disk(core, &view, &error);
-                    }
-                }
-            }
+        let view = core.cluster.view();
+        if has_registers(core)
+            && let Err(error) = catch_up(core, &view, behind(core, &view)).await
+        {
+            tracing::debug!(%error, "registers not caught up");
         }
         tokio::time::sleep(core.config.gossip_interval()).await;
     }
 }
 
-/// Lets this node vote where only its start is in doubt. Otherwise a majority that has restarted
-/// could not answer while the other owners are away.
-fn trust_the_disk<T: Transport>(core: &NodeCore<T>, view: &View, error: &ReplicaError) {
-    let trusted = |id: &PartitionId| core.registers.acceptor.trust(*id).unwrap_or(false);
-    let partitions = behind(core, view).into_iter().filter(trusted).count();
-    if partitions > 0 {
-        tracing::warn!(
-            partitions, %error,
-            "linearizable keys not compared with their other owners within `catch-up-wait-s`: \
-             this node votes with what its disk has"
-        );
-    }
-}
-
-/// Returns the partitions in which this node should vote and does not. O(partitions).
+/// Returns the partitions that this node must catch up with. O(partitions).
 pub(crate) fn behind<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<PartitionId> {
     if !core.features.keyspaces.has_linearizable() {
         return Vec::new();
@@ -70,6 +47,14 @@ pub(crate) fn behind<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<Parti
         view.answers(token) && view.takes_writes(core.me, token) && !votes()
     };
     view.current.partition_ids().filter(is_behind).collect()
+}
+
+/// Returns those of the partitions [`behind`] in which no request can count this node.
+pub(crate) fn unusable<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<PartitionId> {
+    let is_voter = |id| core.registers.acceptor.is_voter(id).unwrap_or(false);
+    let mut partitions = behind(core, view);
+    partitions.retain(|id| core.config.require_catch_up || !is_voter(*id));
+    partitions
 }
 
 /// Completes when a majority of the next ring has every register of the partitions that this node
@@ -113,17 +98,13 @@ async fn catch_up_group<T: Transport>(
     let (me, acceptor) = (core.me, &core.registers.acceptor);
     let losses = acceptor.losses();
     // The others know which generations this node has used.
-    Survey::new(core, view, group)?.page(None).await?;
-    let mut written = None;
+    Survey::new(core, view, group).await?.page(None).await?;
     for id in group {
         if !acceptor.counts(*id)? {
-            written = acceptor.raise_generation(*id)?;
+            acceptor.raise_generation(*id)?;
         }
     }
-    if let Some(written) = written {
-        core.store.wait_fsync(written).await?;
-    }
-    let mut survey = Survey::new(core, view, group)?;
+    let mut survey = Survey::new(core, view, group).await?;
     let generations = survey.standings.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
     let mut after = None;

@@ -216,7 +216,8 @@ impl<'a, T: Transport> Proposer<'a, T> {
         Some(self.promise(ballot))
     }
 
-    /// Asks the owners, and returns their votes if they are a quorum.
+    /// Asks the owners, and returns their votes if they are a quorum. For a client, unproven voters
+    /// count if the other owners fail or are slow: a majority that has restarted must answer.
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
         let (peers, deadline) = (&self.peers, self.deadline);
         let (request, live) = (&peers.request(action), peers.live());
@@ -238,21 +239,25 @@ impl<'a, T: Transport> Proposer<'a, T> {
         let ask = |&node: &NodeId| async move { (node, peers.ask(node, request, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
         let slow = self.slow();
+        let may_trust = reach != Reach::All && !peers.core.config.require_catch_up;
         let (mut votes, mut is_outbid) = (Vec::new(), false);
         loop {
             let is_quorum = peers.owners.is_quorum(&votes);
             if is_quorum && reach != Reach::All {
                 return Some(votes);
             }
+            let last_resort = (may_trust && !is_outbid)
+                .then(|| peers.owners.with_unproven(&votes))
+                .flatten();
             // After a refusal, another attempt is more promising than a slow owner.
-            let next = if is_quorum || is_outbid || !rest.is_empty() {
+            let next = if is_quorum || is_outbid || last_resort.is_some() || !rest.is_empty() {
                 timeout(slow, calls.next()).await.ok().flatten()
             } else {
                 calls.next().await
             };
             let Some((node, answered)) = next else {
                 if rest.is_empty() {
-                    return is_quorum.then_some(votes);
+                    return is_quorum.then_some(votes).or(last_resort);
                 }
                 calls.extend(std::mem::take(&mut rest).iter().map(ask));
                 continue;
@@ -263,7 +268,8 @@ impl<'a, T: Transport> Proposer<'a, T> {
                     is_outbid |= response.is_outbid;
                     match response.standings.pop().filter(|_| !response.is_outbid) {
                         Some(standing) => {
-                            let (counts, slot) = (standing.counts(), response.slot);
+                            let counts = standing.counts() || may_trust && standing.is_voter;
+                            let slot = response.slot;
                             votes.push(Vote {
                                 node,
                                 standing,

@@ -65,16 +65,22 @@ impl Page {
 }
 
 impl<'a, T: Transport> Survey<'a, T> {
-    pub(super) fn new(
+    pub(super) async fn new(
         core: &'a NodeCore<T>,
         view: &Arc<View>,
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {
-        let standings = group.iter().map(|id| core.registers.acceptor.standing(*id));
-        Ok(Self {
-            peers: Peers::new(core, Arc::clone(view), group[0]),
-            standings: standings.collect::<Result<_, _>>()?,
-        })
+        let acceptor = &core.registers.acceptor;
+        let (mut standings, mut written) = (Vec::new(), None);
+        for id in group {
+            standings.push(acceptor.standing(*id)?);
+            written = written.max(acceptor.last_write(*id)?);
+        }
+        if let Some(written) = written {
+            core.store.wait_fsync(written).await?;
+        }
+        let peers = Peers::new(core, Arc::clone(view), group[0]);
+        Ok(Self { peers, standings })
     }
 
     /// Reads a page from all live owners. Fails unless they are a quorum.

@@ -33,7 +33,7 @@ pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
             view.next.is_none() && owners.find(|node| view.live.contains(node)) == Some(&core.me)
         });
         for group in groups(&view, led) {
-            let swept = async { sweep(Survey::new(core, &view, &group)?).await };
+            let swept = async { sweep(Survey::new(core, &view, &group).await?).await };
             if let Err(error) = swept.await {
                 tracing::debug!(%error, "registers not compared");
             }

@@ -147,13 +147,13 @@ async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_dro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_owner_votes_only_after_it_has_caught_up() {
-    votes_only_after_it_has_caught_up(0, |_| memory()).await;
+    votes_only_after_it_has_caught_up(false, |_| memory()).await;
 }
 
 /// No member can tell such a copy from a disk after a crash.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_on_a_recent_copy_of_its_disk_votes_only_after_it_has_caught_up() {
-    votes_only_after_it_has_caught_up(3_600, |disk| Arc::new(disk.image(0))).await;
+    votes_only_after_it_has_caught_up(true, |disk| Arc::new(disk.image(0))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,14 +171,29 @@ async fn a_majority_that_has_restarted_answers_without_the_third_owner() {
     client.replace("key", version, "y").await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_owner_that_has_restarted_counts_while_another_one_cannot_write() {
+    let disks = [(); 3].map(|()| FaultEngine::new(Family::CLUSTER));
+    let mut nodes = cluster_with(3, |number, _| Arc::new(disks[number - 1].clone())).await;
+    locks(&nodes).await;
+    disks[2].set_full(true);
+    let client = Client::connect([nodes[0].address()]).await.unwrap();
+    let client = client.in_keyspace("locks");
+    let version = client.create("key", "x").await.unwrap().version.unwrap();
+    nodes[1].kill().await;
+    nodes[1].restart().await.unwrap();
+    eventually("they answer", async || client.get("key").await.is_ok()).await;
+    client.replace("key", version, "y").await.unwrap();
+}
+
 /// Two owners have a write, and one of them starts on a disk that was made before it.
 async fn votes_only_after_it_has_caught_up(
-    wait_s: u64,
+    is_required: bool,
     make_disk: impl FnOnce(&FaultEngine) -> Arc<dyn Engine>,
 ) {
     let disks = [(); 3].map(|()| FaultEngine::new(Family::CLUSTER));
     let mut nodes = cluster_with(3, |number, config| {
-        (config.exchange_interval_ms, config.catch_up_wait_s) = (50, wait_s);
+        (config.exchange_interval_ms, config.require_catch_up) = (50, is_required);
         Arc::new(disks[number - 1].clone())
     })
     .await;

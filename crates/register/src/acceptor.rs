@@ -97,23 +97,12 @@ impl Acceptor {
         self.losses.load(SeqCst)
     }
 
-    /// Begins a catch-up with the next generation, which voids earlier votes. The write must be
-    /// synced before others learn the generation: one that only they know makes the node a learner.
-    pub fn raise_generation(&self, id: PartitionId) -> Result<Option<WriteSeq>> {
+    /// Begins a catch-up with the next generation, which voids earlier votes. Not synced.
+    pub fn raise_generation(&self, id: PartitionId) -> Result<()> {
         self.locked(id, |partition| {
             let mut saved = partition.saved.clone();
             *saved.standing.generations.entry(self.me().0).or_default() += 1;
-            partition.save(saved, |batch| self.store.write(batch))?;
-            Ok(partition.written)
-        })
-    }
-
-    /// Lets an unproven voter count without a catch-up, until the next opening. Returns whether it
-    /// was one.
-    pub fn trust(&self, id: PartitionId) -> Result<bool> {
-        self.locked(id, |partition| {
-            let standing = &mut partition.saved.standing;
-            Ok(std::mem::take(&mut standing.is_unproven) && standing.is_voter)
+            partition.save(saved, |batch| self.store.write(batch))
         })
     }
 
@@ -126,7 +115,7 @@ impl Acceptor {
                 return Ok(false);
             }
             (saved.era, saved.standing.is_voter) = (self.era.load(SeqCst), true);
-            saved.standing.is_unproven = false;
+            saved.standing.unproven_floor = None;
             let era = saved.era.to_be_bytes();
             partition.save(saved, |mut batch| {
                 ObjectStore::stage_meta(&mut batch, ERA, era);
@@ -154,6 +143,12 @@ impl Acceptor {
     /// The standing of this node in a partition.
     pub fn standing(&self, id: PartitionId) -> Result<Standing> {
         self.locked(id, |partition| Ok(partition.saved.standing.clone()))
+    }
+
+    /// The last write of a partition. It must be synced before others learn the standing: a
+    /// generation that only they know makes the node a learner.
+    pub fn last_write(&self, id: PartitionId) -> Result<Option<WriteSeq>> {
+        self.locked(id, |partition| Ok(partition.written))
     }
 
     /// Reads a slot, and stores what `step` changes. `step` runs under the lock of the partition,
@@ -197,7 +192,7 @@ impl Acceptor {
             self.locked(id, |partition| {
                 let mut saved = partition.saved.clone();
                 saved.standing.merge(self.me(), theirs);
-                before.push((saved.standing.is_voter, saved.standing.is_unproven));
+                before.push((saved.standing.is_voter, saved.standing.unproven_floor));
                 if saved == partition.saved {
                     return Ok(());
                 }
@@ -209,13 +204,13 @@ impl Acceptor {
         let mut response = self.list(ring, &ids, after.as_ref())?;
         let mut written = None;
         // Read after the page, so that the floor covers every register that it lacks.
-        for (id, (was_voter, was_unproven)) in ids.into_iter().zip(before) {
+        for (id, (was_voter, unproven_floor)) in ids.into_iter().zip(before) {
             let mut standing = self.locked(id, |partition| {
                 written = written.max(partition.written);
                 Ok::<_, Error>(partition.saved.standing.clone())
             })?;
             standing.is_voter &= was_voter;
-            standing.is_unproven |= was_unproven;
+            standing.unproven_floor = unproven_floor;
             response.standings.push(standing);
         }
         Ok((response, written))
@@ -341,7 +336,10 @@ impl Acceptor {
                     saved => decode(saved?.unwrap_or_default())?,
                 };
                 saved.standing.partition = id.0;
-                saved.standing.is_unproven = !planted::is(Bug::StartTrusted);
+                if !planted::is(Bug::StartTrusted) {
+                    let floor = saved.standing.floor;
+                    saved.standing.unproven_floor.get_or_insert(floor);
+                }
                 vacant.insert(Partition {
                     saved,
                     written: None,

@@ -49,6 +49,16 @@ impl Owners {
         self.is_quorum_of(votes, |_| true)
     }
 
+    /// Returns the votes as if all voters were proven, if only that makes them a quorum.
+    pub fn with_unproven(&self, votes: &[Vote]) -> Option<Vec<Vote>> {
+        votes.iter().find_map(|vote| vote.standing.unproven_floor)?;
+        let mut trusted = votes.to_vec();
+        for vote in &mut trusted {
+            vote.standing.unproven_floor = None;
+        }
+        (self.is_quorum(&trusted) && !self.is_quorum(votes)).then_some(trusted)
+    }
+
     /// Returns the slot whose value a quorum has accepted, if the votes show one.
     pub fn chosen<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
         let latest = self.latest(votes)?;
@@ -60,22 +70,20 @@ impl Owners {
 
     /// Returns the slot from which phase 2 must continue, if the votes are a quorum.
     ///
-    /// An old disk may have a value whose delete the others have forgotten. So unproven voters, and
-    /// then learners, are heard only where the others are too few to meet every majority.
+    /// An old disk may have a value whose delete the others have forgotten. So an owner is heard
+    /// only if those with more recent disks are too few to meet every majority.
     pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
-        let meet_every_majority = |is: fn(&Standing) -> bool| {
+        let meet_every_majority = |rank: &u64| {
+            let reaches = |standing: &Standing| standing.rank() >= Some(*rank);
             self.deciding.iter().all(|ring| {
-                let voters = ring.iter().filter(|node| is_still(votes, **node, is));
+                let voters = ring.iter().filter(|node| is_still(votes, **node, reaches));
                 voters.count() * 2 >= ring.len()
             })
         };
-        let proven_know = meet_every_majority(Standing::counts);
-        let voters_know = meet_every_majority(|standing| standing.is_voter);
-        let trusted = |vote: &&Vote| match proven_know {
-            true => is_still(votes, vote.node, Standing::counts),
-            false => !voters_know || vote.standing.is_voter,
-        };
-        let slots = votes.iter().filter(trusted).map(|vote| &vote.slot);
+        let ranks = votes.iter().filter_map(|vote| vote.standing.rank());
+        let lowest = ranks.filter(meet_every_majority).max();
+        let heard = votes.iter().filter(|vote| vote.standing.rank() >= lowest);
+        let slots = heard.map(|vote| &vote.slot);
         slots.max_by_key(|slot| (slot.accepted, slot.register.horizon))
     }
 
@@ -99,7 +107,7 @@ impl Owners {
 
 /// Returns whether the node has answered with such a standing, and no other one knows that it may
 /// have lost its memory since.
-fn is_still(votes: &[Vote], node: NodeId, is: fn(&Standing) -> bool) -> bool {
+fn is_still(votes: &[Vote], node: NodeId, is: impl Fn(&Standing) -> bool) -> bool {
     let own = votes.iter().find(|vote| vote.node == node);
     own.is_some_and(|Vote { standing, .. }| {
         let knows_later =

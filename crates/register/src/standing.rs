@@ -21,15 +21,23 @@ pub struct Standing {
     /// For each node id, a number that grows whenever that node begins to catch up.
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub generations: BTreeMap<u64, u64>,
-    /// Whether this owner has started and not caught up since. Its disk may be an old copy.
-    #[prost(bool, tag = "5")]
-    pub is_unproven: bool,
+    /// The floor that its disk had at its start, until it has caught up. It is *unproven* for so
+    /// long: the disk may be an old copy.
+    #[prost(uint64, optional, tag = "5")]
+    pub unproven_floor: Option<u64>,
 }
 
 impl Standing {
     /// Returns whether the votes of this owner count towards a majority.
     pub fn counts(&self) -> bool {
-        self.is_voter && !self.is_unproven
+        self.is_voter && self.unproven_floor.is_none()
+    }
+
+    /// Orders owners by how recent their disks are known to be: learners, then unproven voters by
+    /// the registers that they had forgotten, then proven voters.
+    pub(crate) fn rank(&self) -> Option<u64> {
+        self.is_voter
+            .then(|| self.unproven_floor.unwrap_or(u64::MAX))
     }
 
     /// The latest known generation of a node.

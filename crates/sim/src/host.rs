@@ -439,10 +439,8 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
         // What is in memory would hide what is wrong on the disk.
         config.cache_mib = 0;
     }
-    if plan.has(Fault::OlderDisk) {
-        // The manual asks for this where a disk may go back without `restore`.
-        config.catch_up_wait_s = 86_400;
-    }
+    // The manual asks for this where a disk may go back without `restore`.
+    config.require_catch_up = plan.has(Fault::OlderDisk);
     config.bootstrap = place == 0;
     if place != 0 {
         config.seeds = vec![address(0, 0)];

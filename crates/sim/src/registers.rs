@@ -147,6 +147,7 @@ impl Registers {
         };
         let index = self.begin(key, began, event(Outcome::Unknown));
         let mut outcome = Outcome::Unknown;
+        let expiry = expires.then(|| self.begin(key, began, expiry_after(outcome)));
         for repeated in [false, true] {
             let (keyspace, idempotency_key) = (KEYSPACE.to_owned(), bytes.clone());
             let reply = if value.is_some() {
@@ -192,8 +193,9 @@ impl Registers {
             place = dice.index(self.world.places());
         }
         self.finish(key, index, event(outcome));
-        if expires {
-            self.may_expire(key, began, outcome);
+        if let Some(index) = expiry {
+            self.finish(key, index, expiry_after(outcome));
+            self.world.count("register writes that expire", 1);
         }
         let (counted, version) = match outcome {
             Outcome::Applied(version) => (
@@ -208,31 +210,23 @@ impl Registers {
         version
     }
 
-    /// Clocks may be wrong, so an expiry is a delete of that version at any later time. The check
-    /// then shows that the value never comes back, and that no other one goes with it.
-    fn may_expire(&self, key: usize, began: Duration, outcome: Outcome) {
-        let if_version = match outcome {
-            Outcome::Applied(version) => Some(version),
-            Outcome::Unknown => None,
-            Outcome::Refused(_) | Outcome::NotApplied => return,
-        };
-        let expiry = Event::Write {
-            value: None,
-            if_version,
-            outcome: Outcome::Unknown,
-        };
-        self.begin(key, began, expiry);
-        self.world.count("register writes that expire", 1);
-    }
-
     /// Reads every key after the end of all faults, and checks its history.
     pub(crate) async fn end(&self) {
         let kv = Phone::new(Arc::clone(&self.world), FIRST_CLIENT);
         let place = self.world.occupied().first().copied().unwrap_or_default();
         let keys: Vec<usize> = self.histories.lock().keys().copied().collect();
+        // With expiry the clocks have just been corrected, and the nodes must notice that.
+        let mut clocks_agree = self.world.now();
+        if self.world.plan().has(Fault::Expiry) {
+            clocks_agree += CLOCKS_COMPARED;
+        }
         for key in keys {
-            if self.read(&kv, place, key).await.is_none() {
-                self.broken(key, "it is not readable");
+            while self.read(&kv, place, key).await.is_none() {
+                if self.world.now() >= clocks_agree {
+                    self.broken(key, "it is not readable");
+                    break;
+                }
+                sleep(BETWEEN_LOOKS).await;
             }
             if let Err(story) = check(&self.histories.lock()[&key]) {
                 self.broken(key, &story);
@@ -275,6 +269,21 @@ impl Registers {
     }
 }
 
+/// Clocks may be wrong, so the expiry of a put is a delete of its version at any later time. The check
+/// then shows that the value never comes back, and that no other one goes with it.
+fn expiry_after(put: Outcome) -> Event {
+    let (if_version, outcome) = match put {
+        Outcome::Applied(version) => (Some(version), Outcome::Unknown),
+        Outcome::Unknown => (None, Outcome::Unknown),
+        Outcome::Refused(_) | Outcome::NotApplied => (None, Outcome::NotApplied),
+    };
+    Event::Write {
+        value: None,
+        if_version,
+        outcome,
+    }
+}
+
 fn name(key: usize) -> Bytes {
     format!("register-{key}").into()
 }
@@ -285,4 +294,5 @@ const KEYS: usize = 24;
 const TTL_MS: u64 = 5_000;
 const BEAT_MS: u64 = 300;
 const PATIENCE: Duration = Duration::from_secs(60);
+const CLOCKS_COMPARED: Duration = Duration::from_secs(15);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
