@@ -1,5 +1,5 @@
 //! Two proposers create one key on three owners, in every order of their messages, while one owner
-//! loses its disk and catches up. At most one of them wins.
+//! loses its disk, or goes back to a copy of it, and catches up. At most one of them wins.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -13,6 +13,8 @@ const LOSER: NodeId = NodeId(0);
 #[derive(Clone, Copy, PartialEq)]
 enum CatchUp {
     Whole,
+    /// The whole one, of an owner that takes itself for a voter.
+    AfterOldCopy,
     WithoutGeneration,
     WithoutRound,
 }
@@ -83,7 +85,9 @@ impl World {
         }
         if round.value.is_some() {
             round.is_done = true;
-            self.owners[0].standing.is_voter |= index == 2 && round.votes[0].node == LOSER;
+            if index == 2 && round.votes[0].node == LOSER {
+                self.promote();
+            }
             return Some(self);
         }
         let found = owners.latest(&round.votes)?.register.clone();
@@ -106,6 +110,9 @@ impl World {
         if catch_up != CatchUp::WithoutGeneration {
             standing.generations.insert(LOSER.0, 1);
         }
+        if catch_up == CatchUp::AfterOldCopy {
+            (standing.is_voter, standing.unproven_floor) = (true, Some(0));
+        }
         let owner = self.owners.get_mut(self.steps)?;
         if owner.node == LOSER {
             (owner.standing, owner.slot) = (standing, Slot::default());
@@ -116,7 +123,7 @@ impl World {
         self.steps += 1;
         if self.steps == self.owners.len() {
             if self.surveyed == 0 || catch_up == CatchUp::WithoutRound {
-                self.owners[0].standing.is_voter = true;
+                self.promote();
             } else {
                 self.rounds.push(Round {
                     ballot: self.surveyed + 1,
@@ -125,6 +132,11 @@ impl World {
             }
         }
         Some(self)
+    }
+
+    fn promote(&mut self) {
+        let standing = &mut self.owners[0].standing;
+        (standing.is_voter, standing.unproven_floor) = (true, None);
     }
 
     /// The number of different writes that were chosen.
@@ -154,7 +166,9 @@ fn most_winners(ballots: [u64; 2], catch_up: CatchUp) -> usize {
 fn at_most_one_proposer_wins() {
     // Equal ballots, one that equals the promise of the next write, and a distant one.
     for second in [10, 11, 20] {
-        assert_eq!(most_winners([10, second], CatchUp::Whole), 1, "{second}");
+        for catch_up in [CatchUp::Whole, CatchUp::AfterOldCopy] {
+            assert_eq!(most_winners([10, second], catch_up), 1, "{second}");
+        }
     }
 }
 
