@@ -30,9 +30,9 @@ const CATCHING: [(Bug, [u64; 3]); 27] = [
     (Bug::LearnerCounted, [63, 186, 194]),
     (Bug::CatchUpSkipped, [6, 10, 11]),
     (Bug::NextRingIgnored, [1, 2, 3]),
-    (Bug::UndecidedValueRead, [3, 4, 6]),
+    (Bug::UndecidedValueRead, [9, 18, 20]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
-    (Bug::StartTrusted, [71, 152, 225]),
+    (Bug::StartTrusted, [152, 225, 71]),
     (Bug::RegisterCopied, [1, 3, 4]),
 ];
 
