@@ -49,6 +49,8 @@ const SILENCE_MIN: u32 = 8;
 pub(crate) struct Quarantine {
     /// The liveness record of the previous start.
     last: LivenessRecord,
+    /// Whether the disk had that record. An emptied one has no age, whatever the clock does later.
+    has_age: bool,
     latest: Mutex<Latest>,
     began: Instant,
     grace: Duration,
@@ -96,7 +98,8 @@ impl Quarantine {
         config: &NodeConfig,
         now_ms: u64,
     ) -> Result<Self, Error> {
-        let last = saved_state::load_liveness(store)?.unwrap_or(LivenessRecord {
+        let saved = saved_state::load_liveness(store)?;
+        let last = saved.unwrap_or(LivenessRecord {
             at_ms: now_ms,
             newest_at_ms: now_ms,
             heartbeats: 0,
@@ -106,6 +109,7 @@ impl Quarantine {
         let rounds = ahead.as_millis() / config.gossip_interval().as_millis().max(1);
         Ok(Self {
             last,
+            has_age: saved.is_some(),
             latest: Mutex::new(Latest {
                 record: last,
                 is_confirmed: false,
@@ -357,7 +361,8 @@ pub(crate) fn adopt_later_start<T: Transport>(
     }
     core.cluster.set_quarantined(true);
     let newest_at_ms = quarantine.last.newest_at_ms;
-    if quarantine.before_start(newest_at_ms, core.clock.now_ms()) > quarantine.grace {
+    let age = quarantine.before_start(newest_at_ms, core.clock.now_ms());
+    if quarantine.has_age && age > quarantine.grace {
         let clock = core.clock.check();
         if !clock.agrees() || clock.heard < 2 {
             tracing::debug!(%why, ?clock, "waiting for the clocks of other members to tell the age of the data directory");

@@ -193,6 +193,12 @@ fn what_was_wrong_once_is_right() {
 }
 
 #[test]
+fn an_emptied_disk_is_not_taken_for_an_old_one_when_the_clock_is_corrected() {
+    let report = elsewhere(Plan::new(62013320, 500).with(&[Fault::Registers]), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}
+
+#[test]
 fn a_drop_of_a_keyspace_waits_for_no_node_that_has_left_and_is_down() {
     let report = elsewhere(
         Plan::new(1013, 500)
