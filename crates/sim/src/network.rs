@@ -33,7 +33,7 @@ impl fmt::Display for Place {
 pub struct Fate {
     /// When it arrives; `None` if it never does.
     pub arrives: Option<Duration>,
-    /// When it arrives once more.
+    /// How long after that it arrives once more.
     pub again: Option<Duration>,
 }
 
@@ -83,7 +83,7 @@ impl Network {
         let twice = self.dice.chance(self.weather.duplication);
         let standstill = self.standstill(now, from).max(self.standstill(now, to));
         let arrives = standstill + self.journey(from, to);
-        let again = standstill + self.journey(from, to);
+        let again = self.journey(from, to);
         if lost || self.is_cut(from, to) {
             return Fate {
                 arrives: None,
