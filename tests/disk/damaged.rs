@@ -104,11 +104,13 @@ async fn a_damaged_table_is_replaced_while_the_others_answer() {
     // A start writes the content of the log into tables.
     nodes[2].kill().await;
     nodes[2].restart().await;
+    // Asked now: the next start may find the damage and end before it answers.
+    let (intact, _) = start(&nodes[2]).await.unwrap();
+    let damaged = intact + 1;
     nodes[2].terminate().await;
     damage(&third, "sst");
     assert!(!verify(&third).is_intact());
     nodes[2].restart().await;
-    let (damaged, _) = start(&nodes[2]).await.unwrap();
     for n in 0..KEYS {
         assert_eq!(nodes[1].client().values(&key(n)).await, ["v"]);
     }
