@@ -173,6 +173,30 @@ async fn a_clone_serves_no_requests_while_the_original_is_live() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_disk_has_no_age_although_it_ran_alone_long_ago() {
+    let (mut nodes, _) = three().await;
+    fill(&nodes[0].client(), "v").await;
+    // The others must know more starts than the emptied disk will have.
+    for _ in 0..3 {
+        nodes[1].stop().await;
+        nodes[1].restart().await.unwrap();
+        all_have(&nodes[1..2], "v").await;
+    }
+    nodes[1].config.id = Some(nodes[1].id());
+    for node in &mut nodes {
+        node.kill().await;
+    }
+    nodes[1].replace_disk(support::memory());
+    nodes[1].restart().await.unwrap();
+    nodes[1].kill().await;
+    for node in &mut nodes {
+        node.ahead = 11 * DAY;
+        node.restart().await.unwrap();
+    }
+    all_have(&nodes, "v").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_disk_is_refilled_even_if_all_nodes_start_at_once() {
     for all in [false, true] {
         let (mut nodes, _) = three().await;

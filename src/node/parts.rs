@@ -124,7 +124,7 @@ impl<T: Transport> Parts<T> {
         let me = NodeId(store.options().node);
         let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
         let saved = load_membership(&store, me, &bootstrap)?;
-        let quarantine = Quarantine::new(&store, config, (around.wall_clock)())?;
+        let quarantine = Quarantine::new(&store, config, &saved, (around.wall_clock)())?;
         let ticket = restart_ticket::load(&store)?;
         let gossip = start_gossip(
             config,

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::membership::cluster_settings;
 use crate::node::core::NodeCore;
-use crate::node::saved_state::{self, LivenessRecord};
+use crate::node::saved_state::{self, LivenessRecord, SavedMembership};
 use crate::recovery::restart_ticket::{self, Ticket};
 use crate::transport::Transport;
 use crate::{Error, NodeConfig};
@@ -49,7 +49,8 @@ const SILENCE_MIN: u32 = 8;
 pub(crate) struct Quarantine {
     /// The liveness record of the previous start.
     last: LivenessRecord,
-    /// Whether the disk had that record. An emptied one has no age, whatever the clock does later.
+    /// Whether the disk had that record and knew a cluster. An emptied one has no data that could be
+    /// too old, and knows no members whose clocks could tell.
     has_age: bool,
     latest: Mutex<Latest>,
     began: Instant,
@@ -96,6 +97,7 @@ impl Quarantine {
     pub(crate) fn new(
         store: &ObjectStore,
         config: &NodeConfig,
+        membership: &SavedMembership,
         now_ms: u64,
     ) -> Result<Self, Error> {
         let saved = saved_state::load_liveness(store)?;
@@ -109,7 +111,7 @@ impl Quarantine {
         let rounds = ahead.as_millis() / config.gossip_interval().as_millis().max(1);
         Ok(Self {
             last,
-            has_age: saved.is_some(),
+            has_age: saved.is_some() && membership.facts.is_some(),
             latest: Mutex::new(Latest {
                 record: last,
                 is_confirmed: false,
