@@ -298,6 +298,8 @@ impl<T: Transport> Parts<T> {
                 "stopped with operations in progress"
             );
         }
+        // Otherwise the end of the first task would pass for a failure.
+        self.stop_reason.set(Error::Stopped);
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
         let ticket = restart_ticket::leave(&self.core).await;

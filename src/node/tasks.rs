@@ -32,7 +32,7 @@ impl StopReason {
         Self(watch::Sender::new(None))
     }
 
-    fn set(&self, reason: Error) {
+    pub(super) fn set(&self, reason: Error) {
         self.0.send_if_modified(|known| {
             let first = known.is_none();
             known.get_or_insert_with(|| Arc::new(reason));

@@ -42,3 +42,11 @@ async fn a_restarted_node_serves_requests_before_the_first_gossip_round() {
     client.put("k", "w", &read.context).await.unwrap();
     assert_eq!(client.values("k").await, ["w"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_closed_reports_no_failed_task() {
+    let nodes = cluster(1).await;
+    nodes[0].running().parts().close().await.unwrap();
+    let reason = nodes[0].ended().await;
+    assert!(matches!(*reason, dynamokv::Error::Stopped), "{reason}");
+}
