@@ -16,9 +16,7 @@ pub(crate) fn own_copy<T: Transport>(
     key: &ObjectKey,
 ) -> Result<ReplicaState, Error> {
     let partition = core.cluster.view().current.partition_of(key.token());
-    let acceptor = &core.registers.acceptor;
-    let (response, _) = acceptor.update(partition, key, |_| Ok::<_, Error>(true))?;
-    let state = match response.slot.register {
+    let state = match core.registers.acceptor.read(partition, key)?.register {
         register if register.version == 0 => State::new(),
         register => state_of(register),
     };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dynamokv_coordinator::{Refusal, ReplicaError, View};
 use dynamokv_register::{Action, Owners, Request, Response};
 use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, WriteRings};
@@ -28,6 +29,12 @@ pub(super) fn sorted_owners(ring: &dyn Placement, partition: PartitionId) -> Vec
     let mut owners = ring.owners_of(partition).to_vec();
     owners.sort_unstable();
     owners
+}
+
+/// A request, encoded once for all other owners.
+pub(super) struct Outgoing {
+    request: Request,
+    encoded: Bytes,
 }
 
 /// The nodes that decide the registers of a partition.
@@ -69,18 +76,20 @@ impl<'a, T: Transport> Peers<'a, T> {
         nodes
     }
 
-    pub(super) fn request(&self, action: Action) -> Request {
-        Request {
+    pub(super) fn request(&self, action: Action) -> Outgoing {
+        let request = Request {
             epoch: epoch(&self.view),
             action: Some(action),
-        }
+        };
+        let encoded = request.encode_to_vec().into();
+        Outgoing { request, encoded }
     }
 
     /// Sends a request to one owner, which may be this node.
     pub(super) async fn ask(
         &self,
         to: NodeId,
-        request: &Request,
+        Outgoing { request, encoded }: &Outgoing,
         deadline: Instant,
     ) -> Result<Response, ReplicaError> {
         let (core, fence) = (self.core, self.view.fence);
@@ -89,10 +98,9 @@ impl<'a, T: Transport> Peers<'a, T> {
             return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
         }
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let message = request.encode_to_vec().into();
         let answered = core
             .transport
-            .ask_acceptor(to, fence, message, timeout)
+            .ask_acceptor(to, fence, encoded.clone(), timeout)
             .await;
         core.coordinator.report(to, &answered);
         if matches!(

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
 use dynamokv_register::{Action, Decision, Proposal, Register, Slot, Vote, Write};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
@@ -47,6 +48,7 @@ enum Reach {
 pub(super) struct Proposer<'a, T> {
     peers: Peers<'a, T>,
     key: &'a ObjectKey,
+    encoded_key: Bytes,
     partition: PartitionId,
     deadline: Instant,
     pause: Duration,
@@ -61,6 +63,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
         Self {
             peers: Peers::new(core, view, partition),
             key,
+            encoded_key: key.encode(),
             partition,
             deadline,
             pause: PAUSE_MIN,
@@ -309,7 +312,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
     async fn lock(&mut self) -> Result<OwnedMutexGuard<Option<Promise>>, Error> {
         let (promises, hash) = (
             &self.peers.core.registers.promises,
-            xxh3_128(&self.key.encode()),
+            xxh3_128(&self.encoded_key),
         );
         let Ok(entry) = promises.get_or_insert_with(&hash, || Ok::<_, Infallible>(Arc::default()));
         let locked = timeout_at(self.deadline, entry.lock_owned()).await;
@@ -322,11 +325,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
         if !self.peers.view.stores(core.me, self.key.token()) {
             return None;
         }
-        let read = core
-            .registers
-            .acceptor
-            .update(self.partition, self.key, |_| Ok::<_, Error>(true));
-        read.ok().map(|(response, _)| response.slot)
+        core.registers.acceptor.read(self.partition, self.key).ok()
     }
 
     fn expire(&self, register: &mut Register) -> Result<bool, Error> {
@@ -349,7 +348,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     fn proposal(&self, ballot: u64, register: Register) -> Proposal {
         Proposal {
-            key: self.key.encode(),
+            key: self.encoded_key.clone(),
             ballot,
             register,
         }

@@ -151,6 +151,11 @@ impl Acceptor {
         self.locked(id, |partition| Ok(partition.written))
     }
 
+    /// Reads a slot, which may not be synced yet.
+    pub fn read(&self, id: PartitionId, key: &ObjectKey) -> Result<Slot> {
+        self.locked(id, |partition| self.slot(partition, key))
+    }
+
     /// Reads a slot, and stores what `step` changes. `step` runs under the lock of the partition,
     /// and returns whether it has granted the request.
     pub fn update<E: From<Error>>(
@@ -164,10 +169,9 @@ impl Acceptor {
             let before = (slot.promised, slot.accepted);
             let is_granted = step(&mut slot)?;
             if (slot.promised, slot.accepted) != before {
-                let record = slot.encode_to_vec();
-                let seq = self
-                    .store
-                    .write_register(key, Some(&record), Batch::new())?;
+                // Encoding fails only for a buffer that cannot grow.
+                let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
+                let seq = self.store.write_register(key, slot.encoded_len(), encode)?;
                 partition.written = Some(seq);
             }
             let response = Response {
@@ -285,7 +289,7 @@ impl Acceptor {
                 *floor = promised.saturating_add(1).max(*floor);
             }
             let saved = partition.saved.clone();
-            partition.save(saved, |batch| self.store.write_register(&key, None, batch))
+            partition.save(saved, |batch| self.store.delete_register(&key, batch))
         })
     }
 
@@ -300,9 +304,7 @@ impl Acceptor {
             Ok(None) => {}
             Err(Error::Damaged { reason, .. }) => {
                 tracing::warn!(%key, %reason, "damaged register");
-                self.lose(partition, |batch| {
-                    self.store.write_register(key, None, batch)
-                })?;
+                self.lose(partition, |batch| self.store.delete_register(key, batch))?;
             }
             Err(error) => return Err(error),
         }

@@ -1,9 +1,12 @@
 //! Small named entries in the family `meta`, each with a checksum.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 
 use crate::engine::{Batch, Engine, Family};
 use crate::{Error, Result};
+
+/// Size of the checksum that precedes each value.
+pub(super) const SUM_BYTES: usize = 4;
 
 /// Whose entry it is: the store's own, or its user's.
 #[derive(Clone, Copy)]
@@ -24,22 +27,24 @@ pub(super) fn read(engine: &dyn Engine, owner: Owner, name: &str) -> Result<Opti
 
 /// Checks a stored entry and returns its value; `None` if it is damaged.
 pub(super) fn open(key: &[u8], entry: &Bytes) -> Option<Bytes> {
-    let (sum, value) = entry.split_first_chunk::<4>()?;
+    let (sum, value) = entry.split_first_chunk::<SUM_BYTES>()?;
     (u32::from_le_bytes(*sum) == checksum(key, value)).then(|| entry.slice_ref(value))
 }
 
 pub(super) fn stage(batch: &mut Batch, owner: Owner, name: &str, value: &[u8]) {
     let key = entry_key(owner, name);
-    let entry = seal(&key, value);
+    let entry = seal(&key, value.len(), |entry| entry.put_slice(value));
     batch.put(&Family::META, key, entry);
 }
 
-/// Returns the entry to store: a checksum, then the value.
-pub(super) fn seal(key: &[u8], value: &[u8]) -> Bytes {
-    let mut entry = BytesMut::with_capacity(4 + value.len());
-    entry.put_u32_le(checksum(key, value));
-    entry.put_slice(value);
-    entry.freeze()
+/// Returns the entry to store: a checksum, then the value of `len` bytes that `append` writes.
+pub(super) fn seal(key: &[u8], len: usize, append: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+    let mut entry = Vec::with_capacity(SUM_BYTES + len);
+    entry.put_bytes(0, SUM_BYTES);
+    append(&mut entry);
+    let (sum, value) = entry.split_at_mut(SUM_BYTES);
+    sum.copy_from_slice(&checksum(key, value).to_le_bytes());
+    entry.into()
 }
 
 pub(super) fn stage_removal(batch: &mut Batch, owner: Owner, name: &str) {

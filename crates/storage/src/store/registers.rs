@@ -57,29 +57,36 @@ impl ObjectStore {
         Ok(Some(record))
     }
 
-    /// Writes the record of a register, or deletes it, atomically with `batch`.
+    /// Writes the record of a register: `len` bytes that `append` adds to the buffer.
     ///
     /// # Errors
     /// As those of [`write`](Self::write).
     pub fn write_register(
         &self,
         key: &ObjectKey,
-        record: Option<&[u8]>,
-        mut batch: Batch,
+        len: usize,
+        append: impl FnOnce(&mut Vec<u8>),
     ) -> Result<WriteSeq> {
-        let engine_key = key.with_encoded(engine_key);
-        let Some(record) = record else {
-            self.cache.remove(&engine_key);
-            batch.delete(&Family::OBJECTS, engine_key);
-            return self.write(batch);
-        };
         self.refuse_if_closed()?;
         self.format.raise(identity::REGISTERS_FORMAT, &self.sync)?;
-        let stored = meta::seal(&engine_key, record);
+        let engine_key = key.with_encoded(engine_key);
+        let stored = meta::seal(&engine_key, len, append);
+        let mut batch = Batch::new();
         batch.put(&Family::OBJECTS, engine_key.clone(), stored.clone());
         let seq = self.write(batch)?;
-        self.cache_register(&engine_key, stored.slice(stored.len() - record.len()..));
+        self.cache_register(&engine_key, stored.slice(meta::SUM_BYTES..));
         Ok(seq)
+    }
+
+    /// Deletes the record of a register, atomically with `batch`.
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn delete_register(&self, key: &ObjectKey, mut batch: Batch) -> Result<WriteSeq> {
+        let engine_key = key.with_encoded(engine_key);
+        self.cache.remove(&engine_key);
+        batch.delete(&Family::OBJECTS, engine_key);
+        self.write(batch)
     }
 
     /// Deletes registers, atomically with `batch`.
