@@ -9,12 +9,12 @@
 #[cfg(target_os = "linux")]
 mod away;
 #[cfg(target_os = "linux")]
-#[path = "../../tests/chaos/harness/mod.rs"]
+#[path = "../../crates/node/tests/chaos/harness/mod.rs"]
 mod harness;
 #[cfg(target_os = "linux")]
 mod long;
 #[cfg(target_os = "linux")]
-#[path = "../../tests/support/mod.rs"]
+#[path = "../../crates/node/tests/support/mod.rs"]
 mod support;
 
 #[cfg(target_os = "linux")]

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
-#[path = "../../../tests/support/mod.rs"]
+#[path = "../../node/tests/support/mod.rs"]
 mod support;
 
 use std::path::Path;

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
-#[path = "../../../tests/support/mod.rs"]
+#[path = "../../node/tests/support/mod.rs"]
 mod support;
 
 use dynamokv_client::{Client, ClientConfig, Context, Error, NewValue, Options, QuorumMode};

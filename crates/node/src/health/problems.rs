@@ -401,7 +401,7 @@ mod tests {
             format!("| `{name}` | {ready} | {what} | {help} |\n")
         });
         let table = rows.collect::<String>();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operations.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations.md");
         let page = std::fs::read_to_string(&path).unwrap();
         let (before, rest) = page.split_once(BEGINS).unwrap();
         let end = rest.find("\n\n").unwrap() + 1;

@@ -153,7 +153,7 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
     };
     let tables = table(&of_node) + GATEWAY_METRICS + &table(&of_gateway);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = folder.join("docs/metrics.md");
+    let path = folder.join("../../docs/metrics.md");
     let expected = format!("{METRICS_INTRODUCTION}{tables}");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).unwrap();
@@ -173,7 +173,8 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
         };
         known.extend(endings.iter().map(|ending| format!("{name}{ending}")));
     }
-    let dashboard = std::fs::read_to_string(folder.join("deploy/grafana/dynamokv.json")).unwrap();
+    let dashboard =
+        std::fs::read_to_string(folder.join("../../deploy/grafana/dynamokv.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
     let mut named = BTreeSet::new();
     for panel in dashboard["panels"].as_array().unwrap() {
