@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use dynamokv_rpc::request_id;
-use dynamokv_security::{Caller, Guard, Need, audit};
+use dynamokv_security::{Access, Caller, Guard, Need, audit};
 
 use crate::problem::Problem;
 
@@ -17,18 +17,22 @@ const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
 /// Serves a request for its caller, or refuses it. Keys are checked where they are served.
 pub(crate) async fn check(
     State(guard): State<Arc<Guard>>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     let path = request.uri().path();
     if guard.is_open() || OPEN.contains(&path) {
+        request.extensions_mut().insert(Access::default());
         return next.run(request).await;
     }
     let caller = request.extensions().get::<Caller>().cloned();
     let caller = caller.unwrap_or_default();
     let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
     match guard.check(&caller, header, Need::Identity) {
-        Ok(access) => access.scope(next.run(request)).await,
+        Ok(access) => {
+            request.extensions_mut().insert(access.clone());
+            access.scope(next.run(request)).await
+        }
         Err(denied) => {
             let id = request_id(request.headers());
             let id = id.as_ref().map(|id| id.as_str());

@@ -72,7 +72,7 @@ impl<S> tower_layer::Layer<S> for Layer {
     }
 }
 
-/// A service behind a [`Guard`]. The handler finds the caller in [`Access::current`].
+/// A service behind a [`Guard`]. Each request has its [`Access`] in its extensions.
 #[derive(Clone)]
 pub(super) struct Authorized<S> {
     guard: Arc<Guard>,
@@ -93,11 +93,12 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let path = request.uri().path();
         let need = need(path);
         let is_change = need == Need::Role(Role::Operate);
         if self.guard.is_open() && !is_change {
+            request.extensions_mut().insert(Access::default());
             return Either::Left(self.inner.call(request));
         }
         let caller = request.extensions().get::<Caller>().cloned();
@@ -120,6 +121,7 @@ where
         let token =
             header(TOKEN_HEADER).filter(|_| STREAMS.iter().any(|name| path.ends_with(name)));
         let ended = token.and_then(|token| self.guard.ended(token));
+        request.extensions_mut().insert(access.clone());
         let work = access.clone().scope(self.inner.call(request));
         let work = async move {
             let response = work.await?;
