@@ -118,18 +118,15 @@ pub(crate) fn topology() -> pb::Topology {
 }
 
 impl KvService for FakeKv {
-    /// Ignores the limit and returns all keys.
+    /// Ignores the limit. As on a node, the keys of all keyspaces count towards a page.
     async fn list_keys(&self, request: KeysRequest) -> Result<KeyPage, Error> {
         self.fail.lock().clone().map_or(Ok(()), Err)?;
         let states = self.states.lock();
         let beyond = |key: &&ObjectKey| Some(*key) > request.after.as_ref();
         let keys = states.keys().filter(beyond);
-        let keys: Vec<ObjectKey> = keys
-            .filter(|key| *key.keyspace() == request.keyspace)
-            .take(PAGE_KEYS)
-            .cloned()
-            .collect();
+        let mut keys: Vec<ObjectKey> = keys.take(PAGE_KEYS).cloned().collect();
         let next = keys.last().filter(|_| keys.len() == PAGE_KEYS).cloned();
+        keys.retain(|key| *key.keyspace() == request.keyspace);
         Ok(KeyPage { keys, next })
     }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::pb::{self, kv_client::KvClient};
 use dynamokv_rpc::{ServerBuilder, ServerConfig, failure_in, topology_version};
+use dynamokv_storage::ObjectKey;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -729,6 +730,41 @@ async fn listing_by_prefix_returns_only_matching_keys() {
         assert_eq!(found, Vec::from_iter(wanted), "{prefix} {limit:?}");
         assert!(pages > 1, "no page looks at all of them");
     }
+}
+
+#[tokio::test]
+async fn a_cursor_shows_neither_name_nor_token_of_a_key_that_was_not_listed() {
+    let (mut client, _, _server) = server().await;
+    let keys = |keyspace, prefix, count| {
+        (0..count).map(move |number| ObjectKey::new(keyspace, format!("{prefix}{number}")).unwrap())
+    };
+    let mut own: Vec<ObjectKey> = keys("default", "own/", 8).collect();
+    let hidden = keys("default", "secret/", 100).chain(keys("other", "secret/", 100));
+    let hidden: Vec<ObjectKey> = hidden.collect();
+    for key in own.iter().chain(&hidden) {
+        let request = pb::PutRequest {
+            keyspace: key.keyspace().to_string(),
+            key: key.key().clone(),
+            ..put("", "v", &Bytes::new())
+        };
+        client.put(request).await.unwrap();
+    }
+    own.sort();
+    let request = pb::ListKeysRequest {
+        prefix: "own/".into(),
+        ..Default::default()
+    };
+    let mut pages = client.list_keys(request).await.unwrap().into_inner();
+    let mut listed = Vec::new();
+    while let Some(page) = pages.message().await.unwrap() {
+        let shows = |part: &[u8]| page.cursor.windows(part.len()).any(|shown| shown == part);
+        for key in &hidden {
+            let token = key.token().0.to_be_bytes();
+            assert!(!shows(key.key()) && !shows(&token[..3]), "{key}: {page:?}");
+        }
+        listed.extend(page.keys);
+    }
+    assert_eq!(listed, Vec::from_iter(own.iter().map(ObjectKey::key)));
 }
 
 /// Returns a cursor of the default keyspace.
