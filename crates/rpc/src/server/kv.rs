@@ -1,5 +1,6 @@
 //! Serves `Kv` from a [`KvService`].
 
+mod cursor;
 mod page;
 mod range;
 
