@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dynamokv::rpc::pb;
-use dynamokv::storage::{Engine, Family, MemoryEngine};
+use dynamokv::storage::Engine;
 use dynamokv::{EngineKind, Node, NodeConfig};
+use dynamokv_testkit::{RunningNode, loopback, memory};
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::process::Process;
 use crate::stage::Failure;
 
 /// All nodes that were ever started, including killed ones. Dropping it kills the rest and deletes
@@ -29,7 +29,7 @@ struct Machine {
     disk: Disk,
     address: String,
     client: Client,
-    process: Option<Process>,
+    process: Option<RunningNode>,
 }
 
 #[derive(Clone)]
@@ -66,16 +66,13 @@ impl Cluster {
 
     /// Starts a new node, which joins through `seed` or creates a cluster.
     pub(crate) async fn start(&mut self, name: &str, seed: Option<&str>) -> Result<(), Failure> {
-        let seeds = match seed {
-            Some(seed) => vec![self.machine(seed)?.address.clone()],
-            None => Vec::new(),
-        };
-        let memory = || Arc::new(MemoryEngine::new(Family::CLUSTER)) as Arc<dyn Engine>;
+        let seed = seed.map(|seed| self.address(seed)).transpose()?;
+        let config = loopback(name, seed);
         let disk = Disk {
             folder: self.folder.path().join(name),
             memory: (self.engine == EngineKind::Memory).then(memory),
         };
-        self.boot(name, disk, "127.0.0.1:0", seeds).await
+        self.boot(name, disk, config).await
     }
 
     /// Kills a running node. The other nodes are not informed, and writes that were not synced are
@@ -93,8 +90,11 @@ impl Cluster {
     /// Restarts a killed node with the same disk and address, and without seeds.
     pub(crate) async fn restart(&mut self, name: &str) -> Result<(), Failure> {
         let machine = self.machine(name)?;
-        let (disk, address) = (machine.disk.clone(), machine.address.clone());
-        self.boot(name, disk, &address, Vec::new()).await
+        let mut config = loopback(name, None);
+        config.listen.clone_from(&machine.address);
+        // Its disk names the cluster and the other nodes.
+        config.bootstrap = false;
+        self.boot(name, machine.disk.clone(), config).await
     }
 
     pub(crate) fn address(&self, name: &str) -> Result<&str, Failure> {
@@ -191,16 +191,9 @@ impl Cluster {
         &mut self,
         name: &str,
         disk: Disk,
-        listen: &str,
-        seeds: Vec<String>,
+        mut config: NodeConfig,
     ) -> Result<(), Failure> {
-        let mut config = NodeConfig::default();
-        config.name = name.to_owned();
-        config.listen = listen.to_owned();
         config.cluster = "demo".to_owned();
-        // A node that has joined before needs neither.
-        config.bootstrap = self.machines.is_empty();
-        config.seeds = seeds;
         config.engine = self.engine;
         // A tenth of the default, so that the demo does not have to wait for gossip.
         config.gossip_interval_ms = 100;
@@ -209,9 +202,10 @@ impl Cluster {
         if let Some(memory) = &disk.memory {
             node = node.engine(Arc::clone(memory));
         }
-        let started = Process::start(node).await;
-        let (process, address) = started
+        let started = RunningNode::start(node, THREADS).await;
+        let process = started
             .map_err(|reason| Failure::new(format!("{name} starts"), "a running node", reason))?;
+        let address = process.address().to_owned();
         let client = Client::new(name, &address)?;
         let id = client.status().await?.node;
         self.names.insert(id, name.to_owned());
@@ -254,3 +248,5 @@ impl Place {
 }
 
 const KEYS_TRIED: u32 = 400;
+/// Threads of the runtime of each node.
+const THREADS: usize = 2;

@@ -5,7 +5,6 @@
 
 mod client;
 mod cluster;
-mod process;
 mod scenes;
 mod stage;
 

@@ -98,9 +98,10 @@ impl Load {
         let began = Instant::now();
         let sending = async {
             let mut due = Duration::ZERO;
-            let mut arrivals = Arrivals(0x9e37_79b9_7f4a_7c15);
+            let mut random = fastrand::Rng::with_seed(1);
             for turn in 0.. {
-                due += Duration::from_secs_f64(arrivals.next() / rate);
+                // The pauses between independent arrivals are distributed exponentially.
+                due += Duration::from_secs_f64(-(1.0 - random.f64()).ln() / rate);
                 if due > time {
                     break;
                 }
@@ -146,21 +147,6 @@ impl Keys {
             value: vec![7; 100].into(),
             ..PutRequest::default()
         }
-    }
-}
-
-/// Random pauses between independent arrivals (xorshift64*).
-struct Arrivals(u64);
-
-impl Arrivals {
-    /// Returns the next pause as a multiple of the mean.
-    fn next(&mut self) -> f64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        let bits = self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11;
-        let uniform = (bits as f64 + 1.0) / (1_u64 << 53) as f64;
-        -uniform.ln()
     }
 }
 

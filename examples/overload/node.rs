@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::storage::{Family, FaultEngine, SyncMode};
-use dynamokv::{EngineKind, Node, NodeConfig};
+use dynamokv::{EngineKind, Node};
+use dynamokv_testkit::loopback;
 use tokio::time::MissedTickBehavior;
 
 use crate::Fallible;
 
 pub(crate) async fn run(limit: usize, sync_every: Duration) -> Fallible<()> {
-    let mut config = NodeConfig::default();
-    config.listen = "127.0.0.1:0".to_owned();
+    let mut config = loopback("overloaded", None);
     config.engine = EngineKind::Memory;
-    config.bootstrap = true;
     (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
     config.in_flight_max = limit;
     let node = Node::builder(config)

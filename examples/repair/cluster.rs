@@ -9,6 +9,7 @@ use dynamokv::rpc::pb::{ExchangesRequest, ExchangesResponse};
 use dynamokv::storage::{ObjectKey, State, StateHash, Value};
 use dynamokv::vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use dynamokv::{Node, NodeConfig};
+use dynamokv_testkit::{PATIENCE, eventually, loopback};
 use tempfile::TempDir;
 
 use crate::counted::Counted;
@@ -31,20 +32,14 @@ impl Cluster {
     /// Creates the cluster and stores the same keys on every node.
     pub(crate) async fn start(keys: u64, bytes: usize) -> Fallible<Self> {
         let folder = tempfile::tempdir()?;
-        let mut cells = Vec::new();
+        let mut cells = Vec::<Cell>::new();
         for n in 0..3 {
-            let mut config = NodeConfig::default();
-            config.name = format!("n{n}");
+            let seed = cells.first().map(|first| first.config.listen.as_str());
+            let mut config = loopback(&format!("n{n}"), seed);
             config.listen = free_address()?;
             config.data_dir = folder.path().join(&config.name);
             config.partitions = 256;
             config.gossip_interval_ms = 200;
-            config.bootstrap = n == 0;
-            config.seeds = cells
-                .first()
-                .map(|first: &Cell| first.config.listen.clone())
-                .into_iter()
-                .collect();
             cells.push(Cell {
                 config,
                 counted: Counted::default(),
@@ -61,11 +56,7 @@ impl Cluster {
             cluster.start_node(n).await?;
         }
         for n in 0..3 {
-            if !cluster
-                .node(n)
-                .wait_until_stable(Duration::from_secs(60))
-                .await
-            {
+            if !cluster.node(n).wait_until_stable(PATIENCE).await {
                 return fail("the nodes did not form a cluster");
             }
         }
@@ -102,13 +93,16 @@ impl Cluster {
         for n in 0..3 {
             self.start_node(n).await?;
         }
-        self.met().await
+        self.met().await;
+        Ok(())
     }
 
     /// Waits until every node considers the others live.
-    pub(crate) async fn met(&self) -> Fallible<()> {
-        let all = || (0..3).all(|n| self.sees_all(n));
-        wait_for(Duration::from_secs(60), all).await.map(|_| ())
+    pub(crate) async fn met(&self) {
+        eventually("all nodes are live", async || {
+            (0..3).all(|n| self.sees_all(n))
+        })
+        .await;
     }
 
     pub(crate) fn sees_all(&self, n: usize) -> bool {
@@ -166,15 +160,8 @@ impl Cluster {
     fn state(&self, key: u64, version: u64) -> State {
         let dot = |version| Dot::new(ActorId::new(99, Epoch(key)), version);
         let seen: CausalContext = (1..version).map(dot).collect();
-        let mut body = Vec::with_capacity(self.bytes);
-        let mut word = key.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ version;
-        while body.len() < self.bytes {
-            word ^= word << 13;
-            word ^= word >> 7;
-            word ^= word << 17;
-            body.extend(word.to_le_bytes());
-        }
-        body.truncate(self.bytes);
+        let mut body = vec![0; self.bytes];
+        fastrand::Rng::with_seed(key ^ version.rotate_left(32)).fill(&mut body);
         State::delta(dot(version), Value::new(HybridTime(1), body), &seen)
     }
 
@@ -230,21 +217,6 @@ impl Cluster {
 
 pub(crate) fn object_key(key: u64) -> Fallible<ObjectKey> {
     Ok(ObjectKey::new("default", format!("key-{key:09}"))?)
-}
-
-/// Returns how long it took until the condition was true.
-pub(crate) async fn wait_for(
-    patience: Duration,
-    mut holds: impl FnMut() -> bool,
-) -> Fallible<Duration> {
-    let began = Instant::now();
-    while !holds() {
-        if began.elapsed() > patience {
-            return fail("a condition did not become true in time");
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    Ok(began.elapsed())
 }
 
 fn free_address() -> Fallible<String> {

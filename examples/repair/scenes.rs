@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use dynamokv_testkit::eventually;
+
 use crate::Fallible;
-use crate::cluster::{Cluster, wait_for};
+use crate::cluster::Cluster;
 use crate::load::{self, Load};
 
 /// Measures idle traffic: with exchanges, minus the traffic without.
@@ -74,7 +76,7 @@ fn plant(cluster: &Cluster, nodes: &[usize], keys: &[u64], version: u64) -> Fall
 /// repaired.
 async fn mend(cluster: &mut Cluster, keys: &[u64], version: u64) -> Fallible<Duration> {
     cluster.start_node(2).await?;
-    wait_for(Duration::from_secs(60), || cluster.sees_all(2)).await?;
+    eventually("the node sees the others", async || cluster.sees_all(2)).await;
     let (met, before) = (Instant::now(), cluster.bytes_on_the_wire());
     let mut lacking = None;
     let mut left: Vec<(usize, u64)> = (0..3)
@@ -150,7 +152,7 @@ pub(crate) async fn latency(cluster: &Cluster, seconds: u64, rounds: usize) -> F
         let (p99, took) = tokio::join!(half.run(time), refill_once(cluster));
         with.push(p99?);
         speeds.push(cluster.keys as f64 * cluster.bytes as f64 / 1e6 / took?.as_secs_f64());
-        cluster.met().await?;
+        cluster.met().await;
     }
     let (with, without) = (median(with), median(without));
     println!("| half load: 99th percentile, median of {rounds} | {without:.2} ms |");

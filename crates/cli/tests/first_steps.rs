@@ -3,9 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
-#[path = "../../node/tests/support/mod.rs"]
-mod support;
 
+use dynamokv_testkit as support;
 use program::{Dynamokv, exit};
 use support::{TestNode, config, eventually};
 

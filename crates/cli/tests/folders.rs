@@ -3,13 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
-#[path = "../../node/tests/support/mod.rs"]
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use dynamokv::storage::{Engine, Family, RocksEngine, RocksOptions};
+use dynamokv_testkit as support;
 use program::{Dynamokv, exit};
 use support::{TestNode, config};
 

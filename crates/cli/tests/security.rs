@@ -2,11 +2,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
-#[path = "../../node/tests/support/mod.rs"]
-mod support;
 
 use std::path::Path;
 
+use dynamokv_testkit as support;
 use program::{Dynamokv, exit};
 use support::{TestNode, config, eventually};
 

@@ -2,11 +2,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
-#[path = "../../node/tests/support/mod.rs"]
-mod support;
 
 use dynamokv_client::{Client, ClientConfig, Context, Error, NewValue, Options, QuorumMode};
 use dynamokv_rpc::pb::PutRequest;
+use dynamokv_testkit as support;
 use program::{Dynamokv, exit};
 use support::{PATIENCE, TestNode, cluster, config, eventually, grow, http};
 

@@ -2,11 +2,10 @@
 //! tombstones are deleted in the end.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::time::Duration;
 
 use dynamokv::rpc::pb::HintsRequest;
+use dynamokv_testkit as support;
 use support::{TestNode, bodies, cluster, eventually, forgetful, settle};
 
 /// Longer than tombstones are kept.

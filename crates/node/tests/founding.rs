@@ -2,12 +2,11 @@
 //! from those of the cluster.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 
 use dynamokv::{Error, NodeConfig};
+use dynamokv_testkit as support;
 use support::{TestNode, cluster, config, eventually, memory, settle};
 
 /// Returns free ports, so that nodes can name each other before they run.

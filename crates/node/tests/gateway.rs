@@ -1,14 +1,13 @@
 //! Keys by HTTP and gRPC through a gateway whose nodes fail, and by HTTP through a node itself.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::collections::BTreeSet;
 
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{GetRequest, PutRequest};
 use dynamokv_client::{Client, Context, Operation};
 use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_testkit as support;
 use futures_util::TryStreamExt;
 use support::http::{self, Answer, sample};
 use support::{TestNode, config, eventually};

@@ -2,13 +2,12 @@
 //! what helps, and disappears when it is over.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dynamokv::rpc::pb::{MembersRequest, Problem, StatusResponse};
 use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
+use dynamokv_testkit as support;
 use support::{TestNode, config, eventually, http, settle};
 
 const WITHIN: Duration = Duration::from_secs(10);

@@ -1,8 +1,6 @@
 //! All kinds of membership changes, through real nodes over loopback.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +10,7 @@ use dynamokv::rpc::pb::{
     QuorumMode, RemoveRequest, RingResponse, SetPlaceRequest, SettingChange, TransfersRequest,
     TransfersResponse,
 };
+use dynamokv_testkit as support;
 use support::{
     Client, TestNode, bodies, cluster, config, eventually, on_all_replicas, read_as, settle,
 };

@@ -2,14 +2,13 @@
 //! nodes.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use dynamokv::rpc::pb::PutRequest;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv_gateway::{Gateway, GatewayConfig};
+use dynamokv_testkit as support;
 use support::http::{self, sample};
 use support::process::{self, Process};
 use support::{TestNode, config, eventually};
@@ -212,7 +211,7 @@ async fn a_request_id_is_in_the_logs_of_every_node_involved() {
         let child = process::command(&args).stderr(said).spawn().unwrap();
         nodes.push(Process::await_address(child, folder.path()).await);
     }
-    process::are_members(&nodes).await;
+    process::await_members(&nodes).await;
 
     let put = |id: Option<&'static str>| {
         let mut request = tonic::Request::new(PutRequest {

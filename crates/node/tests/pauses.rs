@@ -2,12 +2,11 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
 use std::time::Duration;
 
 use dynamokv::rpc::pb::PutRequest;
 use dynamokv_client::{Client, Context};
+use dynamokv_testkit as support;
 use futures_util::future::join_all;
 use support::process::three;
 use support::{bodies, eventually};

@@ -2,14 +2,13 @@
 #![cfg(feature = "rocksdb")]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dynamokv::rpc::pb::raw_kv_client::RawKvClient;
 use dynamokv::rpc::pb::{RawDeleteRequest, RawGetRequest, RawPutRequest, RawScanRequest};
+use dynamokv_testkit as support;
 use support::process::{Process, refusal, three};
 use support::{Client, bodies, eventually};
 use tonic::Code;

@@ -1,8 +1,6 @@
 //! A single key, or a great number of partitions, never blocks the rest. Whole nodes over loopback.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,6 +15,7 @@ use dynamokv::storage::engine::{Entries, KeyRange};
 use dynamokv::storage::{
     Batch, Engine, Error, Family, FaultEngine, MemoryEngine, ObjectKey, Snapshot,
 };
+use dynamokv_testkit as support;
 use parking_lot::Mutex;
 use support::{Client, TestNode, bodies, cluster, cluster_with, config, eventually, settle};
 use tonic::Status;

@@ -2,14 +2,13 @@
 //! and while a change is open.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::rpc::pb::{RemoveRequest, SetPlaceRequest};
 use dynamokv::storage::{Family, FaultEngine};
 use dynamokv::{Error, Rejoin, Restore};
+use dynamokv_testkit as support;
 use support::{
     Client, TestNode, cluster, config, eventually, is_recovering, now_ms, on_all_replicas, settle,
 };

@@ -2,11 +2,10 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::process::Stdio;
 use std::time::Duration;
 
+use dynamokv_testkit as support;
 use support::process::{Process, command, program};
 use support::{PATIENCE, eventually};
 use tokio::process::Command;

@@ -1,8 +1,6 @@
 //! Snapshots of running nodes, and restores from them.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -13,7 +11,8 @@ use dynamokv::rpc::pb::{PutRequest, QuorumMode, SnapshotRequest};
 use dynamokv::storage::{Engine, Family};
 use dynamokv::vclock::Dot;
 use dynamokv::{Error, Restore};
-use support::process::{Process, are_members, three};
+use dynamokv_testkit as support;
+use support::process::{Process, await_members, three};
 use support::{Client, TestNode, bodies, cluster, config, eventually, now_ms};
 use tonic::{Code, Status};
 
@@ -238,7 +237,7 @@ async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
         let join: &[&str] = if n == 0 { &[] } else { &["--seed", &seed] };
         restored.push(Process::start(&to, "127.0.0.1:0", join).await);
     }
-    are_members(&restored).await;
+    await_members(&restored).await;
     for node in &restored {
         assert_eq!(node.client().status().await.cluster_id, "0000000000c0ffee");
     }

@@ -2,14 +2,13 @@
 //! a long time.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::rpc::pb::{HintsRequest, MembersRequest, PutRequest, QuorumMode, StatusRequest};
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
 use dynamokv::{DurabilityMode, Error, NodeConfig};
+use dynamokv_testkit as support;
 use support::{
     Client, TestNode, bodies, cluster_with, config, eventually, is_recovering, on_all_replicas,
 };

@@ -14,6 +14,7 @@ use dynamokv_storage::{
     StoreOptions, SyncMode, Value, WriteSeq,
 };
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
+use fastrand::Rng;
 
 const ROUNDS: u64 = 1_000;
 const NODE: u64 = 1;
@@ -62,14 +63,14 @@ struct Change {
 
 impl World {
     fn round(&mut self, disk: &FaultEngine, round: u64) -> FaultEngine {
-        let mut random = Random(round.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1);
+        let mut random = Rng::with_seed(round);
         let store = open(disk, round);
         if store.opened() != Opened::Clean {
             self.unclean = round;
         }
         self.check(&store, round);
-        for _ in 0..random.below(24) {
-            match random.below(16) {
+        for _ in 0..random.u64(..24) {
+            match random.u64(..16) {
                 0..8 => self.put(&store, &mut random, round),
                 8..10 => self.join(&store, &mut random),
                 10 => self.drop_record(&store, &mut random),
@@ -87,7 +88,7 @@ impl World {
                 _ => self.acknowledge(&store, &mut random),
             }
         }
-        if random.below(5) == 0 {
+        if random.u64(..5) == 0 {
             store.close().unwrap();
             self.all_durable();
             drop(store);
@@ -96,9 +97,9 @@ impl World {
         self.crash(disk, &mut random, false)
     }
 
-    fn put(&mut self, store: &ObjectStore, random: &mut Random, round: u64) {
-        let name = random.below(KEYS);
-        let seen = match random.below(3) {
+    fn put(&mut self, store: &ObjectStore, random: &mut Rng, round: u64) {
+        let name = random.u64(..KEYS);
+        let seen = match random.u64(..3) {
             0 => CausalContext::new(),
             _ => self.now(name).context().clone(),
         };
@@ -127,8 +128,8 @@ impl World {
         });
     }
 
-    fn join(&mut self, store: &ObjectStore, random: &mut Random) {
-        let name = random.below(KEYS);
+    fn join(&mut self, store: &ObjectStore, random: &mut Rng) {
+        let name = random.u64(..KEYS);
         let value = self.value();
         let number = self.values;
         let dot = Dot::new(ActorId::new(2, Epoch(name)), number);
@@ -145,17 +146,17 @@ impl World {
         });
     }
 
-    fn drop_record(&mut self, store: &ObjectStore, random: &mut Random) {
-        let name = random.below(KEYS);
+    fn drop_record(&mut self, store: &ObjectStore, random: &mut Rng) {
+        let name = random.u64(..KEYS);
         let settled = store.update_locked(&key(name), |_, update| update.drop_record());
         self.changed(settled.unwrap().seq, |content| {
             content.states.remove(&name);
         });
     }
 
-    fn purge(&mut self, store: &ObjectStore, random: &mut Random) {
+    fn purge(&mut self, store: &ObjectStore, random: &mut Rng) {
         let range = TokenRange {
-            first: Token(random.next()),
+            first: Token(random.u64(..)),
             last: Token::MAX,
         };
         let seq = store.purge(range, |_| {}).unwrap();
@@ -166,11 +167,11 @@ impl World {
     }
 
     /// Waits for one of the writes, which makes all earlier ones durable too.
-    fn acknowledge(&mut self, store: &ObjectStore, random: &mut Random) {
+    fn acknowledge(&mut self, store: &ObjectStore, random: &mut Rng) {
         if self.tail.is_empty() {
             return;
         }
-        let at = random.below(self.tail.len() as u64) as usize;
+        let at = random.usize(..self.tail.len());
         let mut wait = store.wait_durable(self.tail[at].seq);
         store.run_pending_syncs();
         let answer = Pin::new(&mut wait).poll(&mut Context::from_waker(Waker::noop()));
@@ -180,9 +181,9 @@ impl World {
         self.tail.drain(..=at);
     }
 
-    fn crash(&mut self, disk: &FaultEngine, random: &mut Random, ghost: bool) -> FaultEngine {
+    fn crash(&mut self, disk: &FaultEngine, random: &mut Rng, ghost: bool) -> FaultEngine {
         // Every write of this round is one batch; leases and void positions are synced at once.
-        let kept = random.below(disk.unsynced() as u64 + 1) as usize;
+        let kept = random.usize(..=disk.unsynced());
         let found = disk.crash_keeping(kept);
         let left = content(&found);
         if ghost && kept == disk.unsynced() {
@@ -294,20 +295,4 @@ fn mark(batch: &mut Batch, name: u64, number: u64) {
 
 fn body(number: u64) -> Value {
     Value::new(HybridTime(number), number.to_be_bytes().to_vec())
-}
-
-/// The generator SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound.max(1)
-    }
 }

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use dynamokv_client::{Cause, Grpc, Request, Transport};
 use dynamokv_proto::pb::GetRequest;
+use dynamokv_testkit::{PATIENCE, cluster};
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-
-use crate::nodes::{PATIENCE, cluster};
 
 /// Carries connections to the node; what it answers waits while the line is held.
 async fn line(

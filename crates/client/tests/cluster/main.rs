@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod late_answers;
-mod nodes;
 mod slow_line;
 
 use std::collections::BTreeSet;
@@ -11,16 +10,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use dynamokv::Node;
 use dynamokv_client::{
     Client, ClientConfig, Context, Error, LastWriter, NewValue, Operation, Options, Outcome,
     QuorumMode, Value,
 };
 use dynamokv_proto::pb::ListKeysRequest;
 use dynamokv_proto::pb::kv_client::KvClient;
+use dynamokv_testkit::{PATIENCE, TestNode, cluster, cluster_with, eventually, grow, memory};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
-use nodes::{PATIENCE, cluster, eventually, settle, start};
 
 fn lines(values: &[Value]) -> BTreeSet<String> {
     let text = |value: &Value| String::from_utf8(value.bytes.to_vec()).unwrap();
@@ -174,10 +172,13 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
     });
     let tasks = Vec::from_iter(tasks);
     let so_far = || done.load(Ordering::Relaxed);
-    eventually("there is traffic", || so_far() > 100).await;
+    eventually("there is traffic", async || so_far() > 100).await;
     drop(nodes.remove(2));
     let then = so_far();
-    eventually("there is traffic without it", || so_far() > then + 500).await;
+    eventually("there is traffic without it", async || {
+        so_far() > then + 500
+    })
+    .await;
     stop.store(true, Ordering::Relaxed);
     for task in tasks {
         let most = task.await.unwrap();
@@ -189,12 +190,10 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
 async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
     let mut nodes = cluster(3).await;
     let client = Client::connect([nodes[0].address()]).await.unwrap();
-    let newcomer = start("n4", Some(nodes[1].address())).await;
-    let id = newcomer.id();
-    nodes.push(newcomer);
-    settle(&nodes).await;
+    grow(&mut nodes, 4).await;
+    let id = nodes[3].running().id();
     client.put("k", "v").await.unwrap();
-    eventually("the client knows the newcomer", || {
+    eventually("the client knows the newcomer", async || {
         client.topology().node(id).is_some()
     })
     .await;
@@ -219,13 +218,13 @@ async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
 }
 
 /// A client for tests that are not about time: a busy machine is no failure.
-async fn patient<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Client {
+async fn patient<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Client {
     let config = ClientConfig {
         timeout: PATIENCE,
         attempt_timeout: PATIENCE / 4,
         ..ClientConfig::default()
     };
-    let seeds = nodes.into_iter().map(Node::address);
+    let seeds = nodes.into_iter().map(TestNode::address);
     Client::connect_with(config, seeds).await.unwrap()
 }
 
@@ -284,11 +283,13 @@ async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_values_fit_into_a_message_however_small_the_limit_of_one_is() {
-    let mut config = nodes::config("n1", None);
-    config.value_bytes_max = 16 << 10;
-    (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
-    let node = Node::builder(config).start().await.unwrap();
-    let client = Client::connect([node.address()]).await.unwrap();
+    let nodes = cluster_with(1, |_, config| {
+        config.value_bytes_max = 16 << 10;
+        (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
+        memory()
+    })
+    .await;
+    let client = Client::connect([nodes[0].address()]).await.unwrap();
     let value = vec![b'v'; 12 << 10];
     let put = |number: u32| Operation::put(format!("key {number}"), value.clone(), Context::new());
     for done in client.batch((0..100).map(put)).await {

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use dynamokv::{EngineKind, Node, NodeConfig};
 use dynamokv_client::{Client, ClientConfig};
+use dynamokv_testkit::PATIENCE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::nodes::PATIENCE;
 
 const BYTES_PER_SECOND: u32 = 2_000_000;
 const PIECE: usize = 20_000;

@@ -6,14 +6,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod harness;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::time::Duration;
 
+use dynamokv_testkit::seeded_rng::SeededRng;
 use harness::accident::Accident;
 use harness::run::run;
-use support::seeded_rng::SeededRng;
 use tokio::sync::Semaphore;
 
 /// Two clusters at a time are enough for two cores.

@@ -15,5 +15,5 @@ mod quotas;
 mod refused_nodes;
 mod restarts;
 mod siblings;
-#[path = "../support/mod.rs"]
-mod support;
+
+use dynamokv_testkit as support;

@@ -5,8 +5,6 @@
 
 mod raw;
 mod rounds;
-#[path = "../support/mod.rs"]
-mod support;
 mod versioned_keys;
 
 /// Kills in every run of the tests.

@@ -8,8 +8,8 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::rounds;
-use crate::support::process::Process;
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::process::Process;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 const FAMILIES: [&str; 4] = ["default", "lock", "write", "more"];
 const WRITERS: u8 = 4;

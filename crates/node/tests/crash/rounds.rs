@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use tokio::task::JoinSet;
 
-use crate::support::process::Process;
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::process::Process;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 /// The writers of a run, and what they know.
 pub trait Keys: Default + 'static {

@@ -7,9 +7,9 @@ use dynamokv::vclock::{Dot, EpochLease};
 use tonic::Status;
 
 use crate::rounds;
-use crate::support::Client;
-use crate::support::process::Process;
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::Client;
+use dynamokv_testkit::process::Process;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 const WRITERS: usize = 4;
 const KEYS_OF_A_WRITER: u64 = 24;

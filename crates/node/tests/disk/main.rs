@@ -11,7 +11,7 @@ mod faults;
 mod folders;
 #[cfg(all(feature = "rocksdb", target_os = "linux"))]
 mod mounted;
-#[path = "../support/mod.rs"]
-mod support;
 #[cfg(all(feature = "rocksdb", target_os = "linux"))]
 mod tmpfs;
+
+use dynamokv_testkit as support;

@@ -5,8 +5,6 @@ mod changes;
 mod gateways;
 mod refusals;
 mod strangers;
-#[path = "../support/mod.rs"]
-mod support;
 mod tokens;
 
 use std::path::{Path, PathBuf};
@@ -16,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use dynamokv::rpc::endpoint;
 use dynamokv_client::{ClientConfig, ClientSecurity, Credentials, Files, TlsMode};
 use dynamokv_security::{Authority, Lifetime};
+use dynamokv_testkit as support;
 use support::{Client, PATIENCE, TestNode, config, eventually};
 use tempfile::TempDir;
 

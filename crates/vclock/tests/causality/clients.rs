@@ -136,15 +136,15 @@ fn interleaved_clients_have_at_most_one_sibling_each() {
 /// N = 3, R = 2, W = 2. The third replica gets writes late, out of order, or only by an exchange of
 /// states.
 fn interleave(clients: u32, rounds: usize) {
-    let mut random = Random(u64::from(clients));
+    let mut random = fastrand::Rng::with_seed(u64::from(clients));
     let mut replicas = [1, 2, 3].map(Coordinator::new);
     let mut late: Vec<(usize, Siblings<u32>)> = Vec::new();
     let mut contexts = vec![CausalContext::new(); clients as usize];
     let mut most = 0;
     for round in 0..rounds {
-        let client = random.below(clients as usize);
-        let [first, second, third] = [[0, 1, 2], [1, 2, 0], [2, 0, 1]][random.below(3)];
-        if random.below(3) == 0 {
+        let client = random.usize(..clients as usize);
+        let [first, second, third] = [[0, 1, 2], [1, 2, 0], [2, 0, 1]][random.usize(..3)];
+        if random.usize(..3) == 0 {
             let mut answer = replicas[first].state.clone();
             answer.join_ref(&replicas[second].state);
             contexts[client] = answer.context().clone();
@@ -154,8 +154,8 @@ fn interleave(clients: u32, rounds: usize) {
             replicas[second].state.join_ref(&delta);
             late.push((third, delta));
         }
-        if random.below(2) == 0 && !late.is_empty() {
-            let (at, delta) = late.swap_remove(random.below(late.len()));
+        if random.usize(..2) == 0 && !late.is_empty() {
+            let (at, delta) = late.swap_remove(random.usize(..late.len()));
             replicas[at].state.join(delta);
         }
         if round % 97 == 0 {
@@ -190,16 +190,4 @@ fn interleave(clients: u32, rounds: usize) {
         replicas.iter().all(|replica| replica.epochs <= 1),
         "no position was lost: one epoch for each node"
     );
-}
-
-/// Xorshift: enough to interleave clients, and reproducible.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 33) as usize % end
-    }
 }

@@ -7,8 +7,8 @@ use clap::ValueEnum;
 
 use super::cluster::Cluster;
 use super::network::Manner;
-use crate::support::eventually;
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::eventually;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Accident {

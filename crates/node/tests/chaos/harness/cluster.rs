@@ -13,8 +13,8 @@ use tempfile::TempDir;
 
 use super::load::Directory;
 use super::network::{Manner, Network};
-use crate::support::process::{Process, command};
-use crate::support::{Client, PATIENCE, eventually};
+use dynamokv_testkit::process::{Process, command};
+use dynamokv_testkit::{Client, PATIENCE, eventually};
 
 /// How the nodes run.
 #[derive(Debug, Clone, Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 /// The unique id of a write and of its value.
 pub type WriteId = u64;

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use super::history::{History, Outcome, WriteId, body, writer_of};
-use crate::support::Client;
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::Client;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 /// The addresses of the nodes that clients know, including dead ones.
 pub type Directory = Arc<parking_lot::Mutex<BTreeMap<usize, Client>>>;

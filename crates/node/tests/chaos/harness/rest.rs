@@ -9,7 +9,7 @@ use futures_util::stream::{self, StreamExt};
 use super::cluster::Cluster;
 use super::history::WriteId;
 use super::load::writers_of;
-use crate::support::Client;
+use dynamokv_testkit::Client;
 
 /// The values that all replicas agree on, by key.
 pub type Agreed = BTreeMap<String, BTreeSet<WriteId>>;

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, Setting};
 use super::history::History;
 use super::load::{Counts, Load};
 use super::rest::{Agreed, rest};
-use crate::support::seeded_rng::SeededRng;
+use dynamokv_testkit::seeded_rng::SeededRng;
 
 /// Longest time from the end of the fault until all replicas are equal and nothing is left over.
 const REST_MAX: Duration = Duration::from_secs(30);

@@ -206,16 +206,8 @@ fn one_setting_limits_the_memory_for_any_load() {
     const BUDGET: usize = 8 << 20;
     let folder = tempfile::tempdir().unwrap();
     let engine = open(folder.path(), &FAMILIES).unwrap();
-    let mut random = 1_u64;
-    let mut body = || -> Vec<u8> {
-        let mut byte = || {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            (random >> 56) as u8
-        };
-        (0..64 << 10).map(|_| byte()).collect()
-    };
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut body = || -> Vec<u8> { (0..64 << 10).map(|_| random.u8(..)).collect() };
     let mut peak = 0;
     // Five times the memory limit, in two families, read again while it is written.
     for n in 0..640_u32 {

@@ -3,13 +3,18 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// A whole response.
 pub struct Answer {
+    /// The status code.
     pub status: u16,
+    /// The status line and the headers.
     pub head: String,
+    /// Everything after the headers.
     pub body: String,
 }
 
 impl Answer {
+    /// Returns the value of a header that must be there. `name` is in lower case.
     pub fn header(&self, name: &str) -> &str {
         let begin = format!("{name}: ");
         let mut lines = self.head.lines();
@@ -18,6 +23,7 @@ impl Answer {
     }
 }
 
+/// Sends a request and returns its response.
 pub async fn send(
     address: &str,
     method: &str,

@@ -1,43 +1,39 @@
 //! Random choices that can be repeated from a seed, although not their timing.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-/// SplitMix64.
-pub struct SeededRng(u64);
+/// A generator whose seed is printed, so that a run can be repeated.
+pub struct SeededRng(fastrand::Rng);
 
 impl SeededRng {
-    /// Takes the seed from the environment variable, or from the time of day, and prints it.
+    /// Takes the seed from the environment variable, or a fresh one, and prints it.
     pub fn new(variable: &str) -> Self {
         let seed = match std::env::var(variable) {
             Ok(seed) => seed
                 .parse()
                 .unwrap_or_else(|_| panic!("{variable} is a number")),
-            Err(_) => seed_of_now(),
+            Err(_) => fresh_seed(),
         };
         println!("{variable}={seed}");
         Self::seeded(seed)
     }
 
+    /// Returns the generator of this seed.
     pub fn seeded(seed: u64) -> Self {
-        Self(seed)
+        Self(fastrand::Rng::with_seed(seed))
     }
 
     /// Returns a generator whose seed follows from this one.
     pub fn fork(&mut self) -> Self {
-        Self(self.next())
+        Self(self.0.fork())
     }
 
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
+    /// Returns a number from 0 to `limit - 1`.
     pub fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+        self.0.u64(..limit)
     }
 
+    /// Returns `true` once in so many calls, on average.
     pub fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
@@ -49,14 +45,13 @@ impl SeededRng {
 
     /// Returns random bytes, so that a torn or mixed value never equals another one.
     pub fn bytes(&mut self, length_max: u64) -> Vec<u8> {
-        let length = 8 + self.below(length_max);
-        let words = (0..length.div_ceil(8)).flat_map(|_| self.next().to_le_bytes());
-        words.take(length as usize).collect()
+        let mut bytes = vec![0; 8 + self.below(length_max) as usize];
+        self.0.fill(&mut bytes);
+        bytes
     }
 }
 
 /// Returns an unused seed.
-pub fn seed_of_now() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    now.as_nanos() as u64
+pub fn fresh_seed() -> u64 {
+    fastrand::u64(..)
 }

@@ -12,7 +12,7 @@ use futures_util::stream::{self, StreamExt};
 use crate::harness::cluster::{Cluster, Setting};
 use crate::harness::history::body;
 use crate::harness::rest::rest;
-use crate::support::{Client, eventually};
+use dynamokv_testkit::{Client, eventually};
 
 const NODES: usize = 5;
 const WRITES_AT_ONCE: usize = 32;

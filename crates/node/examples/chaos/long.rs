@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum};
 
 use crate::harness::accident::Accident;
 use crate::harness::run::{Report, run};
-use crate::support::seeded_rng::{SeededRng, seed_of_now};
+use dynamokv_testkit::seeded_rng::{SeededRng, fresh_seed};
 
 /// Injects faults into clusters of real node processes under load. Build the example `node` first.
 #[derive(Debug, Parser)]
@@ -35,7 +35,7 @@ async fn run_all(options: &Options) -> Vec<Report> {
         chosen => chosen,
     };
     let until = Instant::now() + Duration::from_secs_f64(options.minutes * 60.0);
-    let mut seed = options.seed.unwrap_or_else(seed_of_now);
+    let mut seed = options.seed.unwrap_or_else(fresh_seed);
     let mut reports = Vec::new();
     for accident in accidents.iter().cycle() {
         println!(
@@ -44,7 +44,7 @@ async fn run_all(options: &Options) -> Vec<Report> {
             accident.name()
         );
         let mut rng = SeededRng::seeded(seed);
-        seed = rng.next();
+        seed = rng.below(u64::MAX);
         let lasts = Duration::from_secs(options.fault_seconds);
         let report = run(*accident, lasts, rng).await;
         println!("  {report}");

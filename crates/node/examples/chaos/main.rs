@@ -9,13 +9,10 @@
 #[cfg(target_os = "linux")]
 mod away;
 #[cfg(target_os = "linux")]
-#[path = "../../crates/node/tests/chaos/harness/mod.rs"]
+#[path = "../../tests/chaos/harness/mod.rs"]
 mod harness;
 #[cfg(target_os = "linux")]
 mod long;
-#[cfg(target_os = "linux")]
-#[path = "../../crates/node/tests/support/mod.rs"]
-mod support;
 
 #[cfg(target_os = "linux")]
 #[tokio::main]

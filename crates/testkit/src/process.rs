@@ -6,7 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use super::{Client, PATIENCE, eventually};
+use crate::{Client, PATIENCE, eventually};
 
 /// The example program that the tests run. Cargo builds examples together with the tests.
 pub fn program() -> PathBuf {
@@ -25,6 +25,7 @@ pub fn program() -> PathBuf {
     program
 }
 
+/// Returns the command of a node whose output is piped, and which ends when it is dropped.
 pub fn command(args: &[&str]) -> Command {
     let mut command = Command::new(program());
     command
@@ -36,8 +37,11 @@ pub fn command(args: &[&str]) -> Command {
     command
 }
 
+/// A node in a process of its own. Dropping it kills the process.
 pub struct Process {
+    /// The process, for waits and its id.
     pub child: Child,
+    /// The address that the node has printed.
     pub address: String,
     folder: PathBuf,
 }
@@ -62,6 +66,7 @@ impl Process {
         command(&args).stderr(Stdio::inherit()).spawn().unwrap()
     }
 
+    /// Waits for the line with the address of a node that was spawned on `folder`.
     pub async fn await_address(mut child: Child, folder: &Path) -> Self {
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap())
@@ -83,14 +88,17 @@ impl Process {
         }
     }
 
+    /// Returns a client with a new connection to the node.
     pub fn client(&self) -> Client {
         Client::new(&self.address)
     }
 
+    /// Ends the process with `kill -9`.
     pub async fn kill(&mut self) {
         self.child.kill().await.unwrap();
     }
 
+    /// Starts the stopped node again, with its folder and address and no other settings.
     pub async fn restart(&mut self) {
         self.restart_with(&[]).await;
     }
@@ -115,7 +123,7 @@ impl Process {
             // The state follows the name, which is in brackets.
             stat.is_ok_and(|stat| stat.contains(") T "))
         };
-        super::eventually("all threads stand still", async || {
+        eventually("all threads stand still", async || {
             // This folder exists on Linux only.
             std::fs::read_dir(&tasks).is_ok_and(|mut tasks| tasks.all(is_stopped))
                 || !cfg!(target_os = "linux")
@@ -123,16 +131,19 @@ impl Process {
         .await;
     }
 
+    /// Lets a suspended process continue.
     pub async fn go_on(&self) {
         self.signal("CONT").await;
     }
 
+    /// Sends a signal, such as `HUP`.
     pub async fn signal(&self, name: &str) {
         let pid = self.child.id().unwrap().to_string();
         let sent = Command::new("kill").args(["-s", name, &pid]).status().await;
         assert!(sent.unwrap().success());
     }
 
+    /// Asks the node to stop cleanly, and waits for its end.
     pub async fn terminate(&mut self) -> ExitStatus {
         self.ask_to_stop().await;
         tokio::time::timeout(PATIENCE, self.child.wait())
@@ -178,12 +189,12 @@ pub async fn three(folder: &Path, more: &[&str]) -> Vec<Process> {
         let args = [found, more.to_vec()].concat();
         nodes.push(Process::start(&folder.join(name), "127.0.0.1:0", &args).await);
     }
-    are_members(&nodes).await;
+    await_members(&nodes).await;
     nodes
 }
 
 /// Waits until all of them are members and no change is open.
-pub async fn are_members(nodes: &[Process]) {
+pub async fn await_members(nodes: &[Process]) {
     for node in nodes {
         eventually("all are members", async || {
             let ring = node.client().ring(None).await;

@@ -1,0 +1,238 @@
+//! A gRPC client of one node, without retries.
+
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::rpc::pb::admin_client::AdminClient;
+use dynamokv::rpc::pb::kv_client::KvClient;
+use dynamokv::rpc::pb::{
+    ChangeSettingsRequest, DeleteRequest, DeleteResponse, GetRequest, GetResponse, HintsRequest,
+    KeyLocator, LeaveRequest, Member, MembersRequest, PutRequest, PutResponse, QuorumMode,
+    RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest, RingRequest,
+    RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
+};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use crate::eventually;
+
+/// Checks that each key reads as `v`, with an answer of all three replicas.
+pub async fn on_all_replicas(client: &Client, keys: usize) {
+    read_as(client, keys, "v").await;
+}
+
+/// Checks that each key reads as `value`, with an answer of all three replicas.
+pub async fn read_as(client: &Client, keys: usize, value: &str) {
+    for n in 0..keys {
+        let key = format!("key-{n}");
+        let read = client.read(&key, 3, QuorumMode::Sloppy).await;
+        assert_eq!(read.unwrap(), [value], "{key}");
+    }
+}
+
+/// Returns the values of a reply as sorted texts.
+pub fn bodies(values: &[dynamokv::rpc::pb::Value]) -> Vec<String> {
+    let mut bodies: Vec<String> = values
+        .iter()
+        .map(|value| String::from_utf8_lossy(&value.value).into_owned())
+        .collect();
+    bodies.sort();
+    bodies
+}
+
+/// A client of one node. Keys are in the default keyspace, unless a request names another.
+#[derive(Clone)]
+pub struct Client {
+    kv: KvClient<Channel>,
+    admin: AdminClient<Channel>,
+}
+
+impl Client {
+    /// Returns a client that connects at its first request, without TLS.
+    pub fn new(address: &str) -> Self {
+        let channel = Channel::from_shared(format!("http://{address}"))
+            .unwrap()
+            .connect_lazy();
+        Self::over(channel)
+    }
+
+    /// Returns a client on this connection.
+    pub fn over(channel: Channel) -> Self {
+        Self {
+            kv: KvClient::new(channel.clone()),
+            admin: AdminClient::new(channel),
+        }
+    }
+
+    /// Writes a value that replaces those which the context covers.
+    pub async fn put(&self, key: &str, value: &str, context: &[u8]) -> Result<PutResponse, Status> {
+        let request = PutRequest {
+            key: key.to_owned().into(),
+            value: value.to_owned().into(),
+            context: context.to_vec().into(),
+            ..PutRequest::default()
+        };
+        self.put_request(request).await
+    }
+
+    /// Sends a put with any options.
+    pub async fn put_request(&self, request: PutRequest) -> Result<PutResponse, Status> {
+        Ok(self.kv.clone().put(request).await?.into_inner())
+    }
+
+    /// Deletes the values that the context covers.
+    pub async fn delete(&self, key: &str, context: &[u8]) -> Result<DeleteResponse, Status> {
+        let request = DeleteRequest {
+            key: key.to_owned().into(),
+            context: context.to_vec().into(),
+            ..DeleteRequest::default()
+        };
+        self.delete_request(request).await
+    }
+
+    /// Sends a delete with any options.
+    pub async fn delete_request(&self, request: DeleteRequest) -> Result<DeleteResponse, Status> {
+        Ok(self.kv.clone().delete(request).await?.into_inner())
+    }
+
+    /// Reads a range of items.
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+        Ok(self.kv.clone().range(request).await?.into_inner())
+    }
+
+    /// Reads a key with the default quorum.
+    pub async fn get(&self, key: &str) -> Result<GetResponse, Status> {
+        self.get_request(GetRequest {
+            key: key.to_owned().into(),
+            ..GetRequest::default()
+        })
+        .await
+    }
+
+    /// Sends a get with any options.
+    pub async fn get_request(&self, request: GetRequest) -> Result<GetResponse, Status> {
+        Ok(self.kv.clone().get(request).await?.into_inner())
+    }
+
+    /// Returns the values that `r` nodes, or replicas, agree on.
+    pub async fn read(&self, key: &str, r: u32, mode: QuorumMode) -> Result<Vec<String>, Status> {
+        let request = GetRequest {
+            key: key.to_owned().into(),
+            r: Some(r),
+            mode: mode.into(),
+            timeout_ms: Some(2_000),
+            ..GetRequest::default()
+        };
+        Ok(bodies(&self.get_request(request).await?.values))
+    }
+
+    /// Returns the values of a key as sorted texts.
+    pub async fn values(&self, key: &str) -> Vec<String> {
+        bodies(&self.get(key).await.unwrap().values)
+    }
+
+    /// Returns the node's own copy of the key.
+    pub async fn own(&self, key: &str) -> ReadLocalResponse {
+        let request = ReadLocalRequest {
+            key: key.to_owned().into(),
+            ..ReadLocalRequest::default()
+        };
+        self.admin
+            .clone()
+            .read_local(request)
+            .await
+            .unwrap()
+            .into_inner()
+    }
+
+    /// Returns the node's view of the ring, and the place of the key `locate` on it.
+    pub async fn ring(&self, locate: Option<&str>) -> RingResponse {
+        let locate = locate.map(|key| KeyLocator {
+            key: key.to_owned().into(),
+            ..KeyLocator::default()
+        });
+        self.admin
+            .clone()
+            .ring(RingRequest { locate })
+            .await
+            .unwrap()
+            .into_inner()
+    }
+
+    /// Returns the ids of the key's replicas.
+    pub async fn owners(&self, key: &str) -> Vec<String> {
+        self.ring(Some(key)).await.location.unwrap().owners
+    }
+
+    /// Returns the number of hints that the node holds: objects, and whole ranges.
+    pub async fn hints(&self) -> u64 {
+        let hints = self
+            .admin
+            .clone()
+            .hints(HintsRequest {})
+            .await
+            .unwrap()
+            .into_inner();
+        let held = hints.targets.iter();
+        held.map(|target| target.count + u64::from(target.dirty_ranges))
+            .sum()
+    }
+
+    /// Writes `v` to the keys `key-0`, `key-1`, ...
+    pub async fn fill(&self, keys: usize) {
+        for n in 0..keys {
+            self.put(&format!("key-{n}"), "v", b"").await.unwrap();
+        }
+    }
+
+    /// Returns the node's report on itself.
+    pub async fn status(&self) -> StatusResponse {
+        let status = self.admin().status(StatusRequest {}).await;
+        status.unwrap().into_inner()
+    }
+
+    /// Returns the nodes that this one knows.
+    pub async fn members(&self) -> Vec<Member> {
+        let members = self.admin().members(MembersRequest {}).await;
+        members.unwrap().into_inner().members
+    }
+
+    /// Orders the settings of a keyspace, or removes them.
+    pub async fn order_keyspace(&self, name: &str, value: Option<&str>) -> Result<(), Status> {
+        let changes = vec![SettingChange {
+            name: KeyspaceSettings::name_of(name),
+            value: value.map(str::to_owned),
+        }];
+        let request = ChangeSettingsRequest { changes };
+        self.admin().change_settings(request).await.map(drop)
+    }
+
+    /// Waits until the node has these settings of a keyspace.
+    pub async fn await_keyspace(&self, name: &str, expected: Option<&str>) {
+        let name = KeyspaceSettings::name_of(name);
+        eventually(&format!("{name} is {expected:?}"), async || {
+            let all = self.admin().settings(SettingsRequest {}).await;
+            let all = all.unwrap().into_inner().settings;
+            let found = all.iter().find(|setting| setting.name == name);
+            found.map(|setting| setting.value.as_str()) == expected
+        })
+        .await;
+    }
+
+    /// Asks the node to leave the cluster.
+    pub async fn leave(&self) {
+        self.admin().leave(LeaveRequest {}).await.unwrap();
+    }
+
+    /// Removes a dead member.
+    pub async fn remove(&self, node: &str) {
+        let request = RemoveRequest {
+            node: node.to_owned(),
+            ..RemoveRequest::default()
+        };
+        self.admin().remove(request).await.unwrap();
+    }
+
+    /// Returns the generated client, for all other calls of operators.
+    pub fn admin(&self) -> AdminClient<Channel> {
+        self.admin.clone()
+    }
+}

@@ -1,0 +1,17 @@
+#![doc = include_str!("../README.md")]
+#![allow(clippy::unwrap_used, clippy::expect_used)] // What fails here fails a test.
+
+mod client;
+mod cluster;
+pub mod http;
+mod node;
+pub mod process;
+mod running;
+pub mod seeded_rng;
+mod wait;
+
+pub use client::{Client, bodies, on_all_replicas, read_as};
+pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
+pub use node::{TestNode, config, is_recovering, memory, now_ms};
+pub use running::{RunningNode, loopback};
+pub use wait::{PATIENCE, eventually};
