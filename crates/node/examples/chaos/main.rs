@@ -9,7 +9,7 @@
 #[cfg(target_os = "linux")]
 mod away;
 #[cfg(target_os = "linux")]
-#[path = "../../tests/chaos/harness/mod.rs"]
+#[path = "../../tests/rocksdb/chaos/harness/mod.rs"]
 mod harness;
 #[cfg(target_os = "linux")]
 mod long;

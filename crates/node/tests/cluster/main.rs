@@ -5,15 +5,18 @@ mod anti_entropy;
 mod bad_input;
 mod deletes;
 mod expiry;
+mod gateway;
 mod hinted_handoff;
 mod items;
 mod joining_and_leaving;
 mod keyspace_drops;
 mod linearizable;
+mod progress;
 mod quorums;
 mod quotas;
 mod refused_nodes;
 mod restarts;
 mod siblings;
+mod tombstones;
 
 use dynamokv_testkit as support;

@@ -187,7 +187,7 @@ async fn a_cluster_under_load_changes_over_node_by_node() {
             ];
             nodes[at].restart_with(&tls).await;
             for node in &nodes {
-                is_whole(&admin, node).await;
+                assert_whole(&admin, node).await;
             }
             load.go_on().await;
         }
@@ -200,7 +200,7 @@ async fn a_cluster_under_load_changes_over_node_by_node() {
 }
 
 /// Waits until the node serves requests, and sees the others.
-async fn is_whole(security: &ClientSecurity, node: &Process) {
+async fn assert_whole(security: &ClientSecurity, node: &Process) {
     eventually("the cluster is whole", async || {
         let status = raw(security, &node.address)
             .admin()

@@ -1,0 +1,64 @@
+//! Certificates as an operator makes them.
+
+use dynamokv_security::{Credentials, Files};
+
+use crate::program::{Dynamokv, exit};
+
+#[tokio::test]
+async fn certificates_are_made_by_two_commands_and_can_be_used() {
+    let folder = tempfile::tempdir().unwrap();
+    let certs = folder.path().join("certs");
+    let dir = certs.to_str().unwrap();
+    let shell = Dynamokv::through([]);
+    let first = shell.run(&["certs", "node", "n1", "--dir", dir]).await;
+    assert_eq!(exit(&first), 1, "there is no authority yet: {first:?}");
+
+    shell.text(&["certs", "create", "--dir", dir]).await;
+    shell
+        .text(&["certs", "node", "n1", "n2", "--dir", dir])
+        .await;
+    let client = [
+        "certs",
+        "client",
+        "shop",
+        "--role",
+        "write",
+        "--keyspace",
+        "carts",
+        "--dir",
+        dir,
+    ];
+    let issued = shell.json(&client).await;
+    assert_eq!(issued["issued"][0]["roles"][0], "write/carts");
+    for (name, identity) in [
+        ("admin", "admin write operate"),
+        ("n1", "n1 node"),
+        ("n2", "n2 node"),
+        ("shop", "shop write/carts"),
+    ] {
+        let certificate = certs.join(format!("{name}.crt"));
+        let loaded = Credentials::load(Files::with_certificate(certificate, None, None)).unwrap();
+        assert_eq!(loaded.identity().unwrap().to_string(), identity);
+    }
+
+    let again = shell.run(&["certs", "create", "--dir", dir]).await;
+    assert_eq!(exit(&again), 1, "an authority is never replaced: {again:?}");
+    for wrong in [
+        &["certs", "node", "two names", "--dir", dir][..],
+        &["certs", "client", "shop", "--role", "admin", "--dir", dir],
+        &[
+            "certs",
+            "client",
+            "shop",
+            "--role",
+            "operate",
+            "--expires",
+            "soon",
+            "--dir",
+            dir,
+        ],
+    ] {
+        let refused = shell.run(wrong).await;
+        assert_eq!(exit(&refused), 2, "{wrong:?}: {refused:?}");
+    }
+}

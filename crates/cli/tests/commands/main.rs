@@ -1,0 +1,13 @@
+//! The commands, run as a program. None of these tests needs RocksDB.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod certs;
+mod first_steps;
+mod operators;
+mod orders;
+#[path = "../program/mod.rs"]
+mod program;
+mod security;
+mod users;
+
+use dynamokv_testkit as support;

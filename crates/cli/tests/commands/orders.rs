@@ -1,0 +1,151 @@
+//! Changes whose response is lost: they may have been applied, and the exit code says so.
+
+use std::future::pending;
+
+use dynamokv_rpc::pb::admin_server::{Admin, AdminServer};
+use dynamokv_rpc::pb::{self, NodeStatus};
+use tokio::net::TcpListener;
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
+use tonic::{Code, Request, Response, Status};
+
+use crate::program::{Dynamokv, exit};
+
+/// A node that answers all queries, but no change.
+struct Node {
+    /// The status returned for changes; `None` never answers.
+    instead: Option<Code>,
+}
+
+impl Node {
+    async fn lose<A>(&self) -> Result<Response<A>, Status> {
+        match self.instead {
+            Some(code) => Err(Status::new(code, "words")),
+            None => pending().await,
+        }
+    }
+}
+
+fn members() -> pb::MembersResponse {
+    let member = |node: &str| pb::Member {
+        node: node.to_owned(),
+        name: node.to_owned(),
+        status: NodeStatus::Up.into(),
+        in_ring: true,
+        ..pb::Member::default()
+    };
+    pb::MembersResponse {
+        members: vec![member("n1"), member("n2")],
+    }
+}
+
+fn status() -> pb::StatusResponse {
+    pb::StatusResponse {
+        node: "n1".to_owned(),
+        ..pb::StatusResponse::default()
+    }
+}
+
+macro_rules! node {
+    (
+        questions { $($question:ident($asked:ident) -> $answer:ident = $given:expr;)* }
+        orders { $($order:ident($ordered:ident) -> $done:ident;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl Admin for Node {
+            $(async fn $question(&self, _: Request<pb::$asked>) -> Result<Response<pb::$answer>, Status> {
+                Ok(Response::new($given))
+            })*
+            $(async fn $order(&self, _: Request<pb::$ordered>) -> Result<Response<pb::$done>, Status> {
+                self.lose().await
+            })*
+            /// Succeeds if the request has no timeout.
+            async fn snapshot(
+                &self,
+                request: Request<pb::SnapshotRequest>,
+            ) -> Result<Response<pb::SnapshotResponse>, Status> {
+                if self.instead.is_some() || request.metadata().contains_key("grpc-timeout") {
+                    return self.lose().await;
+                }
+                let path = request.into_inner().name;
+                Ok(Response::new(pb::SnapshotResponse { path }))
+            }
+        }
+    };
+}
+
+node! {
+    questions {
+        status(StatusRequest) -> StatusResponse = status();
+        members(MembersRequest) -> MembersResponse = members();
+        ring(RingRequest) -> RingResponse = Default::default();
+        hints(HintsRequest) -> HintsResponse = Default::default();
+        exchanges(ExchangesRequest) -> ExchangesResponse = Default::default();
+        read_local(ReadLocalRequest) -> ReadLocalResponse = Default::default();
+        preview_change(PreviewChangeRequest) -> PreviewChangeResponse = Default::default();
+        transfers(TransfersRequest) -> TransfersResponse = Default::default();
+        settings(SettingsRequest) -> SettingsResponse = Default::default();
+        keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse = Default::default();
+        tokens(TokensRequest) -> TokensResponse = Default::default();
+    }
+    orders {
+        leave(LeaveRequest) -> LeaveResponse;
+        remove(RemoveRequest) -> RemoveResponse;
+        set_place(SetPlaceRequest) -> SetPlaceResponse;
+        change_settings(ChangeSettingsRequest) -> SettingsResponse;
+        create_token(CreateTokenRequest) -> CreateTokenResponse;
+        revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
+    }
+}
+
+/// Returns a command line for such a node, which runs as long as the test.
+async fn shell(instead: Option<Code>) -> Dynamokv {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = Server::builder().add_service(AdminServer::new(Node { instead }));
+    tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+    Dynamokv::through([address.as_str()])
+}
+
+const ORDERS: [&[&str]; 7] = [
+    &["leave", "--yes"],
+    &["remove", "n2", "--yes"],
+    &["set-place", "--weight", "200", "--yes"],
+    &["set-replicas", "5", "--yes"],
+    &["settings", "named-messages=on"],
+    &["snapshot", "monday"],
+    &["token", "create", "shop", "--role", "read"],
+];
+
+#[tokio::test]
+async fn a_change_without_response_has_an_unknown_outcome() {
+    for (code, expected) in [
+        (Code::Unavailable, 5),
+        (Code::DeadlineExceeded, 5),
+        (Code::Cancelled, 5),
+        (Code::ResourceExhausted, 4),
+        (Code::FailedPrecondition, 6),
+    ] {
+        let shell = shell(Some(code)).await;
+        for order in ORDERS {
+            let ended = shell.run(order).await;
+            assert_eq!(exit(&ended), expected, "{order:?}, {code}: {ended:?}");
+            let message = String::from_utf8(ended.stderr).unwrap();
+            let is_unknown = message.contains("may have been applied");
+            assert_eq!(is_unknown, expected == 5, "{order:?}, {code}: {message}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_change_that_times_out_has_an_unknown_outcome() {
+    let shell = shell(None).await;
+    let ended = shell.run(&["leave", "--yes", "--wait-ms", "3000"]).await;
+    assert_eq!(exit(&ended), 5, "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_snapshot_has_no_timeout() {
+    let ended = shell(None).await.run(&["snapshot", "monday"]).await;
+    assert_eq!(exit(&ended), 0, "{ended:?}");
+}

@@ -1,0 +1,103 @@
+//! Certificates and tokens as an operator makes and uses them.
+
+use std::path::Path;
+
+use crate::program::{Dynamokv, exit};
+use crate::support::{TestNode, config, eventually};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_commands_secure_a_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let certs = path("certs");
+    let anywhere = Dynamokv::through(["127.0.0.1:1"]);
+    anywhere.text(&["certs", "create", "--dir", &certs]).await;
+    anywhere
+        .text(&["certs", "node", "n1", "n2", "--dir", &certs])
+        .await;
+    let again = anywhere.run(&["certs", "create", "--dir", &certs]).await;
+    assert_eq!(exit(&again), 1, "an authority is never replaced: {again:?}");
+
+    let mut config = config("n1");
+    config.single = true;
+    config.tls_cert = Some(Path::new(&certs).join("n1.crt"));
+    let node = TestNode::start(config).await;
+    let shell = Dynamokv::through([node.address()]);
+    let refused = shell.run(&["put", "cart", "tea"]).await;
+    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(said.contains("requires TLS"), "{said}");
+
+    let admin = path("certs/admin.crt");
+    eventually("the node serves", async || {
+        exit(
+            &shell
+                .run(&["put", "cart", "tea", "--tls-cert", &admin])
+                .await,
+        ) == 0
+    })
+    .await;
+    let shown = shell.json(&["certs", "show", "--tls-cert", &admin]).await;
+    assert_eq!(shown["nodes"][0]["identity"], "n1 node");
+
+    // A token in a file, as an application has it.
+    let create = [
+        "token",
+        "create",
+        "shop",
+        "--role",
+        "read",
+        "--tls-cert",
+        &admin,
+    ];
+    let token = shell.text(&create).await;
+    std::fs::write(path("shop.token"), token).unwrap();
+    let (authority, file) = (path("certs/ca.crt"), path("shop.token"));
+    let as_shop = ["--tls-ca", &authority, "--token", &file];
+    let read = shell.text(&[&["get", "cart"], &as_shop[..]].concat()).await;
+    assert_eq!(read, "tea\n");
+    let denied = shell
+        .run(&[&["put", "cart", "milk"], &as_shop[..]].concat())
+        .await;
+    assert_eq!(exit(&denied), 6, "{denied:?}");
+    let revoked = shell
+        .json(&["token", "revoke", "shop", "--tls-cert", &admin])
+        .await;
+    assert_eq!(revoked["tokens"][0]["revoked"], true);
+    let denied = shell.run(&[&["get", "cart"], &as_shop[..]].concat()).await;
+    assert_ne!(exit(&denied), 0, "{denied:?}");
+}
+
+#[tokio::test]
+async fn a_token_is_refused_where_others_can_see_it() {
+    use std::os::unix::fs::PermissionsExt;
+    let shell = Dynamokv::through(["127.0.0.1:1"]);
+    let token = "dkv_c2VjcmV0";
+    let refused = shell.run(&["get", "cart", "--token", token]).await;
+    assert_eq!(exit(&refused), 2, "{refused:?}");
+
+    let folder = tempfile::tempdir().unwrap();
+    let profile = folder.path().join("profile.toml");
+    let with_profile = async |text: &str, mode| {
+        std::fs::write(&profile, text).unwrap();
+        std::fs::set_permissions(&profile, std::fs::Permissions::from_mode(mode)).unwrap();
+        let mut command = shell.command(&["get", "cart"]);
+        command.env("DYNAMOKV_PROFILE", &profile);
+        command.output().await.unwrap()
+    };
+    let quoted = format!("token = \"{token}\"");
+    for (text, mode, reason) in [
+        (quoted.clone(), 0o644, "chmod 600"),
+        (format!("token = {token}"), 0o600, "profile.toml"),
+        (quoted, 0o600, "the token is incomplete"),
+        (
+            "token = \"shop.token\"".to_owned(),
+            0o644,
+            "the file with the token",
+        ),
+    ] {
+        let refused = with_profile(&text, mode).await;
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!(exit(&refused), 2, "{said}");
+        assert!(said.contains(reason) && !said.contains(token), "{said}");
+    }
+}

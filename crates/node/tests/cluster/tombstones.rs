@@ -1,0 +1,199 @@
+//! Deleted keys stay deleted, whichever node was down and whatever the clocks say, and their
+//! tombstones are deleted in the end.
+
+use std::time::Duration;
+
+use dynamokv::rpc::pb::HintsRequest;
+
+use crate::support::{TestNode, bodies, cluster, eventually, forgetful, settle};
+
+/// Longer than tombstones are kept.
+const LONG: Duration = Duration::from_secs(4);
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+async fn warnings(node: &TestNode) -> Vec<String> {
+    node.client().status().await.warnings
+}
+
+/// Returns how many of the nodes have a state of the key, even if only a tombstone.
+async fn remember(nodes: &[&TestNode], key: &str) -> usize {
+    let mut remember = 0;
+    for node in nodes {
+        remember += usize::from(!node.client().own(key).await.state_hash.is_empty());
+    }
+    remember
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
+    let mut nodes = forgetful(4).await;
+    let owners = nodes[0].client().owners("k").await;
+    let is_owner = |node: &TestNode| owners.contains(&node.id());
+    let stand_in = nodes.iter().position(|node| !is_owner(node)).unwrap();
+    let stand_in = nodes.remove(stand_in);
+    let [mut first, mut second, mut third] = <[TestNode; 3]>::try_from(nodes).ok().unwrap();
+    let mut away = stand_in;
+
+    // An owner misses the write, and another node keeps a hint for it, which must not reach the
+    // other owners early.
+    away.stop().await;
+    (away.config.hint_age_max_s, away.config.tombstone_grace_s) = (3_600, 7_200);
+    away.restart().await.unwrap();
+    third.kill().await;
+    let client = first.client();
+    eventually("the stand-in has a write", async || {
+        let _ = client.put("k", "v", b"").await;
+        !away.client().own("k").await.values.is_empty()
+    })
+    .await;
+    let id = away.id();
+    away.kill().await;
+    third.restart().await.unwrap();
+    eventually("every owner has the value", async || {
+        !bodies(&third.client().own("k").await.values).is_empty()
+    })
+    .await;
+    eventually("the delete is acknowledged", async || {
+        let read = client.get("k").await;
+        match read {
+            Ok(read) => client.delete("k", &read.context).await.is_ok(),
+            Err(_) => false,
+        }
+    })
+    .await;
+
+    // The owners agree at once, but no node knows what the stand-in still has.
+    tokio::time::sleep(LONG).await;
+    let owners = [&first, &second, &third];
+    assert_eq!(remember(&owners, "k").await, 3);
+    eventually("whoever collects names the stand-in", async || {
+        let mut named = 0;
+        for owner in owners {
+            let said = warnings(owner).await.join("; ");
+            named += usize::from(said.contains(&format!("until {id} confirms")));
+        }
+        named == 1
+    })
+    .await;
+
+    away.restart().await.unwrap();
+    eventually("nobody remembers the key", async || {
+        remember(&[&first, &second, &third, &away], "k").await == 0
+    })
+    .await;
+    for node in [&mut first, &mut second, &mut third, &mut away] {
+        assert!(node.client().values("k").await.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_expires_while_a_clock_differs_from_the_others() {
+    let mut nodes = forgetful(3).await;
+    nodes[2].kill().await;
+    nodes[2].ahead = Duration::from_secs(3_600);
+    nodes[2].restart().await.unwrap();
+    settle(&nodes, 3).await;
+    eventually("the node with the wrong clock says so", async || {
+        let said = warnings(&nodes[2]).await.join("; ");
+        said.contains("the clock of this node is")
+    })
+    .await;
+    assert!(!warnings(&nodes[0]).await.join("; ").contains("clock"));
+
+    let client = nodes[0].client();
+    let keys: Vec<String> = (0..30).map(|n| format!("key-{n}")).collect();
+    for key in &keys {
+        let context = client.put(key, "v", b"").await.unwrap().context;
+        client.delete(key, &context).await.unwrap();
+    }
+    let of_wrong = nodes[2].id();
+    let mut led = Vec::new();
+    for key in &keys {
+        if client.owners(key).await[0] == of_wrong {
+            led.push(key);
+        }
+    }
+    assert!((1..keys.len()).contains(&led.len()), "{}", led.len());
+    let all: Vec<&TestNode> = nodes.iter().collect();
+    for key in keys.iter().filter(|key| !led.contains(key)) {
+        eventually("others forget what they lead", async || {
+            remember(&all, key).await == 0
+        })
+        .await;
+    }
+    tokio::time::sleep(LONG).await;
+    for key in &led {
+        assert_eq!(remember(&all, key).await, 3, "{key} went by a wrong clock");
+    }
+
+    nodes[2].kill().await;
+    nodes[2].ahead = Duration::ZERO;
+    nodes[2].restart().await.unwrap();
+    let all: Vec<&TestNode> = nodes.iter().collect();
+    for key in led {
+        eventually("it forgets too, once its clock is right", async || {
+            remember(&all, key).await == 0
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hints_reach_the_owners_although_clocks_have_jumped_by_a_year() {
+    let mut nodes = cluster(5).await;
+    let owners = nodes[0].client().owners("k").await;
+    let is_owner = |node: &TestNode| owners.contains(&node.id());
+    let (mut owners, mut stand_ins): (Vec<TestNode>, Vec<TestNode>) =
+        nodes.drain(..).partition(is_owner);
+    for node in &mut owners {
+        node.kill().await;
+    }
+    let client = stand_ins[0].client();
+    eventually("the stand-ins acknowledge the write", async || {
+        client.put("k", "v", b"").await.is_ok()
+    })
+    .await;
+    for node in &mut stand_ins {
+        node.kill().await;
+        node.ahead = YEAR;
+    }
+    for node in stand_ins.iter_mut().chain(&mut owners) {
+        node.restart().await.unwrap();
+    }
+    for owner in &owners {
+        eventually("every owner has the value", async || {
+            bodies(&owner.client().own("k").await.values).contains(&"v".to_owned())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_held_while_the_clock_was_wrong_is_not_old_once_it_is_right() {
+    let mut nodes = cluster(4).await;
+    let owners = nodes[0].client().owners("k").await;
+    let is_owner = |node: &TestNode| owners.contains(&node.id());
+    let (mut owners, stand_ins): (Vec<TestNode>, Vec<TestNode>) =
+        nodes.drain(..).partition(is_owner);
+    let stand_in = &stand_ins[0];
+    for owner in &owners {
+        owner.adjust_clock(YEAR);
+    }
+    let is_wrong = async || warnings(stand_in).await.join("; ").contains("clock");
+    eventually("the stand-in knows that its clock is behind", is_wrong).await;
+    let away = owners.pop().unwrap();
+    let target = away.id();
+    drop(away);
+    eventually("the stand-in holds a write", async || {
+        let _ = owners[0].client().put("k", "v", b"").await;
+        !stand_in.client().own("k").await.values.is_empty()
+    })
+    .await;
+    stand_in.adjust_clock(YEAR);
+    eventually("its clock is right", async || !is_wrong().await).await;
+    let held = stand_in.client().admin().hints(HintsRequest {}).await;
+    let held = held.unwrap().into_inner().targets;
+    assert_eq!(held.len(), 1, "{held:?}");
+    assert_eq!((held[0].target.as_str(), held[0].count), (&*target, 1));
+    assert!(held[0].oldest_ms < Some(3_600_000), "{held:?}");
+}

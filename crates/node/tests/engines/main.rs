@@ -1,0 +1,7 @@
+//! Data directories of the engines that are built in. These tests run with and without RocksDB.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod choice;
+mod snapshots;
+
+use dynamokv_testkit as support;

@@ -1,0 +1,181 @@
+//! Which node creates a cluster, what nodes report while there is none, and settings that differ
+//! from those of the cluster.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+
+use dynamokv::{Error, NodeConfig};
+
+use crate::support::{TestNode, cluster, config, eventually, grow, memory, settle};
+
+/// Returns free ports, so that nodes can name each other before they run.
+fn addresses<const N: usize>() -> [String; N] {
+    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    listeners.map(|listener| listener.local_addr().unwrap().to_string())
+}
+
+/// Waits until the node reports a problem of this kind. Returns its description.
+async fn problem(node: &TestNode, kind: &str) -> String {
+    let mut found = None;
+    eventually(kind, async || {
+        let problems = node.client().status().await.problems.into_iter();
+        found = problems
+            .filter(|problem| problem.kind == kind)
+            .map(|problem| problem.what)
+            .next();
+        found.is_some()
+    })
+    .await;
+    found.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_with_the_same_settings_create_exactly_one_cluster() {
+    let seeds = addresses::<3>();
+    let mut nodes = Vec::new();
+    for (name, address) in ["n1", "n2", "n3"].into_iter().zip(&seeds) {
+        let mut config = config(name);
+        config.listen.clone_from(address);
+        config.bootstrap = true;
+        config.seeds = seeds.to_vec();
+        nodes.push(TestNode::start(config).await);
+        if name == "n1" {
+            let waits = problem(&nodes[0], "no-cluster").await;
+            assert!(
+                waits.contains(&seeds[1]),
+                "it waits for the others: {waits}"
+            );
+        }
+    }
+    settle(&nodes, 3).await;
+    let founded = nodes[0].client().status().await.cluster_id;
+    for lost in 0..3 {
+        let id = nodes[lost].id();
+        nodes[lost].kill().await;
+        nodes[lost].replace_disk(memory());
+        nodes[lost].config.replace = Some(id.clone());
+        nodes[lost].restart().await.unwrap();
+        eventually("it is in the old cluster", async || {
+            nodes[lost].client().status().await.cluster_id == founded
+        })
+        .await;
+        assert_ne!(nodes[lost].id(), id, "as another node");
+        eventually("it takes the old one's place", async || {
+            let ring = nodes[1].client().ring(None).await;
+            let members: BTreeSet<_> = ring.shares.into_iter().map(|share| share.node).collect();
+            ring.open.is_none() && nodes.iter().all(|node| members.contains(&node.id()))
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_member_without_its_disk_stops_when_it_meets_its_old_cluster() {
+    let mut nodes = cluster(3).await;
+    nodes[1].client().put("key", "value", b"").await.unwrap();
+    nodes[0].kill().await;
+    nodes[0].replace_disk(memory());
+    assert!(nodes[0].config.bootstrap);
+    nodes[0].restart().await.unwrap();
+    let ended = nodes[0].ended().await;
+    assert!(matches!(*ended, Error::SecondCluster { .. }), "{ended}");
+    nodes[0].kill().await;
+    let again = nodes[0].restart().await.unwrap_err();
+    assert_eq!(
+        again.to_string(),
+        ended.to_string(),
+        "it is noted on the disk"
+    );
+    assert_eq!(nodes[1].client().values("key").await, ["value"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreachable_seed_is_reported_with_the_reason() {
+    let nobody = addresses::<2>();
+    let mut lost = config("n1");
+    lost.seeds = vec![format!("http://{}/", nobody[0]), nobody[1].clone()];
+    let lost = TestNode::start(lost).await;
+    let mut said = BTreeSet::new();
+    eventually("both are named", async || {
+        let problems = lost.client().status().await.problems.into_iter();
+        said.extend(
+            problems
+                .filter(|problem| problem.kind == "seeds")
+                .map(|problem| problem.what),
+        );
+        said.len() == 2
+    })
+    .await;
+    let said = Vec::from_iter(said).join("; ");
+    assert!(said.contains("refused"), "{said}");
+    assert!(
+        nobody.iter().all(|address| said.contains(address)),
+        "{said}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bootstrap_names_the_first_seed_if_that_is_another_node() {
+    let [first] = addresses::<1>();
+    let mut second = config("n2");
+    second.bootstrap = true;
+    second.seeds = vec![first.clone()];
+    let waits = problem(&TestNode::start(second).await, "no-cluster").await;
+    assert!(waits.contains(&first) && waits.contains("first"), "{waits}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_serves_at_once_and_restarts_without_options() {
+    let mut single = config("n1");
+    single.single = true;
+    let mut node = TestNode::start(single).await;
+    node.client().put("key", "value", b"").await.unwrap();
+    node.stop().await;
+    node.config.single = false;
+    node.restart().await.unwrap();
+    assert_eq!(node.client().values("key").await, ["value"]);
+    let status = node.client().status().await;
+    assert_eq!(
+        (status.replicas, status.read_quorum, status.write_quorum),
+        (1, 1, 1)
+    );
+
+    let mut nodes = vec![node];
+    grow(&mut nodes, 2).await;
+    problem(&nodes[0], "single-copy").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quorums_follow_the_cluster_and_settings_without_effect_are_reported() {
+    let mut founder = config("n1");
+    (founder.bootstrap, founder.replicas) = (true, 5);
+    let mut nodes = vec![TestNode::start(founder).await];
+    let joins = |name: &str, change: fn(&mut NodeConfig)| {
+        let mut config = config(name);
+        config.seeds = vec![nodes[0].address().to_owned()];
+        change(&mut config);
+        config
+    };
+    let follows = joins("n2", |_| {});
+    let insists = joins("n3", |config| {
+        (config.partitions, config.replicas) = (1_024, 7);
+        (config.read_quorum, config.write_quorum) = (4, 6);
+    });
+    for config in [follows, insists] {
+        nodes.push(TestNode::start(config).await);
+    }
+    settle(&nodes, 3).await;
+    let quorums = async |node: &TestNode| {
+        let status = node.client().status().await;
+        [status.replicas, status.read_quorum, status.write_quorum]
+    };
+    assert_eq!(quorums(&nodes[1]).await, [5, 3, 3]);
+    assert_eq!(quorums(&nodes[2]).await, [5, 4, 5]);
+    problem(&nodes[2], "settings").await;
+    let problems = nodes[2].client().status().await.problems.into_iter();
+    let said: Vec<String> = problems
+        .filter(|problem| problem.kind == "settings")
+        .map(|problem| problem.subject)
+        .collect();
+    assert_eq!(said, ["partitions", "replicas", "write-quorum"]);
+}

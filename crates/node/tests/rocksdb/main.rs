@@ -1,0 +1,21 @@
+//! Processes on RocksDB: under faults and load, and on disks that are full, read-only, damaged, or
+//! written by another node.
+#![cfg(feature = "rocksdb")]
+#![allow(unreachable_pub)] // The modules of one test.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+#[cfg(target_os = "linux")]
+mod chaos;
+#[cfg(target_os = "linux")]
+mod damaged;
+#[cfg(target_os = "linux")]
+mod descriptors;
+#[cfg(target_os = "linux")]
+mod folders;
+#[cfg(target_os = "linux")]
+mod mounted;
+mod processes;
+#[cfg(target_os = "linux")]
+mod tmpfs;
+
+use dynamokv_testkit as support;
