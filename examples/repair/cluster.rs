@@ -9,7 +9,7 @@ use dynamokv::rpc::pb::{ExchangesRequest, ExchangesResponse};
 use dynamokv::storage::{ObjectKey, State, StateHash, Value};
 use dynamokv::vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use dynamokv::{Node, NodeConfig};
-use dynamokv_testkit::{PATIENCE, eventually, loopback};
+use dynamokv_testkit::{PATIENCE, eventually, loopback, reserved_address};
 use tempfile::TempDir;
 
 use crate::counted::Counted;
@@ -36,7 +36,7 @@ impl Cluster {
         for n in 0..3 {
             let seed = cells.first().map(|first| first.config.listen.as_str());
             let mut config = loopback(&format!("n{n}"), seed);
-            config.listen = free_address()?;
+            config.listen = reserved_address();
             config.data_dir = folder.path().join(&config.name);
             config.partitions = 256;
             config.gossip_interval_ms = 200;
@@ -217,9 +217,4 @@ impl Cluster {
 
 pub(crate) fn object_key(key: u64) -> Fallible<ObjectKey> {
     Ok(ObjectKey::new("default", format!("key-{key:09}"))?)
-}
-
-fn free_address() -> Fallible<String> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    Ok(listener.local_addr()?.to_string())
 }

@@ -36,7 +36,8 @@ mod tests {
     #[test]
     fn it_advances_like_the_ordinary_clock() {
         let clock = machine_clock();
-        let (before, ordinary) = (clock(), Instant::now());
+        // In this order, so that the ordinary clock covers a delay between the two.
+        let (ordinary, before) = (Instant::now(), clock());
         std::thread::sleep(Duration::from_millis(20));
         let passed = clock() - before;
         assert!(passed >= Duration::from_millis(20));

@@ -256,7 +256,7 @@ fn a_new_certificate_is_used_soon_and_an_unusable_one_never() {
     let path = certificates.issue("n1 node", &[], lifetime());
     let credentials = load(&path);
     let wait_for = |done: &dyn Fn() -> bool| {
-        let until = std::time::Instant::now() + Duration::from_secs(5);
+        let until = std::time::Instant::now() + Duration::from_secs(60);
         while !done() {
             assert!(
                 std::time::Instant::now() < until,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey};
 use dynamokv::{EngineKind, Node, NodeConfig};
 
+use crate::port::{self, Port};
 use crate::{Client, PATIENCE, RunningNode, loopback};
 
 /// A node, running or stopped, with its disk.
@@ -20,6 +21,8 @@ pub struct TestNode {
     ahead_ms: Arc<AtomicU64>,
     disk: Arc<dyn Engine>,
     running: Option<RunningNode>,
+    /// The ports that it has had, which no other test may get while the node is down.
+    ports: Vec<Port>,
 }
 
 /// Returns the settings of a node in memory that gossips fast, and sets up the log.
@@ -63,6 +66,7 @@ impl TestNode {
             ahead_ms: Arc::default(),
             disk,
             running: None,
+            ports: Vec::new(),
         };
         node.restart().await?;
         Ok(node)
@@ -71,6 +75,11 @@ impl TestNode {
     /// Starts the stopped node again, or returns why it does not start.
     pub async fn restart(&mut self) -> Result<(), dynamokv::Error> {
         assert!(self.running.is_none());
+        if self.config.listen == port::ANY {
+            let port = Port::reserve();
+            self.config.listen.clone_from(&port.address);
+            self.ports.push(port);
+        }
         self.adjust_clock(self.ahead);
         let ahead_ms = Arc::clone(&self.ahead_ms);
         let clock = move || now_ms() + ahead_ms.load(Ordering::Relaxed);

@@ -6,6 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 
+use crate::port::{self, Port};
 use crate::{Client, PATIENCE, eventually};
 
 /// The example program that the tests run. Cargo builds examples together with the tests.
@@ -44,12 +45,17 @@ pub struct Process {
     /// The address that the node has printed.
     pub address: String,
     folder: PathBuf,
+    /// Keeps the port from other tests while the node is down.
+    port: Option<Port>,
 }
 
 impl Process {
     /// Starts a node and waits for the line with its address.
     pub async fn start(folder: &Path, listen: &str, more: &[&str]) -> Self {
-        Self::await_address(Self::spawn(folder, listen, more), folder).await
+        let port = (listen == port::ANY).then(Port::reserve);
+        let listen = port.as_ref().map_or(listen, |port| &port.address);
+        let started = Self::await_address(Self::spawn(folder, listen, more), folder).await;
+        Self { port, ..started }
     }
 
     /// Starts a node without waiting.
@@ -85,6 +91,7 @@ impl Process {
             child,
             address,
             folder: folder.to_owned(),
+            port: None,
         }
     }
 
@@ -105,7 +112,9 @@ impl Process {
 
     /// Starts the stopped node again, with other settings.
     pub async fn restart_with(&mut self, more: &[&str]) {
-        *self = Self::start(&self.folder.clone(), &self.address.clone(), more).await;
+        let started = Self::start(&self.folder, &self.address, more).await;
+        let port = self.port.take();
+        *self = Self { port, ..started };
     }
 
     /// Asks the node to stop cleanly.
@@ -187,7 +196,7 @@ pub async fn three(folder: &Path, more: &[&str]) -> Vec<Process> {
             Some(seed) => vec!["--seed", seed],
         };
         let args = [found, more.to_vec()].concat();
-        nodes.push(Process::start(&folder.join(name), "127.0.0.1:0", &args).await);
+        nodes.push(Process::start(&folder.join(name), port::ANY, &args).await);
     }
     await_members(&nodes).await;
     nodes

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv::{Error, Node, NodeBuilder, NodeConfig};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::PATIENCE;
+use crate::{PATIENCE, port};
 
 /// Longest time for which a drop waits for threads that are blocked.
 const DROP_MAX: Duration = Duration::from_secs(5);
@@ -17,7 +17,7 @@ const DROP_MAX: Duration = Duration::from_secs(5);
 pub fn loopback(name: &str, seed: Option<&str>) -> NodeConfig {
     let mut config = NodeConfig::default();
     config.name = name.to_owned();
-    config.listen = "127.0.0.1:0".to_owned();
+    config.listen = port::ANY.to_owned();
     config.bootstrap = seed.is_none();
     config.seeds = seed.into_iter().map(str::to_owned).collect();
     config

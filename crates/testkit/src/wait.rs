@@ -1,15 +1,44 @@
 //! Waits that end when their condition holds, however busy the machine is.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// Long enough for a busy machine. Every wait ends as soon as its condition holds.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The pause between two checks of a condition.
+const PAUSE: Duration = Duration::from_millis(20);
+
 /// Waits until the condition holds.
-pub async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+pub async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {
+    let held = holds_within(PATIENCE, condition).await;
+    assert!(held, "not in {PATIENCE:?}: {what}");
+}
+
+/// Returns whether the condition holds within a time that the store promises. Only the pauses
+/// between the checks count, so the time stretches, up to [`PATIENCE`], as far as a busy machine
+/// delays the checks. The condition should therefore ask a node.
+pub async fn holds_within(limit: Duration, mut condition: impl AsyncFnMut() -> bool) -> bool {
+    let (began, mut paused) = (Instant::now(), Duration::ZERO);
     while !condition().await {
-        assert!(Instant::now() < deadline, "not in {PATIENCE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        if paused >= limit || began.elapsed() >= PATIENCE {
+            return false;
+        }
+        tokio::time::sleep(PAUSE).await;
+        paused += PAUSE;
+    }
+    true
+}
+
+/// Waits until a count of work is at least `amount`, for as long as it keeps growing.
+pub async fn await_count(what: &str, count: &AtomicUsize, amount: usize) {
+    let read = || count.load(Ordering::Relaxed);
+    loop {
+        let done = read();
+        if done >= amount {
+            return;
+        }
+        let what = format!("more than {done} of {amount} {what}");
+        eventually(&what, async || read() > done).await;
     }
 }

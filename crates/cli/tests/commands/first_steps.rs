@@ -2,13 +2,7 @@
 //! serve yet.
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, config, eventually};
-
-/// Returns an address without a listener: its port was free a moment ago.
-fn nobody() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
-}
+use crate::support::{TestNode, config, eventually, reserved_address};
 
 async fn single() -> TestNode {
     let mut config = config("n1");
@@ -19,7 +13,7 @@ async fn single() -> TestNode {
 /// Runs a command that must fail. Returns its exit code and its error output.
 async fn failure(shell: &Dynamokv, args: &[&str]) -> (i32, String) {
     let mut command = shell.command(args);
-    let output = command.env("DYNAMOKV_WAIT_MS", "1000").output();
+    let output = command.env("DYNAMOKV_WAIT_MS", "3000").output();
     let output = output.await.unwrap();
     (exit(&output), String::from_utf8(output.stderr).unwrap())
 }
@@ -27,7 +21,7 @@ async fn failure(shell: &Dynamokv, args: &[&str]) -> (i32, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn common_forms_of_node_addresses_are_accepted() {
     let node = single().await;
-    let dead = nobody();
+    let dead = reserved_address();
     let live = node.address();
     for nodes in [
         format!("{dead}, {live}"),
@@ -81,7 +75,7 @@ async fn a_node_that_cannot_serve_returns_the_reason() {
         "{message}"
     );
 
-    let seed = nobody();
+    let seed = reserved_address();
     let mut lost = config("n2");
     lost.seeds = vec![seed.clone()];
     let lost = TestNode::start(lost).await;

@@ -1,7 +1,7 @@
 //! The operators' commands, run as a program against real nodes with the memory engine.
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, cluster, cluster_with, eventually, memory};
+use crate::support::{TestNode, cluster, cluster_with, eventually, memory, reserved_address};
 
 fn shell(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
@@ -223,17 +223,13 @@ async fn a_removal_without_majority_is_refused_with_a_hint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_have_exit_codes_and_hints() {
-    // Bound and dropped: nobody listens there.
-    let free = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
-    let nobody = Dynamokv::through([free.to_string().as_str()]);
+    let free = reserved_address();
+    let nobody = Dynamokv::through([free.as_str()]);
     let error = nobody.run(&["status"]).await;
     assert_eq!(exit(&error), 4, "{error:?}");
     let message = String::from_utf8(error.stderr).unwrap();
     assert!(
-        message.contains(&free.to_string()) && message.contains("try:"),
+        message.contains(&free) && message.contains("try:"),
         "{message}"
     );
     let error = nobody.run(&["--output", "json", "status"]).await;

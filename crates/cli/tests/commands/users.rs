@@ -154,8 +154,9 @@ async fn bench_saves_compares_and_draws_results() {
             "100",
             "--duration",
             "0.5",
+            // So that the first requests count, however long they take.
             "--warm-up",
-            "0.1",
+            "0",
         ];
         [&base[..], more]
             .concat()

@@ -6,7 +6,7 @@ mod slow_line;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
@@ -16,7 +16,9 @@ use dynamokv_client::{
 };
 use dynamokv_proto::pb::ListKeysRequest;
 use dynamokv_proto::pb::kv_client::KvClient;
-use dynamokv_testkit::{PATIENCE, TestNode, cluster, cluster_with, eventually, grow, memory};
+use dynamokv_testkit::{
+    PATIENCE, TestNode, await_count, cluster, cluster_with, eventually, grow, memory,
+};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 
@@ -145,7 +147,7 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
         .unwrap();
     let (stop, done) = (
         Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicU32::new(0)),
+        Arc::new(AtomicUsize::new(0)),
     );
     let tasks = (0..4).map(|task| {
         let (client, stop, done) = (client.clone(), Arc::clone(&stop), Arc::clone(&done));
@@ -171,14 +173,10 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
         })
     });
     let tasks = Vec::from_iter(tasks);
-    let so_far = || done.load(Ordering::Relaxed);
-    eventually("there is traffic", async || so_far() > 100).await;
+    await_count("rounds", &done, 100).await;
     drop(nodes.remove(2));
-    let then = so_far();
-    eventually("there is traffic without it", async || {
-        so_far() > then + 500
-    })
-    .await;
+    let then = done.load(Ordering::Relaxed);
+    await_count("rounds", &done, then + 500).await;
     stop.store(true, Ordering::Relaxed);
     for task in tasks {
         let most = task.await.unwrap();

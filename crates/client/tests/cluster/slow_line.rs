@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use dynamokv::{EngineKind, Node, NodeConfig};
 use dynamokv_client::{Client, ClientConfig};
-use dynamokv_testkit::PATIENCE;
+use dynamokv_testkit::{PATIENCE, TestNode, config, reserved_address};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -35,18 +34,14 @@ async fn line(listener: TcpListener, node: String) {
 async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    // A port that was free just now.
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut config = NodeConfig::default();
-    config.listen = free.local_addr().unwrap().to_string();
-    drop(free);
+    let mut config = config("n1");
+    config.listen = reserved_address();
     config.advertise = Some(address.clone());
-    config.engine = EngineKind::Memory;
     config.bootstrap = true;
     (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
     tokio::spawn(line(listener, config.listen.clone()));
-    let node = Node::builder(config).start().await.unwrap();
-    assert!(node.wait_until_stable(PATIENCE).await);
+    let node = TestNode::start(config).await;
+    assert!(node.running().wait_until_stable(PATIENCE).await);
 
     let patient = ClientConfig {
         timeout: PATIENCE,

@@ -8,6 +8,9 @@ use crate::harness::accident::Accident;
 use crate::harness::run::{Report, run};
 use dynamokv_testkit::seeded_rng::{SeededRng, fresh_seed};
 
+/// Longest time from the end of a fault until the cluster has converged.
+const REST_MAX: Duration = Duration::from_secs(30);
+
 /// Injects faults into clusters of real node processes under load. Build the example `node` first.
 #[derive(Debug, Parser)]
 pub struct Options {
@@ -46,7 +49,7 @@ async fn run_all(options: &Options) -> Vec<Report> {
         let mut rng = SeededRng::seeded(seed);
         seed = rng.below(u64::MAX);
         let lasts = Duration::from_secs(options.fault_seconds);
-        let report = run(*accident, lasts, rng).await;
+        let report = run(*accident, lasts, REST_MAX, rng).await;
         println!("  {report}");
         reports.push(report);
         if Instant::now() >= until {

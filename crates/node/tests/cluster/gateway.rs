@@ -9,7 +9,7 @@ use dynamokv_gateway::{Gateway, GatewayConfig};
 use futures_util::TryStreamExt;
 
 use crate::support::http::{self, Answer, sample};
-use crate::support::{TestNode, bodies, cluster, config, eventually, grow};
+use crate::support::{TestNode, bodies, cluster, config, eventually, grow, reserved_address};
 
 async fn gateway(nodes: &[TestNode]) -> Gateway {
     let mut config = GatewayConfig::default();
@@ -264,9 +264,7 @@ async fn a_gateway_has_metrics_and_is_ready_while_a_node_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_can_start_before_the_cluster() {
-    let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let seed = reserved.local_addr().unwrap().to_string();
-    drop(reserved);
+    let seed = reserved_address();
     let mut settings = GatewayConfig::default();
     settings.seeds = vec![seed.clone()];
     settings.http_listen = "127.0.0.1:0".to_owned();

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dynamokv::rpc::pb::{ReadLocalRequest, RemoveRequest};
 use dynamokv::storage::engine::EVERYTHING;
@@ -365,10 +365,12 @@ async fn a_lone_member_does_not_pass_for_a_majority_of_three() {
     client.create("key", "x").await.unwrap();
 }
 
-/// `LOCK_SECONDS` sets the duration.
+/// `LOCK_SECONDS` sets the least duration.
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
-    let seconds = std::env::var("LOCK_SECONDS").unwrap_or_else(|_| "8".to_owned());
+    let seconds = std::env::var("LOCK_SECONDS").map_or(8, |seconds| seconds.parse().unwrap());
+    // The test ends the holders. This limit ends them if the test is killed.
+    let longest = (seconds + 600_u64).to_string();
     let folder = tempfile::tempdir().unwrap();
     let mut nodes = process::three(folder.path(), &[]).await;
     let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
@@ -376,7 +378,7 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
     let journal = folder.path().join("journal");
     let start = |holder: u32| {
         tokio::process::Command::new(process::program().with_file_name("lock"))
-            .args(["--node", &addresses.join(","), "--seconds", &seconds])
+            .args(["--node", &addresses.join(","), "--seconds", &longest])
             .args(["--holder", &holder.to_string()])
             .stdout(
                 File::options()
@@ -389,30 +391,33 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
             .spawn()
             .expect("`cargo build --example lock` first")
     };
-    let holders: Vec<_> = (0..20).map(start).collect();
-    let (end, mut kills) = (
-        Instant::now() + Duration::from_secs(seconds.parse().unwrap()),
-        0,
-    );
-    while Instant::now() < end {
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        nodes[kills % 3].kill().await;
+    let mut holders: Vec<_> = (0..20).map(start).collect();
+    let written = || std::fs::read_to_string(&journal).unwrap();
+    let next_turn = async || {
+        let turns = || written().matches("released").count();
+        let before = turns();
+        eventually("a holder takes a turn", async || turns() > before).await;
+    };
+    let kills = seconds.div_ceil(3) as usize;
+    for kill in 0..kills {
+        tokio::join!(next_turn(), tokio::time::sleep(Duration::from_secs(2)));
+        nodes[kill % 3].kill().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        nodes[kills % 3].restart().await;
-        kills += 1;
+        nodes[kill % 3].restart().await;
     }
-    for mut holder in holders {
-        assert!(holder.wait().await.unwrap().success());
+    next_turn().await;
+    for holder in &mut holders {
+        assert_eq!(holder.try_wait().unwrap(), None, "a holder has failed");
     }
 
-    let journal = std::fs::read_to_string(journal).unwrap();
+    // The last turn may be in progress.
+    let journal = written();
     let (lines, mut last) = (journal.lines().collect::<Vec<_>>(), 0);
-    for turn in lines.chunks(2) {
+    for turn in lines.chunks_exact(2) {
         let number: u64 = turn[0].strip_suffix(" acquired").unwrap().parse().unwrap();
         assert_eq!(turn[1], format!("{number} released"));
         assert!(number > last, "{number} after {last}");
         last = number;
     }
     println!("{} turns, {kills} kills", lines.len() / 2);
-    assert!(lines.len() / 2 > kills);
 }

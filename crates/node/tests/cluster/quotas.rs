@@ -8,7 +8,7 @@ use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use tonic::{Code, Status};
 
-use crate::support::{Client, TestNode, cluster, eventually, grow, set_keyspace};
+use crate::support::{Client, TestNode, cluster, eventually, grow, holds_within, set_keyspace};
 
 const KEYSPACE: &str = "limited";
 
@@ -150,39 +150,42 @@ async fn keys_count_that_are_older_than_the_quota_a_start_or_a_member() {
     .await;
 }
 
-/// Reads without a pause, and returns how many reads were accepted from `from` until `until`.
-async fn read_steadily(client: Client, from: Instant, until: Instant) -> u32 {
-    let mut accepted = 0;
-    while Instant::now() < until {
-        let request = GetRequest {
-            keyspace: KEYSPACE.to_owned(),
-            key: "k".into(),
-            ..GetRequest::default()
-        };
-        match client.get_request(request).await {
-            Ok(_) => accepted += u32::from(Instant::now() >= from),
-            Err(refused) => {
-                assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-                assert!(refused.message().contains("`requests-per-second` of 40"));
-            }
-        }
+/// Reads eight times through each client at once. Returns how many reads were accepted.
+async fn read_through(clients: &[Client]) -> usize {
+    let request = GetRequest {
+        keyspace: KEYSPACE.to_owned(),
+        key: "k".into(),
+        ..GetRequest::default()
+    };
+    let through = clients.iter().cycle().take(8 * clients.len());
+    let reads = join_all(through.map(|client| client.get_request(request.clone()))).await;
+    for refused in reads.iter().filter_map(|read| read.as_ref().err()) {
+        assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+        assert!(refused.message().contains("`requests-per-second` of 40"));
     }
-    accepted
+    reads.iter().flatten().count()
 }
 
 /// The unit tests of the token bucket have the 5 %, in virtual time. Here a busy machine must not
-/// matter: each node alone would accept 200 reads.
+/// matter: 200 reads take 5 s, and would take a third of that if each node had the whole limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nodes_share_one_limit_of_requests() {
     let nodes = cluster(3).await;
     set_keyspace(&nodes, KEYSPACE, "requests-per-second=40").await;
-    let from = Instant::now() + Duration::from_secs(2);
-    let until = from + Duration::from_secs(5);
-    let readers = nodes
-        .iter()
-        .map(|node| read_steadily(node.client(), from, until));
-    let accepted: u32 = join_all(readers).await.into_iter().sum();
-    assert!((100..400).contains(&accepted), "{accepted}");
+    let clients: Vec<Client> = nodes.iter().map(TestNode::client).collect();
+    let time_of = async |reads: usize| {
+        let (began, mut accepted) = (Instant::now(), 0);
+        let is_done = holds_within(Duration::from_secs(10), async || {
+            accepted += read_through(&clients).await;
+            accepted >= reads
+        });
+        assert!(is_done.await, "only {accepted} of {reads} were accepted");
+        began.elapsed()
+    };
+    // Empties the buckets, and lets the nodes learn of each other's demand.
+    time_of(160).await;
+    let took = time_of(200).await;
+    assert!(took > Duration::from_millis(2_500), "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use tokio::task::JoinSet;
-
+use dynamokv_testkit::await_count;
 use dynamokv_testkit::process::Process;
 use dynamokv_testkit::seeded_rng::SeededRng;
+use tokio::task::JoinSet;
 
 /// The writers of a run, and what they know.
 pub trait Keys: Default + 'static {
@@ -45,7 +45,8 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
     let mut rng = SeededRng::new("DYNAMOKV_CRASH_SEED");
     let mut keys = K::default();
     let began = Instant::now();
-    let (mut killed, mut acknowledged, mut clean) = (0, 0, 0);
+    let (mut killed, mut clean) = (0, 0);
+    let acknowledged = Arc::new(AtomicUsize::new(0));
     while killed < kills {
         if rng.one_in(6) {
             kill_at_start(folder.path(), &options, &mut rng).await;
@@ -57,8 +58,11 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
         let mut writing = JoinSet::new();
         for writer in keys.writers() {
             let (address, ending) = (node.address.clone(), Arc::clone(&ending));
-            writing.spawn(write::<K>(writer, address, rng.fork(), ending));
+            let count = Arc::clone(&acknowledged);
+            writing.spawn(write::<K>(writer, address, rng.fork(), ending, count));
         }
+        // On a busy machine the moment alone would end most rounds before their first write.
+        await_count("acknowledged writes", &acknowledged, killed + 2).await;
         tokio::time::sleep(rng.moment(150)).await;
         ending.store(true, Ordering::SeqCst);
         if rng.one_in(5) {
@@ -76,37 +80,35 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
             killed += 1;
         }
         while let Some(done) = writing.join_next().await {
-            let (writer, writes) = done.unwrap();
-            acknowledged += writes;
-            keys.take_back(writer);
+            keys.take_back(done.unwrap());
         }
     }
     let node = Process::start(folder.path(), "127.0.0.1:0", &options).await;
     keys.check(&node).await;
     println!(
-        "{killed} kills and {clean} clean stops, {acknowledged} writes acknowledged, in {:?}",
+        "{killed} kills and {clean} clean stops, {acknowledged:?} writes acknowledged, in {:?}",
         began.elapsed()
     );
-    assert!(acknowledged > kills, "only {acknowledged} writes");
 }
 
-/// Writes until the node is gone. Returns the writer and the number of acknowledged writes.
+/// Writes until the node is gone. Returns the writer.
 async fn write<K: Keys>(
     mut writer: K::Writer,
     address: String,
     mut rng: SeededRng,
     ending: Arc<AtomicBool>,
-) -> (K::Writer, usize) {
-    for writes in 0.. {
+    acknowledged: Arc<AtomicUsize>,
+) -> K::Writer {
+    loop {
         if let Err(status) = K::write(&mut writer, &address, &mut rng).await {
             assert!(
                 ending.load(Ordering::SeqCst),
                 "nobody has touched the node yet: {status}"
             );
-            return (writer, writes);
+            return writer;
         }
+        acknowledged.fetch_add(1, Ordering::Relaxed);
     }
-    unreachable!("writes end with the node")
 }
 
 async fn kill_at_start(folder: &Path, options: &[&str], rng: &mut SeededRng) {

@@ -2,16 +2,16 @@
 //! from those of the cluster.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 
 use dynamokv::{Error, NodeConfig};
 
-use crate::support::{TestNode, cluster, config, eventually, grow, memory, settle};
+use crate::support::{
+    TestNode, cluster, config, eventually, grow, memory, reserved_address, settle,
+};
 
-/// Returns free ports, so that nodes can name each other before they run.
+/// Returns addresses by which nodes can name each other before they run.
 fn addresses<const N: usize>() -> [String; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().to_string())
+    [(); N].map(|()| reserved_address())
 }
 
 /// Waits until the node reports a problem of this kind. Returns its description.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use dynamokv::rpc::pb::{MembersRequest, Problem, StatusResponse};
 use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 
-use crate::support::{PATIENCE, TestNode, config, eventually, http, settle};
+use crate::support::{PATIENCE, TestNode, config, eventually, holds_within, http, settle};
 
 const WITHIN: Duration = Duration::from_secs(10);
 const KEYS: usize = 8;
@@ -221,21 +221,14 @@ async fn assert_told(world: &World, ids: &[(Who, String)], told: &Told, began: I
     let id_of = |who: Who| &ids.iter().find(|(of, _)| *of == who).unwrap().1;
     let subject = about.map_or("", |who| id_of(who).as_str());
     let node = world.who(*by);
-    let found = loop {
-        let StatusResponse {
-            problems, hints, ..
-        } = node.client().status().await;
-        let is_it = |problem: &Problem| problem.kind == *kind && problem.subject.ends_with(subject);
-        if let Some(found) = problems.iter().find(|problem| is_it(problem)) {
-            break found.clone();
-        }
-        let waited = began.elapsed();
-        assert!(
-            waited < WITHIN,
-            "{by:?} holds {hints} hints and does not tell {kind}: {problems:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    let is_it = |problem: &&Problem| problem.kind == *kind && problem.subject.ends_with(subject);
+    let mut status = StatusResponse::default();
+    let is_told = holds_within(WITHIN, async || {
+        status = node.client().status().await;
+        status.problems.iter().any(|problem| is_it(&problem))
+    });
+    assert!(is_told.await, "{by:?} does not tell {kind}: {status:?}");
+    let found = status.problems.iter().find(is_it).unwrap();
     assert!(found.help.contains(help), "{found:?}");
     assert!(found.what.contains(subject), "{found:?}");
     let lasts = Duration::from_millis(found.lasts_ms);
@@ -269,12 +262,11 @@ async fn each_fault_is_reported_with_what_helps_until_it_is_over() {
         world.mend(*accident).await;
         for node in world.nodes.iter().chain(&world.guest) {
             let mut last = StatusResponse::default();
-            let deadline = Instant::now() + PATIENCE;
-            while !last.ready || !last.problems.is_empty() {
-                assert!(Instant::now() < deadline, "after {accident:?}: {last:?}");
-                tokio::time::sleep(Duration::from_millis(20)).await;
+            let is_over = holds_within(PATIENCE, async || {
                 last = node.client().status().await;
-            }
+                last.ready && last.problems.is_empty()
+            });
+            assert!(is_over.await, "after {accident:?}: {last:?}");
         }
     }
 }

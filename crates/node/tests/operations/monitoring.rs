@@ -10,7 +10,7 @@ use dynamokv_gateway::{Gateway, GatewayConfig};
 
 use crate::support::http::{self, sample};
 use crate::support::process::{self, Process};
-use crate::support::{TestNode, config, eventually, grow};
+use crate::support::{TestNode, config, eventually, grow, reserved_address};
 
 fn watched(name: &str) -> dynamokv::NodeConfig {
     let mut config = config(name);
@@ -48,7 +48,7 @@ fn described(page: &str) -> Vec<(String, String, String)> {
 async fn a_node_is_live_before_it_is_ready() {
     let mut alone = watched("n2");
     // No node listens there, so this one waits to join.
-    alone.seeds = vec!["127.0.0.1:1".to_owned()];
+    alone.seeds = vec![reserved_address()];
     let waiting = TestNode::start(alone).await;
     let address = waiting.running().admin_address().unwrap().to_owned();
     assert_eq!(http::get(&address, "/livez").await.0, 200);

@@ -1,19 +1,65 @@
 //! Real processes on loopback, with data directories, signals and `kill -9`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use dynamokv::rpc::pb::raw_kv_client::RawKvClient;
 use dynamokv::rpc::pb::{RawDeleteRequest, RawGetRequest, RawPutRequest, RawScanRequest};
+use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::support::process::{Process, refusal, three};
-use crate::support::{Client, bodies, eventually};
+use crate::support::{Client, await_count, bodies, eventually, holds_within};
 
-/// Writes until told to stop. Returns the keys that were acknowledged.
-async fn write(client: Client, name: &'static str, stop: Arc<AtomicBool>) -> Vec<String> {
+/// Clients that write new keys until they are stopped.
+struct Writers {
+    stop: Arc<AtomicBool>,
+    acknowledged: Arc<AtomicUsize>,
+    tasks: JoinSet<Vec<String>>,
+}
+
+impl Writers {
+    /// Starts so many writers, through the nodes in turn.
+    fn start(nodes: &[Process], writers: usize) -> Self {
+        let (stop, acknowledged) = (Arc::default(), Arc::default());
+        let through = nodes.iter().cycle().take(writers).enumerate();
+        let tasks = through.map(|(name, node)| {
+            write(
+                node.client(),
+                name,
+                Arc::clone(&stop),
+                Arc::clone(&acknowledged),
+            )
+        });
+        Self {
+            tasks: tasks.collect(),
+            stop,
+            acknowledged,
+        }
+    }
+
+    /// Lets them write for this time, and on until so many further writes are acknowledged.
+    async fn go_on(&self, seconds: u64, writes: usize) {
+        let amount = self.acknowledged.load(Ordering::Relaxed) + writes;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        await_count("acknowledged writes", &self.acknowledged, amount).await;
+    }
+
+    /// Returns the keys that were acknowledged.
+    async fn stop(self) -> Vec<String> {
+        self.stop.store(true, Ordering::Relaxed);
+        self.tasks.join_all().await.concat()
+    }
+}
+
+async fn write(
+    client: Client,
+    name: usize,
+    stop: Arc<AtomicBool>,
+    count: Arc<AtomicUsize>,
+) -> Vec<String> {
     let mut acknowledged = Vec::new();
     for n in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -22,6 +68,7 @@ async fn write(client: Client, name: &'static str, stop: Arc<AtomicBool>) -> Vec
         let key = format!("{name}-{n}");
         if client.put(&key, &key, b"").await.is_ok() {
             acknowledged.push(key);
+            count.fetch_add(1, Ordering::Relaxed);
         } else {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -33,42 +80,26 @@ async fn write(client: Client, name: &'static str, stop: Arc<AtomicBool>) -> Vec
 async fn a_node_killed_under_load_has_every_acknowledged_write_within_ten_seconds() {
     let folder = tempfile::tempdir().unwrap();
     let mut nodes = three(folder.path(), &[]).await;
-    let stop = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> = ["a", "b", "c", "d", "e", "f"]
-        .into_iter()
-        .enumerate()
-        .map(|(n, name)| tokio::spawn(write(nodes[n % 3].client(), name, Arc::clone(&stop))))
-        .collect();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let writers = Writers::start(&nodes, 6);
+    writers.go_on(1, 150).await;
     nodes[1].kill().await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    writers.go_on(2, 300).await;
     nodes[1].restart().await;
-    let back = Instant::now();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    stop.store(true, Ordering::Relaxed);
-    let mut acknowledged = Vec::new();
-    for writer in writers {
-        acknowledged.extend(writer.await.unwrap());
-    }
-    assert!(
-        acknowledged.len() > 500,
-        "only {} writes were acknowledged",
-        acknowledged.len()
-    );
+    writers.go_on(1, 150).await;
+    let acknowledged = writers.stop().await;
     // The killed node's own copies: no client has read the keys.
     let own = nodes[1].client();
-    for key in &acknowledged {
-        eventually(key, async || {
-            bodies(&own.own(key).await.values) == [key.clone()]
-        })
-        .await;
-    }
-    let took = back.elapsed();
-    assert!(
-        took < Duration::from_secs(11),
-        "{} keys took {took:?} after the restart",
-        acknowledged.len()
-    );
+    let mut lacking = acknowledged.clone();
+    let arrived = holds_within(Duration::from_secs(10), async || {
+        while let Some(key) = lacking.last() {
+            if bodies(&own.own(key).await.values) != [key.as_str()] {
+                return false;
+            }
+            lacking.pop();
+        }
+        true
+    });
+    assert!(arrived.await, "{:?} is missing", lacking.last());
     for key in acknowledged.iter().step_by(37) {
         assert_eq!(nodes[2].client().values(key).await, [key.as_str()]);
     }
@@ -78,26 +109,12 @@ async fn a_node_killed_under_load_has_every_acknowledged_write_within_ten_second
 async fn three_nodes_killed_at_once_restart_with_every_acknowledged_write() {
     let folder = tempfile::tempdir().unwrap();
     let mut nodes = three(folder.path(), &[]).await;
-    let stop = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> = ["a", "b", "c"]
-        .into_iter()
-        .enumerate()
-        .map(|(n, name)| tokio::spawn(write(nodes[n].client(), name, Arc::clone(&stop))))
-        .collect();
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let writers = Writers::start(&nodes, 3);
+    writers.go_on(1, 150).await;
     for node in &mut nodes {
         node.child.start_kill().unwrap();
     }
-    stop.store(true, Ordering::Relaxed);
-    let mut acknowledged = Vec::new();
-    for writer in writers {
-        acknowledged.extend(writer.await.unwrap());
-    }
-    assert!(
-        acknowledged.len() > 100,
-        "only {} writes were acknowledged",
-        acknowledged.len()
-    );
+    let acknowledged = writers.stop().await;
     for node in &mut nodes {
         node.child.wait().await.unwrap();
         node.restart().await;

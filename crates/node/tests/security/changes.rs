@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use dynamokv::rpc::pb::StatusRequest;
 use tokio::task::JoinHandle;
 
-use super::support::eventually;
 use super::support::process::{Process, three};
+use super::support::{eventually, holds_within};
 use super::*;
 
 /// Clients that read and write until they are stopped.
@@ -81,19 +81,13 @@ async fn ten_new_certificates_are_used_within_seconds_and_no_request_fails() {
         for name in ["n1", "n2", "n3"] {
             certificates.issue_for(&format!("{name} node"), valid_for);
         }
-        let since = std::time::Instant::now();
-        eventually("the new certificate is in use", async || {
+        let in_use = holds_within(Duration::from_secs(5), async || {
             let mut admin = raw(&operator, nodes[0].address()).admin();
             let status = admin.status(StatusRequest {}).await.unwrap().into_inner();
             let left = status.certificate.unwrap().expires_in_s;
             left + 60 > valid_for.as_secs()
-        })
-        .await;
-        assert!(
-            since.elapsed() < Duration::from_secs(5),
-            "{:?}",
-            since.elapsed()
-        );
+        });
+        assert!(in_use.await, "certificate {change} is not in use");
         load.go_on().await;
     }
     load.finish().await;
@@ -187,7 +181,7 @@ async fn a_cluster_under_load_changes_over_node_by_node() {
             ];
             nodes[at].restart_with(&tls).await;
             for node in &nodes {
-                assert_whole(&admin, node).await;
+                await_whole(&admin, node).await;
             }
             load.go_on().await;
         }
@@ -200,7 +194,7 @@ async fn a_cluster_under_load_changes_over_node_by_node() {
 }
 
 /// Waits until the node serves requests, and sees the others.
-async fn assert_whole(security: &ClientSecurity, node: &Process) {
+async fn await_whole(security: &ClientSecurity, node: &Process) {
     eventually("the cluster is whole", async || {
         let status = raw(security, &node.address)
             .admin()

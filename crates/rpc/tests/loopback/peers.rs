@@ -20,7 +20,7 @@ use dynamokv_rpc::{
 };
 use dynamokv_storage::StateHash;
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tonic::Code;
 
 use crate::fakes::{Barrier, FakePeer, NODE, Received, fence, forwarded, key, read, state, write};
@@ -346,12 +346,10 @@ async fn a_wrong_number_of_flags_is_an_error() {
 
 #[tokio::test]
 async fn a_node_without_address_or_listener_is_unreachable() {
-    let closed = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
-    let peers = peers_at(closed);
+    // Bound, so that no other test gets the port, but not listening.
+    let closed = TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let peers = peers_at(closed.local_addr().unwrap());
     let unreachable = |result| {
         assert!(
             matches!(result, Err(ReplicaError::Unreachable(_))),
@@ -368,6 +366,15 @@ async fn a_node_without_address_or_listener_is_unreachable() {
     );
 }
 
+const DEADLINE: Duration = Duration::from_secs(1);
+
+/// Requires that the request ends before a later timer of the same runtime does. Unlike a duration,
+/// that order holds on a busy machine.
+async fn at_deadline<T>(request: impl Future<Output = T>) -> T {
+    let ended = tokio::time::timeout(3 * DEADLINE, request).await;
+    ended.expect("it ends at its deadline")
+}
+
 #[tokio::test]
 async fn a_request_to_a_stalled_peer_is_lost_at_its_deadline() {
     let (fake, peers, _server) = start(FakePeer {
@@ -376,9 +383,9 @@ async fn a_request_to_a_stalled_peer_is_lost_at_its_deadline() {
     })
     .await;
     let began = Instant::now();
-    let result = in_time(peers.write(NODE, write("k"), Duration::from_millis(300))).await;
+    let result = at_deadline(peers.write(NODE, write("k"), DEADLINE)).await;
     assert!(matches!(result, Err(ReplicaError::Lost(_))), "{result:?}");
-    assert!((Duration::from_millis(250)..Duration::from_secs(3)).contains(&began.elapsed()));
+    assert!(began.elapsed() >= DEADLINE - Duration::from_millis(50));
     assert_eq!(fake.take_received().len(), 1, "it was sent");
 }
 
@@ -387,12 +394,8 @@ async fn a_silent_peer_times_out_at_the_deadline() {
     // The operating system accepts connections to this listener; no server ever answers.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peers = peers_at(silent.local_addr().unwrap());
-    let began = Instant::now();
-    let result = in_time(peers.write(NODE, write("k"), Duration::from_millis(300))).await;
-    assert!(
-        result.is_err() && began.elapsed() < Duration::from_secs(3),
-        "{result:?}"
-    );
+    let result = at_deadline(peers.write(NODE, write("k"), DEADLINE)).await;
+    assert!(result.is_err(), "{result:?}");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ mod harness;
 
 use std::time::Duration;
 
+use dynamokv_testkit::PATIENCE;
 use dynamokv_testkit::seeded_rng::SeededRng;
 use harness::accident::Accident;
 use harness::run::run;
@@ -16,7 +17,8 @@ static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 async fn survives(accident: Accident, lasts: Duration) {
     let _turn = CLUSTERS.acquire().await.unwrap();
-    let report = run(accident, lasts, SeededRng::new("DYNAMOKV_CHAOS_SEED")).await;
+    let rng = SeededRng::new("DYNAMOKV_CHAOS_SEED");
+    let report = run(accident, lasts, 2 * PATIENCE, rng).await;
     println!("{report}");
 }
 

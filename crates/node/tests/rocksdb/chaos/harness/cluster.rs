@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use dynamokv::rpc::pb::{RemoveRequest, StatusRequest, StatusResponse};
@@ -14,7 +12,7 @@ use tempfile::TempDir;
 use super::load::Directory;
 use super::network::{Manner, Network};
 use dynamokv_testkit::process::{Process, command};
-use dynamokv_testkit::{Client, PATIENCE, eventually};
+use dynamokv_testkit::{Client, PATIENCE, eventually, reserved_address};
 
 /// How the nodes run.
 #[derive(Debug, Clone, Default)]
@@ -114,7 +112,7 @@ impl Cluster {
             None => vec!["--bootstrap".to_owned()],
             Some(seed) => vec!["--seed".to_owned(), self.nodes[seed].advertised.clone()],
         };
-        let listen = format!("127.0.0.1:{}", free_port());
+        let listen = reserved_address();
         let advertised = match &mut self.network {
             Some(network) => network.open_gate(node, listen.clone()).await,
             None => listen.clone(),
@@ -205,7 +203,7 @@ impl Cluster {
         let client = self.client(node);
         client.leave().await;
         let mut process = self.nodes[node].process.take().expect("it runs");
-        let ended = tokio::time::timeout(PATIENCE * 2, process.child.wait()).await;
+        let ended = tokio::time::timeout(PATIENCE, process.child.wait()).await;
         assert!(ended.expect("it leaves").unwrap().success());
         self.directory.lock().remove(&node);
     }
@@ -273,18 +271,3 @@ impl Cluster {
         child
     }
 }
-
-/// Returns a free port below those that the system assigns to outgoing connections. One of these
-/// could otherwise take it while the node is down.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = PORTS + (std::process::id() % 100) as u16 * 100;
-    loop {
-        let port = first + NEXT.fetch_add(1, Ordering::Relaxed) % 5_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
-const PORTS: u16 = 15_000;

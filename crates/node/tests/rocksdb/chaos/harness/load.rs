@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use dynamokv::rpc::pb::{GetRequest, PutRequest, Value};
@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use super::history::{History, Outcome, WriteId, body, writer_of};
-use dynamokv_testkit::Client;
 use dynamokv_testkit::seeded_rng::SeededRng;
+use dynamokv_testkit::{Client, await_count};
 
 /// The addresses of the nodes that clients know, including dead ones.
 pub type Directory = Arc<parking_lot::Mutex<BTreeMap<usize, Client>>>;
@@ -42,6 +42,7 @@ pub struct Counts {
 
 pub struct Load {
     stop: Arc<AtomicBool>,
+    acknowledged: Arc<AtomicUsize>,
     clients: JoinSet<Counts>,
     history: Arc<Mutex<History>>,
 }
@@ -50,12 +51,14 @@ impl Load {
     pub fn start(directory: &Directory, rng: &mut SeededRng) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let history = Arc::new(Mutex::new(History::default()));
+        let acknowledged = Arc::default();
         let mut clients = JoinSet::new();
         for name in 0..CLIENTS {
             let user = User {
                 name,
                 directory: Arc::clone(directory),
                 history: Arc::clone(&history),
+                acknowledged: Arc::clone(&acknowledged),
                 rng: rng.fork(),
                 known: BTreeMap::new(),
                 avoided: BTreeMap::new(),
@@ -66,9 +69,15 @@ impl Load {
         }
         Self {
             stop,
+            acknowledged,
             clients,
             history,
         }
+    }
+
+    /// Waits until so many writes are acknowledged.
+    pub async fn await_writes(&self, writes: usize) {
+        await_count("acknowledged writes", &self.acknowledged, writes).await;
     }
 
     /// Stops the load, and returns when every client has its last answer.
@@ -76,12 +85,12 @@ impl Load {
         self.stop.store(true, Ordering::Relaxed);
         let mut sum = Counts::default();
         for counts in self.clients.join_all().await {
-            sum.acknowledged += counts.acknowledged;
             sum.refused += counts.refused;
             sum.unknown += counts.unknown;
             sum.reads += counts.reads;
             sum.failed_reads += counts.failed_reads;
         }
+        sum.acknowledged = self.acknowledged.load(Ordering::Relaxed);
         (std::mem::take(&mut *self.history.lock().await), sum)
     }
 }
@@ -97,6 +106,8 @@ struct User {
     name: u64,
     directory: Directory,
     history: Arc<Mutex<History>>,
+    /// Counts the writes of all clients.
+    acknowledged: Arc<AtomicUsize>,
     rng: SeededRng,
     known: BTreeMap<String, Known>,
     avoided: BTreeMap<usize, Instant>,
@@ -210,7 +221,7 @@ impl User {
             Err(_) => Outcome::Unknown,
         };
         match outcome {
-            Outcome::Acknowledged => self.counts.acknowledged += 1,
+            Outcome::Acknowledged => _ = self.acknowledged.fetch_add(1, Ordering::Relaxed),
             Outcome::Refused => self.counts.refused += 1,
             Outcome::Unknown => self.counts.unknown += 1,
         }

@@ -13,8 +13,8 @@ use super::load::{Counts, Load};
 use super::rest::{Agreed, rest};
 use dynamokv_testkit::seeded_rng::SeededRng;
 
-/// Longest time from the end of the fault until all replicas are equal and nothing is left over.
-const REST_MAX: Duration = Duration::from_secs(30);
+/// Writes that are acknowledged before the fault, at least.
+const WRITES_BEFORE: usize = 100;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -52,11 +52,17 @@ impl fmt::Display for Report {
 }
 
 /// Injects the fault and checks all promises. `lasts` is the duration of the fault, or that of the
-/// load before it if the fault takes the time that it needs.
+/// load before it if the fault takes the time that it needs. `rest_max` is the longest time from
+/// the end of the fault until all replicas are equal and nothing is left over.
 ///
 /// # Panics
 /// If a promise was broken.
-pub async fn run(accident: Accident, lasts: Duration, mut rng: SeededRng) -> Report {
+pub async fn run(
+    accident: Accident,
+    lasts: Duration,
+    rest_max: Duration,
+    mut rng: SeededRng,
+) -> Report {
     let mut options = OPTIONS.map(str::to_owned).to_vec();
     if rng.one_in(2) {
         options.push(FEW_HINTS.to_owned());
@@ -67,6 +73,7 @@ pub async fn run(accident: Accident, lasts: Duration, mut rng: SeededRng) -> Rep
     };
     let mut cluster = Cluster::start(accident.size(), setting).await;
     let load = Load::start(&cluster.directory(), &mut rng);
+    load.await_writes(WRITES_BEFORE).await;
     tokio::time::sleep(Duration::from_millis(500) + rng.moment(500)).await;
     if !accident.has_length() {
         tokio::time::sleep(lasts).await;
@@ -79,7 +86,7 @@ pub async fn run(accident: Accident, lasts: Duration, mut rng: SeededRng) -> Rep
     let (history, counts) = load.stop().await;
     cluster.settle().await;
     let keys: BTreeSet<String> = history.keys().keys().cloned().collect();
-    let agreed = rest(&cluster, &keys, ended + REST_MAX).await;
+    let agreed = rest(&cluster, &keys, ended + rest_max).await;
     let report = Report {
         accident,
         counts,
@@ -95,7 +102,6 @@ pub async fn run(accident: Accident, lasts: Duration, mut rng: SeededRng) -> Rep
             Vec::<String>::new()
         );
     }
-    assert!(counts.acknowledged > 100, "too little was done: {report}");
     report
 }
 
