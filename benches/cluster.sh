@@ -11,7 +11,7 @@
 #
 # Pure put, pure get, 50/50 and 95/5; 1, 16, 64 and 256 in flight; unary and pipelined; durability `sync` and `os`: three times, each
 # time on new nodes, interleaved. CPU time is the operating system's account of the nodes' processes. Writes the medians into
-# docs/benchmarks.md, beside what the machine gives without a store. Takes half an hour, and nothing else should run meanwhile.
+# benches/results.md, beside what the machine gives without a store. Takes half an hour, and nothing else should run meanwhile.
 #
 # With --nodes: clusters of so many nodes at equal load, so many requests a second; into the same page. With --instructions the nodes
 # run under callgrind, which counts theirs, at two rates: what a request adds. With --memory: what an idle node takes, and what a key
@@ -396,5 +396,5 @@ echo "$engine" >"$results/engine"
 if [ -n "$quick" ]; then
     python3 benches/cluster_table.py print "$what" "$results"
 else
-    python3 benches/cluster_table.py write "$what" "$results" docs/benchmarks.md
+    python3 benches/cluster_table.py write "$what" "$results" benches/results.md
 fi

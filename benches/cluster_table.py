@@ -197,7 +197,7 @@ def scale(folder):
         failed += sum(run["failed"] + run["unsent"] for run in runs)
         idle = json.loads((path.parent / f"idle-{nodes}-{repetition}.json").read_text())
         sizes.setdefault(nodes, []).append((runs, idle))
-    head = ["nodes", "", "requests a second", "CPU ms of all nodes an operation", "by that of the first row", "without idling", "by that of the first row", "% of a core a node", "of which idle"]
+    head = ["nodes", "", "requests a second", "CPU ms of all nodes an operation", "ratio to the first row", "without idling", "ratio to the first row", "% of a core a node", "of which idle"]
     rows, first = [], {}
     for nodes, repetitions in sorted(sizes.items()):
         for at, run in enumerate(repetitions[0][0]):
@@ -229,7 +229,7 @@ def instructions(folder):
         run = json.loads(path.read_text())["runs"][0]
         counted = int((path.parent / f"counted-{nodes}-{mix}-{rate}").read_text())
         counts.setdefault((mix, int(nodes)), {})[int(rate)] = (run["cpu"]["operations"], counted, run["failed"] + run["unsent"])
-    head = ["nodes", "", "requests a second", "instructions an operation", "by that of the first row"]
+    head = ["nodes", "", "requests a second", "instructions an operation", "ratio to the first row"]
     rows, first = [], {}
     for (mix, nodes), by_rate in sorted(counts.items(), key=lambda each: (list(MIXES).index(each[0][0]), each[0][1])):
         (few, few_cost, _), (many, many_cost, _) = (by_rate[rate] for rate in sorted(by_rate))
@@ -275,7 +275,7 @@ def tls(folder):
             paths = list(Path(folder).glob(f"tls-{secured}-{mix}-*.json"))
             medians.append(statistics.median(figure(json.loads(path.read_text())["runs"][0]) for path in paths))
         rows.append([name, *map(number, medians), quotient(medians[1], medians[0])])
-    return f"{made(len(paths))}\n\n{table(['', 'without TLS', 'with TLS', 'quotient'], rows)}\n"
+    return f"{made(len(paths))}\n\n{table(['', 'without TLS', 'with TLS', 'ratio'], rows)}\n"
 
 
 def linearizable(folder):
@@ -288,7 +288,7 @@ def linearizable(folder):
         lone = [(kind, "peer", workload, 1) for kind in KINDS]
         ordinary, ours = (results.latency(*key, action=action, quantile="p50") for key in lone)
         rows.append([f"median of a lone {workload}, ms", number(ours), number(ordinary), quotient(ours, ordinary), "", ""])
-    head = ["", "linearizable", "ordinary", "quotient", "etcd", "quotient"]
+    head = ["", "linearizable", "ordinary", "ratio", "etcd", "ratio"]
     return "\n\n".join([made(results.times), table(head, rows), *results.failed]) + "\n"
 
 
