@@ -1,40 +1,50 @@
 #![doc = include_str!("../README.md")]
 
-// In the order in which a reader needs them. Each folder opens with the page that explains it.
+// The modules by floor, from the lowest up; an empty line begins the next floor. A module imports
+// only from lower floors, which `tests/floors.rs` checks.
 
 mod config; // settings of a node
+mod metrics; // names of the metrics, and counters of requests
+mod problems; // what does not work, and items that are retried
+mod seed; // the seed of all randomness
+mod transport; // calls to other nodes, and the network below them
 
+mod clock; // the time of day, and whether the other members agree
 mod error; // why a node does not start, or stops
-
-mod node; // starts and stops a node; lists its background tasks
-
-mod membership; // the current view of the cluster; executes membership changes
-
-mod rebalance; // streams gained partitions in, cleans up lost ones
+mod keyspaces; // the settings of keyspaces
 
 mod hints; // hinted handoff: writes kept for unreachable replicas
+mod saved_state; // what a node knows of the cluster across restarts
+mod view; // the current view of the cluster
 
-mod anti_entropy; // compares replicas by hash trees, and repairs them
-
-mod expiry; // hides and deletes expired values
-
-mod keyspaces; // applies the settings of keyspaces to requests
+mod base; // what nearly every part above uses
 
 mod quotas; // limits the keys, bytes and requests of keyspaces
+mod recipients; // sends entries to the nodes that must have them
+
+mod cluster_settings; // features, keyspaces and tokens, which all nodes share
+mod hint_delivery; // sends hints to their targets
+mod observers; // passes changes of the store to hash trees and quotas
+
+mod anti_entropy; // compares replicas by hash trees, and repairs them
+mod expiry; // hides and deletes expired values
 
 mod registers; // linearizable keyspaces: a majority decides each key
-
 mod tombstone_gc; // deletes tombstones that every member has confirmed
 
+mod data_path; // the parts that reads and writes pass through
+mod rebalance; // streams gained partitions in, cleans up lost ones
 mod recovery; // stale data directories, lost writes, restored and removed nodes
 
-mod health; // what does not work, and whether the node is ready
+mod membership; // executes membership changes, creates and drops keyspaces
 
-mod transport; // calls to other nodes, and the network below them
+mod health; // finds problems, and tells whether the node is ready
 
 mod service; // answers clients, other nodes and operators
 
-mod metrics; // Prometheus metrics of all of the above
+mod scrape; // answers Prometheus and probes
+
+mod node; // assembles, starts and stops a node; lists its background tasks
 
 mod deprecated; // former names of public items
 

@@ -8,8 +8,9 @@ use dynamokv_coordinator::{Refusal, ReplicaError, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 
+use super::AntiEntropy;
 use super::join;
-use crate::node::core::NodeCore;
+use crate::base::Base;
 use crate::transport::Transport;
 
 /// Greatest size of a response, whatever the request asks for.
@@ -18,19 +19,19 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Answers a request under `view`. Only an owner that is not being refilled answers for a range:
 /// its copy would otherwise pass for a complete one.
 pub(crate) async fn answer<T: Transport>(
-    core: &NodeCore<T>,
+    part: &AntiEntropy<T>,
     view: &View,
     question: ExchangeRequest<Entry>,
 ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
     match question {
         ExchangeRequest::Overview { from, sum } => Ok(ExchangeResponse::Same(
-            sum_led_by(core, view, from) == Some(sum),
+            sum_led_by(part, view, from) == Some(sum),
         )),
         ExchangeRequest::Sums(parents) => {
-            let sums = core.trees.sums(&parents);
+            let sums = part.trees.sums(&parents);
             let sums = sums.map_err(|error| ReplicaError::Failed(error.to_string()))?;
             let known = parents.iter().zip(sums).map(|(parent, sums)| {
-                if check_may_answer(core, view, parent.prefix().range()).is_ok() {
+                if check_may_answer(part, view, parent.prefix().range()).is_ok() {
                     sums
                 } else {
                     Sums::NotReady
@@ -40,17 +41,17 @@ pub(crate) async fn answer<T: Transport>(
         }
         ExchangeRequest::List(listing) => {
             for range in listing.ranges().iter() {
-                check_may_answer(core, view, range)?;
+                check_may_answer(part, view, range)?;
             }
-            let mut difference = difference(core, &listing)?;
+            let mut difference = difference(part, &listing)?;
             if let Some(asker) = listing.asker() {
-                send_apart(core, &mut difference, asker)?;
+                send_apart(part, &mut difference, asker)?;
             }
             Ok(ExchangeResponse::Difference(difference))
         }
         ExchangeRequest::Push(entries) => {
-            if let Some(newest) = join(core, &entries).await? {
-                core.store.wait_durable(newest).await?;
+            if let Some(newest) = join(part, &entries).await? {
+                part.store.wait_durable(newest).await?;
             }
             Ok(ExchangeResponse::Taken)
         }
@@ -59,7 +60,7 @@ pub(crate) async fn answer<T: Transport>(
 
 /// Returns the hash of all partitions that both nodes own and whose exchange `from` leads; `None`
 /// if this node cannot tell.
-fn sum_led_by<T: Transport>(core: &NodeCore<T>, view: &View, from: NodeId) -> Option<u128> {
+fn sum_led_by<T: Transport>(part: &AntiEntropy<T>, view: &View, from: NodeId) -> Option<u128> {
     let ring = view.current.as_ref();
     let shared = |partition: &PartitionId| {
         ring.owns(view.me, *partition)
@@ -68,8 +69,8 @@ fn sum_led_by<T: Transport>(core: &NodeCore<T>, view: &View, from: NodeId) -> Op
     };
     ring.partition_ids().filter(shared).try_fold(0, |sum, id| {
         let range = ring.range_of(id);
-        check_may_answer(core, view, range).ok()?;
-        match core.trees.hash_of(Prefix::covering(range)?) {
+        check_may_answer(part, view, range).ok()?;
+        match part.trees.hash_of(Prefix::covering(range)?) {
             SubtreeHash::Sum(of) => Some(sum ^ of),
             SubtreeHash::TooFine | SubtreeHash::NotReady => None,
         }
@@ -79,7 +80,7 @@ fn sum_led_by<T: Transport>(core: &NodeCore<T>, view: &View, from: NodeId) -> Op
 /// Checks whether this node may answer for a range: it must own it and not be refilled. If several
 /// owners are being refilled they exchange what they have, and know that it is incomplete.
 pub(crate) fn check_may_answer<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     view: &View,
     range: TokenRange,
 ) -> Result<(), ReplicaError> {
@@ -93,7 +94,7 @@ pub(crate) fn check_may_answer<T: Transport>(
             return Err(Refusal::NotOwner.into());
         }
         let mut others = ring.owners_of(partition).iter();
-        let refills = |owner: &NodeId| *owner != view.me && core.cluster.is_recovering(*owner);
+        let refills = |owner: &NodeId| *owner != view.me && base.cluster.is_recovering(*owner);
         let recovered = view.check_recovered(partition);
         recovered.or_else(|error| others.any(refills).then_some(()).ok_or(error))?;
     }
@@ -101,7 +102,7 @@ pub(crate) fn check_may_answer<T: Transport>(
 }
 
 fn difference<T: Transport>(
-    core: &NodeCore<T>,
+    part: &AntiEntropy<T>,
     listing: &Listing,
 ) -> Result<Difference<Entry>, ReplicaError> {
     let capped = listing.bytes_max() > ANSWER_BYTES_MAX;
@@ -111,7 +112,7 @@ fn difference<T: Transport>(
             listing.bytes_max()
         )));
     }
-    let moment = core.store.snapshot();
+    let moment = part.store.snapshot();
     let mut matching = ListingDiff::new(listing);
     let (mut full, mut has_items) = (false, false);
     for range in listing.ranges().iter() {
@@ -137,7 +138,7 @@ fn difference<T: Transport>(
         // The hash of a leaf differs although no key does: it does not match the disk, or the
         // difference has been repaired meanwhile.
         let ranges = listing.ranges().iter();
-        ranges.for_each(|range| core.trees.mark_suspect(range));
+        ranges.for_each(|range| part.trees.mark_suspect(range));
     }
     Ok(difference)
 }
@@ -145,12 +146,12 @@ fn difference<T: Transport>(
 /// Removes entries that are too large for a response. They are delivered to the asking node as
 /// hints.
 fn send_apart<T: Transport>(
-    core: &NodeCore<T>,
+    part: &AntiEntropy<T>,
     difference: &mut Difference<Entry>,
     asker: NodeId,
 ) -> Result<(), ReplicaError> {
     for large in difference.entries.extract_if(.., |entry| entry.is_large()) {
-        core.hints.hold(&large.key, asker)?;
+        part.hints.hold(&large.key, asker)?;
         difference.apart.push(large.key.token());
     }
     Ok(())

@@ -32,7 +32,7 @@ impl<T: Transport> Peer<'_, T> {
         item: &ObjectKey,
         range: ItemRange,
     ) -> Result<(TransferCounts, Option<WriteSeq>, Option<ItemRange>), crate::Error> {
-        let core = self.core;
+        let part = self.part;
         let (own, rest) = self.own_items(item, &range)?;
         let scan = ItemScan {
             key: item.clone(),
@@ -48,11 +48,11 @@ impl<T: Transport> Peer<'_, T> {
         };
         self.check_fence()?;
         let fence = self.view.fence;
-        let theirs = core
+        let theirs = part
             .transport
             .fetch_items(self.id, fence, &scan, ANSWER_TIMEOUT);
         let theirs = theirs.await;
-        core.coordinator.report(self.id, &theirs);
+        part.coordinator.report(self.id, &theirs);
         let theirs = theirs?;
         let rest = match theirs.items.last() {
             Some(last) if theirs.more => Some(range.behind(&last.sort)),
@@ -80,8 +80,8 @@ impl<T: Transport> Peer<'_, T> {
             pulled.push(Entry { key, state });
         }
         pulled.iter().for_each(|entry| moved.pulled(entry.bytes()));
-        let newest = join(core, &pulled).await?;
-        if core.cluster.view().takes_writes(self.id, item.token()) {
+        let newest = join(part, &pulled).await?;
+        if part.cluster.view().takes_writes(self.id, item.token()) {
             let entries = missing_there.into_values().map(|record| Entry {
                 key: record.key,
                 state: record.state,
@@ -105,7 +105,7 @@ impl<T: Transport> Peer<'_, T> {
         range: &ItemRange,
     ) -> Result<(BTreeMap<Bytes, ScannedRecord>, Option<ItemRange>), crate::Error> {
         let (mut found, mut bytes, mut rest) = (BTreeMap::new(), 0, None);
-        let snapshot = self.core.store.snapshot();
+        let snapshot = self.part.store.snapshot();
         snapshot.walk_items(item, range, |record| {
             let Some(sort) = record.key.sort().cloned() else {
                 return ControlFlow::Continue(());
@@ -134,7 +134,7 @@ impl<T: Transport> Peer<'_, T> {
             known: None,
         };
         match self
-            .core
+            .part
             .transport
             .read(self.id, request, ANSWER_TIMEOUT)
             .await?

@@ -4,7 +4,7 @@
 //! Once an interval, [`run`] compares this node with every live peer ([`peer`]); of two owners, one
 //! leads the exchange. Partitions that differ are repaired in both directions ([`repair`]), and the
 //! other side answers ([`answer`](mod@answer)). [`hash_trees`] keeps the trees in step with the
-//! store.
+//! store. A node that may lack writes counts in reads again after its [`refill`].
 //!
 //! Rule: nothing is deleted here. States are merged, and a tombstone covers what it has deleted.
 //!
@@ -15,13 +15,14 @@ mod comparison_stats;
 pub(crate) mod hash_trees;
 mod items;
 mod peer;
+mod refill;
 mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_antientropy::leads;
+use dynamokv_antientropy::{HashTrees, leads};
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::{Backoff, Entry, RateLimiter};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -31,15 +32,27 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::health::problems::Kind;
-use crate::health::retries::Retries;
-use crate::node::core::NodeCore;
-use crate::recovery::refill::RefillProgress;
+use self::refill::RefillProgress;
+use crate::base::{Base, deref_to_base};
+use crate::hints::Hints;
+use crate::problems::Kind;
+use crate::problems::retries::Retries;
 use crate::transport::Transport;
 
 pub(crate) use answer::{answer, check_may_answer};
 pub(crate) use comparison_stats::ComparisonStats;
 use comparison_stats::PairStats;
+
+/// What the exchanges of a node use, and their results.
+pub(crate) struct AntiEntropy<T> {
+    pub(crate) base: Arc<Base<T>>,
+    /// Hash trees over all keys of the store.
+    pub(crate) trees: Arc<HashTrees>,
+    /// Carry the objects that are too large for a response.
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) comparisons: ComparisonStats,
+}
+deref_to_base!(AntiEntropy);
 
 /// A partition, and another owner of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,13 +63,13 @@ pub(crate) struct Pair {
 
 /// Returns the pairs of replicas that this node compares, with the last result of each. O(partitions
 /// x N).
-pub(crate) fn led_pairs<T: Transport>(core: &NodeCore<T>) -> BTreeMap<Pair, PairStats> {
-    let view = core.cluster.view();
+pub(crate) fn led_pairs<T: Transport>(part: &AntiEntropy<T>) -> BTreeMap<Pair, PairStats> {
+    let view = part.cluster.view();
     let ring = view.current.as_ref();
-    let owned = ring.partition_ids().filter(|id| ring.owns(core.me, *id));
-    core.comparisons.of(owned.flat_map(|partition| {
+    let owned = ring.partition_ids().filter(|id| ring.owns(part.me, *id));
+    part.comparisons.of(owned.flat_map(|partition| {
         let others = ring.owners_of(partition).iter().copied();
-        let led = others.filter(move |peer| *peer != core.me && leads(core.me, *peer, partition));
+        let led = others.filter(move |peer| *peer != part.me && leads(part.me, *peer, partition));
         led.map(move |peer| Pair { partition, peer })
     }))
 }
@@ -77,18 +90,18 @@ const PAUSES: Backoff = Backoff {
 
 /// Compares this node once an interval with every live owner of its partitions, for as long as the
 /// node runs. A peer with many differences does not delay the others.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+pub(crate) async fn run<T: Transport>(part: Arc<AntiEntropy<T>>) {
     let of = (Kind::Exchange, "exchange with");
     let rounds = Arc::new(SharedState {
-        pace: Mutex::new(RateLimiter::new(core.config.exchange_bytes_per_second)),
+        pace: Mutex::new(RateLimiter::new(part.config.exchange_bytes_per_second)),
         refill: Mutex::default(),
-        retries: Mutex::new(Retries::new(of, PAUSES, &core.problems)),
+        retries: Mutex::new(Retries::new(of, PAUSES, &part.problems)),
     });
     // Separate tasks, so that data from several peers is merged on all threads of the runtime.
     let mut under_way = JoinSet::new();
     let (mut busy, mut known) = (BTreeSet::new(), BTreeSet::new());
     loop {
-        let next = Instant::now() + core.config.exchange_interval();
+        let next = Instant::now() + part.config.exchange_interval();
         loop {
             tokio::select! {
                 biased;
@@ -105,26 +118,26 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
                 () = tokio::time::sleep_until(next) => break,
             }
         }
-        let peers = peers(&core.cluster.view());
+        let peers = peers(&part.cluster.view());
         for gone in known.difference(&peers) {
             rounds.retries.lock().forget(gone);
         }
         for peer in &peers {
             if busy.insert(*peer) {
-                under_way.spawn(compare(Arc::clone(&core), *peer, Arc::clone(&rounds)));
+                under_way.spawn(compare(Arc::clone(&part), *peer, Arc::clone(&rounds)));
             }
         }
         known = peers;
-        rounds.refill.lock().review(&core);
+        rounds.refill.lock().review(&part);
     }
 }
 
 async fn compare<T: Transport>(
-    core: Arc<NodeCore<T>>,
+    part: Arc<AntiEntropy<T>>,
     peer: NodeId,
     rounds: Arc<SharedState>,
 ) -> NodeId {
-    let compared = peer::compare(&core, peer, &rounds).await;
+    let compared = peer::compare(&part, peer, &rounds).await;
     peer::note_outcome(peer, compared, &rounds);
     peer
 }
@@ -138,18 +151,18 @@ fn peers(view: &View) -> BTreeSet<NodeId> {
 /// Merges the entries that this node takes writes for. The next stage of a membership change waits
 /// meanwhile.
 async fn join<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     entries: &[Entry],
 ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
-    let (_guard, view) = core.coordinator.begin();
-    let taken = |entry: &&Entry| view.takes_writes(core.me, entry.key.token());
+    let (_guard, view) = base.coordinator.begin();
+    let taken = |entry: &&Entry| view.takes_writes(base.me, entry.key.token());
     if planted::is(Bug::ExchangeOverwrites) {
         for entry in entries.iter().filter(taken) {
-            core.store
+            base.store
                 .update_locked(&entry.key, |_, update| update.drop_record())?;
         }
     }
-    core.join_all(entries.iter().filter(taken)).await
+    base.join_all(entries.iter().filter(taken)).await
 }
 
 #[cfg(test)]
@@ -157,7 +170,7 @@ mod tests {
     use dynamokv_ring::{Token, WriteRings};
 
     use super::*;
-    use crate::hints::delivery::tests::view;
+    use crate::recipients::tests::view;
 
     #[test]
     fn only_nodes_that_take_writes_merge_the_data_of_an_exchange() {

@@ -14,10 +14,10 @@ use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
+use super::AntiEntropy;
 use super::{Pair, SharedState, repair};
-use crate::health::bisection::{Bisection, Blame};
-use crate::health::retries::PartitionName;
-use crate::node::core::NodeCore;
+use crate::problems::bisection::{Bisection, Blame};
+use crate::problems::retries::PartitionName;
 use crate::transport::Transport;
 
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const ALL: &str = "all partitions";
 
 /// A peer, under one view of the cluster.
 pub(super) struct Peer<'a, T> {
-    pub(super) core: &'a NodeCore<T>,
+    pub(super) part: &'a AntiEntropy<T>,
     pub(super) id: NodeId,
     /// The view when the comparison began.
     pub(super) view: &'a View,
@@ -48,17 +48,17 @@ impl<T: Transport> Peer<'_, T> {
         question: &ExchangeRequest<Entry>,
     ) -> Result<ExchangeResponse<Entry>, crate::Error> {
         self.check_fence()?;
-        let transport = &self.core.transport;
+        let transport = &self.part.transport;
         let answer = transport
             .exchange_trees(self.id, self.view.fence, question, ANSWER_TIMEOUT)
             .await;
-        self.core.coordinator.report(self.id, &answer);
+        self.part.coordinator.report(self.id, &answer);
         Ok(answer?)
     }
 
     /// Fails if the cluster has changed since the comparison began.
     pub(super) fn check_fence(&self) -> Result<(), crate::Error> {
-        if self.core.cluster.fence() == self.view.fence {
+        if self.part.cluster.fence() == self.view.fence {
             Ok(())
         } else {
             Err(crate::Error::ExchangeOver { peer: self.id })
@@ -75,7 +75,7 @@ impl<T: Transport> Peer<'_, T> {
             let asked = some.iter().map(|(_, prefix)| Parent::itself(*prefix));
             let (asked, sums) = self.sums(asked.collect()).await?;
             // Compared at once: the longer this takes, the more writes make a difference.
-            all.extend(verdicts(&self.core.trees, &asked, &sums)?);
+            all.extend(verdicts(&self.part.trees, &asked, &sums)?);
         }
         Ok(all)
     }
@@ -100,13 +100,13 @@ pub(super) fn unexpected_response() -> crate::Error {
 }
 
 pub(super) async fn compare<T: Transport>(
-    core: &NodeCore<T>,
+    part: &AntiEntropy<T>,
     id: NodeId,
     rounds: &SharedState,
 ) -> Result<(), crate::Error> {
-    let view = core.cluster.view();
+    let view = part.cluster.view();
     let peer = Peer {
-        core,
+        part,
         id,
         view: &view,
     };
@@ -117,7 +117,7 @@ pub(super) async fn compare<T: Transport>(
                 partition: *partition,
                 peer: id,
             };
-            core.comparisons.same(pair, now);
+            part.comparisons.same(pair, now);
         }
         // Repairs that have failed here may have been made by other nodes.
         let mut retries = rounds.retries.lock();
@@ -126,14 +126,14 @@ pub(super) async fn compare<T: Transport>(
         }
         drop(retries);
         let mut refill = rounds.refill.lock();
-        refill.compared(core, id, partitions, &view);
+        refill.compared(part, id, partitions, &view);
     };
     let shared = Shared::of(&view, id);
     if shared.forgotten.is_empty()
-        && let Some(sum) = shared.led_sum(core)
+        && let Some(sum) = shared.led_sum(part)
         && !shared.led.is_empty()
     {
-        let overview = ExchangeRequest::Overview { from: core.me, sum };
+        let overview = ExchangeRequest::Overview { from: part.me, sum };
         match peer.ask(&overview).await? {
             ExchangeResponse::Same(true) => {
                 let all: Vec<PartitionId> = shared.led.iter().map(|(id, _)| *id).collect();
@@ -170,7 +170,7 @@ async fn repair_all<T: Transport>(
             partition: *partition,
             peer: peer.id,
         };
-        peer.core.comparisons.differs(pair, now);
+        peer.part.comparisons.differs(pair, now);
     }
     differing.retain(|(partition, _)| {
         rounds
@@ -299,10 +299,10 @@ impl Shared {
     }
 
     /// Returns the hash of all led partitions; `None` while a hash tree is being rebuilt.
-    fn led_sum<T>(&self, core: &NodeCore<T>) -> Option<u128> {
+    fn led_sum<T>(&self, part: &AntiEntropy<T>) -> Option<u128> {
         self.led
             .iter()
-            .try_fold(0, |sum, (_, prefix)| match core.trees.hash_of(*prefix) {
+            .try_fold(0, |sum, (_, prefix)| match part.trees.hash_of(*prefix) {
                 SubtreeHash::Sum(of) => Some(sum ^ of),
                 SubtreeHash::TooFine | SubtreeHash::NotReady => None,
             })

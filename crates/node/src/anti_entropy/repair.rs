@@ -14,10 +14,10 @@ use dynamokv_ring::{PartitionId, Token, TokenRange};
 use dynamokv_storage::{ItemRange, ObjectKey, ObjectStore, StateHash, WriteSeq};
 use tokio::time::Instant;
 
+use super::AntiEntropy;
 use super::comparison_stats::TransferCounts;
 use super::peer::{Peer, unexpected_response};
 use super::{Pair, SharedState, join};
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Size of a page of objects, in either direction.
@@ -33,17 +33,17 @@ pub(super) async fn repair_partitions<T: Transport>(
     partitions: &[(PartitionId, Prefix)],
     rounds: &SharedState,
 ) -> Result<(), crate::Error> {
-    let core = peer.core;
+    let part = peer.part;
     // Another peer may have sent the missing data since the round began.
     let verdicts = peer.verdicts(partitions).await?;
     let differing = partitions.iter().zip(verdicts);
     let differing = differing.filter(|(_, verdict)| *verdict == Verdict::Differs);
     let partitions: Vec<(PartitionId, Prefix)> = differing.map(|(place, _)| *place).collect();
     let prefixes = partitions.iter().map(|(_, prefix)| *prefix);
-    let mut descent = TreeDiff::new(&core.trees, prefixes);
-    while let Some(asked) = descent.ask(&core.trees) {
+    let mut descent = TreeDiff::new(&part.trees, prefixes);
+    while let Some(asked) = descent.ask(&part.trees) {
         let (asked, sums) = peer.sums(asked).await?;
-        descent.answered(&core.trees, &asked, &sums)?;
+        descent.answered(&part.trees, &asked, &sums)?;
     }
     let unknown = descent.has_unknown();
     let mut left = descent.into_ranges();
@@ -52,8 +52,8 @@ pub(super) async fn repair_partitions<T: Transport>(
     let mut apart = BTreeSet::new();
     while !left.is_empty() {
         wait_for_rate_limit(rounds).await;
-        let (listing, end, mut items) = list(&core.store, &left)?;
-        let question = ExchangeRequest::List(listing.asked_by(Some(core.me)));
+        let (listing, end, mut items) = list(&part.store, &left)?;
+        let question = ExchangeRequest::List(listing.asked_by(Some(part.me)));
         let ExchangeResponse::Difference(difference) = peer.ask(&question).await? else {
             return Err(unexpected_response());
         };
@@ -70,7 +70,7 @@ pub(super) async fn repair_partitions<T: Transport>(
             newest = newest.max(joined);
             rounds.pace.lock().correct(PAGE_BYTES as u64, moved.bytes());
             mended |= !moved.is_nothing();
-            core.comparisons.moved(peer.id, moved);
+            part.comparisons.moved(peer.id, moved);
         };
         let (moved, joined) = apply_difference(peer, difference).await?;
         note(moved, joined);
@@ -90,14 +90,14 @@ pub(super) async fn repair_partitions<T: Transport>(
     }
     // One wait for all pages is enough: no node relies on them before they are compared again.
     if let Some(newest) = newest {
-        core.store.wait_durable(newest).await?;
+        part.store.wait_durable(newest).await?;
     }
     if !mended && !unknown && apart.is_empty() {
         // The hash of a leaf differs although no key does: it does not match the disk, or the
         // difference has been repaired meanwhile.
         differing
             .iter()
-            .for_each(|range| core.trees.mark_suspect(range));
+            .for_each(|range| part.trees.mark_suspect(range));
     }
     if unknown {
         return Ok(());
@@ -114,10 +114,10 @@ pub(super) async fn repair_partitions<T: Transport>(
             partition: *partition,
             peer: peer.id,
         };
-        core.comparisons.compared(pair, Instant::now());
+        part.comparisons.compared(pair, Instant::now());
     }
     let mut refill = rounds.refill.lock();
-    refill.compared(core, peer.id, &whole, peer.view);
+    refill.compared(part, peer.id, &whole, peer.view);
     Ok(())
 }
 
@@ -186,12 +186,12 @@ async fn apply_difference<T: Transport>(
     let Difference {
         entries, wanted, ..
     } = difference;
-    let core = peer.core;
+    let part = peer.part;
     let mut moved = TransferCounts::default();
     for entry in &entries {
         moved.pulled(entry.bytes());
     }
-    let newest = join(core, &entries).await?;
+    let newest = join(part, &entries).await?;
     let known = entries
         .iter()
         .map(|entry| StateHash::of(&entry.key, &entry.state))
@@ -199,7 +199,7 @@ async fn apply_difference<T: Transport>(
     drop(entries);
     let mut wanted = wanted.into_iter();
     loop {
-        let (page, more) = missing_at_peer(core, peer, &mut wanted, &known)?;
+        let (page, more) = missing_at_peer(part, peer, &mut wanted, &known)?;
         for entry in &page {
             moved.pushed(entry.bytes());
         }
@@ -226,13 +226,13 @@ pub(super) fn messages(page: Vec<Entry>) -> Vec<Vec<Entry>> {
 /// Returns a page of what the peer lacks, without what it has itself sent, and whether there may be
 /// more.
 fn missing_at_peer<T: Transport>(
-    core: &NodeCore<T>,
+    part: &AntiEntropy<T>,
     peer: &Peer<'_, T>,
     wanted: &mut impl Iterator<Item = Token>,
     known: &BTreeSet<StateHash>,
 ) -> Result<(Vec<Entry>, bool), crate::Error> {
-    let view = core.cluster.view();
-    let moment = core.store.snapshot();
+    let view = part.cluster.view();
+    let moment = part.store.snapshot();
     let (mut page, mut bytes) = (Vec::new(), 0);
     for token in wanted {
         if !view.takes_writes(peer.id, token) {

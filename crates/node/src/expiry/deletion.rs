@@ -4,7 +4,7 @@
 //! stays, and the tombstone prevents that a replica which was away brings them back. If it does not,
 //! the next one does so a minute later.
 
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use dynamokv_vclock::CausalContext;
 use futures_util::stream::{self, StreamExt};
 
 use super::SKEW;
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::keyspaces::Keyspaces;
 use crate::transport::Transport;
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -28,11 +29,11 @@ const AT_ONCE: usize = 32;
 const TURN_MS: u64 = 60_000;
 
 /// Deletes expired values for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+pub(crate) async fn run<T: Transport>(base: &Base<T>, keyspaces: &Keyspaces, expired: &AtomicU64) {
     let mut after = None;
     loop {
-        let (deleted, next) = step(&core, after.as_ref()).await;
-        core.expired.fetch_add(deleted as u64, Relaxed);
+        let (deleted, next) = step(base, keyspaces, after.as_ref()).await;
+        expired.fetch_add(deleted as u64, Relaxed);
         after = next;
         // Objects that are not for this node must not keep it busy.
         if deleted == 0 || after.is_none() {
@@ -42,16 +43,20 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
 }
 
 /// Returns how many objects had expired values that this node deleted, and where to continue.
-async fn step<T: Transport>(core: &NodeCore<T>, after: Option<&Cursor>) -> (usize, Option<Cursor>) {
-    let Some(now_ms) = core.clock.confirmed_within(SKEW) else {
+async fn step<T: Transport>(
+    base: &Base<T>,
+    keyspaces: &Keyspaces,
+    after: Option<&Cursor>,
+) -> (usize, Option<Cursor>) {
+    let Some(now_ms) = base.clock.confirmed_within(SKEW) else {
         return (0, None);
     };
-    let view = core.cluster.view();
+    let view = base.cluster.view();
     // Entries of keys that this node does not own may be left from a time when it did.
     let is_wanted = |token, expired_ms| {
         is_turn(&view, token, now_ms - expired_ms) || !view.stores(view.me, token)
     };
-    let found = core.store.expired(now_ms, after, PAGE_ITEMS, is_wanted);
+    let found = base.store.expired(now_ms, after, PAGE_ITEMS, is_wanted);
     let (found, next) = match found {
         Ok(found) => found,
         Err(error) => {
@@ -62,7 +67,7 @@ async fn step<T: Transport>(core: &NodeCore<T>, after: Option<&Cursor>) -> (usiz
     let due = found
         .into_iter()
         .filter(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
-    let deletes = due.map(|expired| delete(core, expired.key, now_ms));
+    let deletes = due.map(|expired| delete(base, keyspaces, expired.key, now_ms));
     let deleted = stream::iter(deletes).buffer_unordered(AT_ONCE);
     let deleted = deleted.filter(|deleted| std::future::ready(*deleted));
     (deleted.count().await, next)
@@ -76,11 +81,16 @@ fn is_turn(view: &View, token: Token, overdue_ms: u64) -> bool {
     turn.is_some_and(|turn| overdue_ms / TURN_MS >= turn as u64)
 }
 
-async fn delete<T: Transport>(core: &NodeCore<T>, key: ObjectKey, now_ms: u64) -> bool {
-    let Ok(Some(state)) = core.store.get(&key) else {
+async fn delete<T: Transport>(
+    base: &Base<T>,
+    keyspaces: &Keyspaces,
+    key: ObjectKey,
+    now_ms: u64,
+) -> bool {
+    let Ok(Some(state)) = base.store.get(&key) else {
         return false;
     };
-    let keyspace = core.features.keyspaces.get(key.keyspace());
+    let keyspace = keyspaces.get(key.keyspace());
     let request = PutRequest {
         value: None,
         content_type: None,
@@ -93,7 +103,7 @@ async fn delete<T: Transport>(core: &NodeCore<T>, key: ObjectKey, now_ms: u64) -
     if request.context.is_empty() {
         return false;
     }
-    let deleted = core.coordinator.put(request).await;
+    let deleted = base.coordinator.put(request).await;
     deleted
         .inspect_err(|error| tracing::debug!(%error, "expired value not deleted"))
         .is_ok()

@@ -11,11 +11,10 @@ use std::time::Duration;
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_gossip::Feature;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{State, hide_expired, next_expiry};
+use dynamokv_storage::{ObjectStore, State, hide_expired, next_expiry};
 
-use crate::health::clock_skew;
-use crate::node::core::NodeCore;
-use crate::transport::Transport;
+use crate::clock::{Clock, disagreement};
+use crate::cluster_settings::Features;
 
 /// Greatest difference between clocks that agree, and the time by which values are hidden early. No
 /// reader gets a value after it has expired, whichever node answers.
@@ -26,14 +25,15 @@ const EARLY_MS: u64 = SKEW.as_millis() as u64;
 ///
 /// # Errors
 /// [`Error::ExpiryOff`] or [`Error::ClockDiffers`]; nothing was done.
-pub(crate) fn admit<T: Transport>(
-    core: &NodeCore<T>,
+pub(crate) fn admit(
+    clock: &Clock,
+    features: &Features,
     request: &mut PutRequest,
 ) -> Result<(), Error> {
-    if has_ttl(request) && !core.features.is_on(Feature::Expiry) {
+    if has_ttl(request) && !features.is_on(Feature::Expiry) {
         return Err(Error::ExpiryOff);
     }
-    check_clock(core, request)
+    check_clock(clock, request)
 }
 
 /// Checks whether this node can tell when a value will expire. The reply to the write has the key's
@@ -41,14 +41,11 @@ pub(crate) fn admit<T: Transport>(
 ///
 /// # Errors
 /// [`Error::ClockDiffers`] if the write has a ttl; nothing was done.
-pub(crate) fn check_clock<T: Transport>(
-    core: &NodeCore<T>,
-    request: &mut PutRequest,
-) -> Result<(), Error> {
+pub(crate) fn check_clock(clock: &Clock, request: &mut PutRequest) -> Result<(), Error> {
     if !has_ttl(request) && !request.return_values {
         return Ok(());
     }
-    let can_tell = now_ms(core).map(|_| ());
+    let can_tell = now_ms(clock).map(|_| ());
     request.return_values &= can_tell.is_ok();
     if has_ttl(request) { can_tell } else { Ok(()) }
 }
@@ -61,38 +58,38 @@ fn has_ttl(request: &PutRequest) -> bool {
 ///
 /// # Errors
 /// [`Error::ClockDiffers`] if this node cannot tell which values have expired.
-pub(crate) fn visible<T: Transport>(core: &NodeCore<T>, state: State) -> Result<State, Error> {
+pub(crate) fn visible(clock: &Clock, state: State) -> Result<State, Error> {
     if next_expiry(&state).is_none() || planted::is(Bug::ExpiredShown) {
         return Ok(state);
     }
-    Ok(hide_expired(state, hidden_until_ms(core)?))
+    Ok(hide_expired(state, hidden_until_ms(clock)?))
 }
 
 /// Returns the latest time of expiry whose values are hidden now.
 ///
 /// # Errors
 /// [`Error::ClockDiffers`] if this node cannot tell.
-pub(crate) fn hidden_until_ms<T: Transport>(core: &NodeCore<T>) -> Result<u64, Error> {
-    Ok(now_ms(core)?.saturating_add(EARLY_MS))
+pub(crate) fn hidden_until_ms(clock: &Clock) -> Result<u64, Error> {
+    Ok(now_ms(clock)?.saturating_add(EARLY_MS))
 }
 
 /// As [`visible`], after a write that was [admitted](admit).
-pub(crate) fn visible_after_write<T: Transport>(core: &NodeCore<T>, state: State) -> State {
-    hide_expired(state, core.clock.now_ms().saturating_add(EARLY_MS))
+pub(crate) fn visible_after_write(clock: &Clock, state: State) -> State {
+    hide_expired(state, clock.now_ms().saturating_add(EARLY_MS))
 }
 
 /// Returns why this node refuses requests for values that expire; `None` if it accepts them, or has
 /// never had such values.
-pub(crate) fn why_refused<T: Transport>(core: &NodeCore<T>) -> Option<String> {
-    if !core.store.has_expiring_values() || now_ms(core).is_ok() {
+pub(crate) fn why_refused(clock: &Clock, store: &ObjectStore) -> Option<String> {
+    if !store.has_expiring_values() || now_ms(clock).is_ok() {
         return None;
     }
-    let check = core.clock.check_within(SKEW);
+    let check = clock.check_within(SKEW);
     let unknown = || "no other member's clock is known".to_owned();
-    Some(clock_skew::disagreement(&check).unwrap_or_else(unknown))
+    Some(disagreement(&check).unwrap_or_else(unknown))
 }
 
-fn now_ms<T: Transport>(core: &NodeCore<T>) -> Result<u64, Error> {
-    let confirmed = core.clock.confirmed_within(SKEW);
+fn now_ms(clock: &Clock) -> Result<u64, Error> {
+    let confirmed = clock.confirmed_within(SKEW);
     confirmed.ok_or(Error::ClockDiffers)
 }

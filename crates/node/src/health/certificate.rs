@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::node::core::NodeCore;
+use super::HealthChecks;
 use crate::transport::Transport;
 
 /// The certificate that new connections use.
@@ -13,8 +13,8 @@ pub(crate) struct InUse {
 }
 
 /// Returns the certificate in use; `None` without TLS.
-pub(crate) fn in_use<T>(core: &NodeCore<T>) -> Option<InUse> {
-    let credentials = core.guard.get()?.credentials.as_ref()?;
+pub(crate) fn in_use<T>(health: &HealthChecks<T>) -> Option<InUse> {
+    let credentials = health.guard.get()?.credentials.as_ref()?;
     let identity = credentials.identity();
     Some(InUse {
         identity: identity.map_or_else(String::new, |identity| identity.to_string()),
@@ -23,8 +23,8 @@ pub(crate) fn in_use<T>(core: &NodeCore<T>) -> Option<InUse> {
 }
 
 /// Returns what an operator must do about the certificate.
-pub(super) fn problem<T>(core: &NodeCore<T>) -> Option<String> {
-    let credentials = core.guard.get()?.credentials.as_ref()?;
+pub(super) fn problem<T>(health: &HealthChecks<T>) -> Option<String> {
+    let credentials = health.guard.get()?.credentials.as_ref()?;
     if let Some(reason) = credentials.refused() {
         return Some(format!("the new one is not used: {reason}"));
     }
@@ -37,9 +37,9 @@ pub(super) fn problem<T>(core: &NodeCore<T>) -> Option<String> {
 }
 
 /// Returns the ports that other machines reach, and that do not ask who calls.
-pub(super) fn open_ports<T: Transport>(core: &NodeCore<T>) -> Vec<(&'static str, String)> {
-    let config = &core.config;
-    let Some(guard) = core.guard.get().filter(|_| !config.insecure) else {
+pub(super) fn open_ports<T: Transport>(health: &HealthChecks<T>) -> Vec<(&'static str, String)> {
+    let config = &health.config;
+    let Some(guard) = health.guard.get().filter(|_| !config.insecure) else {
         return Vec::new();
     };
     let ports = [

@@ -5,19 +5,18 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
-use crate::health::problems::Kind;
-use crate::node::core::NodeCore;
+use crate::problems::{Kind, Problems};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// `EMFILE` on Linux: the process has no file descriptor left.
 const NONE_LEFT: i32 = 24;
 
 /// Checks for as long as the node runs.
-pub(crate) async fn watch<T>(core: &NodeCore<T>) {
+pub(crate) async fn watch(problems: &Problems) {
     loop {
         let shortage = shortage(open(), fs::read_to_string("/proc/self/limits"));
         let shortage = shortage.map(|shortage| ("", shortage));
-        core.problems.replace(Kind::OpenFiles, shortage);
+        problems.replace(Kind::OpenFiles, shortage);
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

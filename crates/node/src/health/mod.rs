@@ -1,20 +1,16 @@
 //! Health of this node: what does not work, and whether it serves reads and writes.
 //!
 //! [`run`] checks once a second, and each request for the status checks as well. Whatever fails is
-//! entered into the [`Problems`](crate::health::problems::Problems) of the node, by the checks here
+//! entered into the [`Problems`](crate::problems::Problems) of the node, by the checks here
 //! and by the background tasks. Log, gossip, `/readyz`, the status and the metrics report them from
-//! there. Items that fail again and again are in [`retries`].
+//! there. Items that fail again and again are in [`retries`](crate::problems::retries).
 
-pub(crate) mod bisection;
 pub(crate) mod certificate;
-pub(crate) mod clock_skew;
 pub(crate) mod file_descriptors;
-pub(crate) mod problems;
-pub(crate) mod retries;
 pub(crate) mod store_probe;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, View};
@@ -22,15 +18,22 @@ use dynamokv_gossip::{
     ChangeProgress, Contact, Gossip, MembershipRequest, NodeState, PendingRequest, WaitReason,
 };
 use dynamokv_ring::NodeId;
+use dynamokv_security::Guard;
 use dynamokv_storage::Error;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::health::problems::{Effect, Kind, Problem};
-use crate::node::core::NodeCore;
-use crate::registers::catch_up;
+use self::store_probe::StoreProbe;
+use crate::base::{Base, deref_to_base};
+use crate::cluster_settings::Features;
+use crate::hints::Hints;
+use crate::membership::bootstrap::Bootstrap;
+use crate::problems::{Effect, Kind, Problem};
+use crate::recovery::quarantine::Quarantine;
+use crate::registers::{Registers, catch_up};
+use crate::tombstone_gc::Delays;
 use crate::transport::Transport;
-use crate::{NodeConfig, expiry};
+use crate::{NodeConfig, clock, expiry};
 
 /// Interval between checks.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -41,14 +44,30 @@ const CONFLICT_WINDOW: u32 = 40;
 /// Gossip intervals for which the growth of a counter is reported.
 const GROWTH_WINDOW: u32 = 60;
 
+/// The parts whose state is checked, and what the checks keep.
+pub(crate) struct HealthChecks<T> {
+    pub(crate) base: Arc<Base<T>>,
+    pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) quarantine: Arc<Quarantine<T>>,
+    pub(crate) features: Arc<Features>,
+    pub(crate) registers: Arc<Registers<T>>,
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) delays: Arc<Delays>,
+    /// The rules of this node's ports; unset before they open.
+    pub(crate) guard: OnceLock<Arc<Guard>>,
+    pub(crate) probe: StoreProbe,
+    pub(crate) growth: RecentGrowth,
+}
+deref_to_base!(HealthChecks);
+
 /// Checks for as long as the node runs. Logs problems and gossips their kinds.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>) {
     loop {
-        check(&core);
-        core.problems.log();
-        let own = own_kinds(&core.problems.all());
+        check(health);
+        health.problems.log();
+        let own = own_kinds(&health.problems.all());
         // The value is short, so this cannot fail.
-        let _ = core
+        let _ = health
             .cluster
             .gossip()
             .with(|gossip| gossip.set_kv(KEY_PROBLEMS, own));
@@ -65,30 +84,30 @@ fn own_kinds(problems: &[Problem]) -> String {
 }
 
 /// Returns the reasons why this node does not serve reads and writes; none if it does.
-pub(crate) fn not_ready<T: Transport>(core: &NodeCore<T>) -> Vec<Problem> {
-    check(core);
-    core.problems.not_ready()
+pub(crate) fn not_ready<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
+    check(health);
+    health.problems.not_ready()
 }
 
 /// Returns the problems to show to operators, the worst first: those that make the node not ready
 /// at once, and the others after their grace time.
-pub(crate) fn report<T: Transport>(core: &NodeCore<T>) -> Vec<Problem> {
-    let mut report = not_ready(core);
-    let all = core.problems.all().into_iter();
+pub(crate) fn report<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
+    let mut report = not_ready(health);
+    let all = health.problems.all().into_iter();
     report.extend(all.filter(|problem| !problem.is_not_ready()));
     report
 }
 
 /// Makes all checks that need no I/O. O(members).
-pub(crate) fn check<T: Transport>(core: &NodeCore<T>) {
-    let view = core.cluster.view();
-    membership(core, &view);
-    store(core);
-    counts(core);
-    let problems = &core.problems;
-    problems.replace(Kind::Certificate, own(certificate::problem(core)));
-    problems.replace(Kind::OpenPort, certificate::open_ports(core));
-    others(core, &view);
+pub(crate) fn check<T: Transport>(health: &HealthChecks<T>) {
+    let view = health.cluster.view();
+    membership(health, &view);
+    store(health);
+    counts(health);
+    let problems = &health.problems;
+    problems.replace(Kind::Certificate, own(certificate::problem(health)));
+    problems.replace(Kind::OpenPort, certificate::open_ports(health));
+    others(health, &view);
 }
 
 /// A problem of this node itself.
@@ -97,31 +116,35 @@ fn own<R>(reason: Option<R>) -> Option<(&'static str, R)> {
 }
 
 /// Checks the node's place in the cluster.
-fn membership<T: Transport>(core: &NodeCore<T>, view: &View) {
-    let problems = &core.problems;
-    let (member, conflict) = (view.has_member(core.me), core.quarantine.is_conflict());
-    let starting = member && core.cluster.is_quarantined() && !conflict;
+fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
+    let problems = &health.problems;
+    let (member, conflict) = (view.has_member(health.me), health.quarantine.is_conflict());
+    let starting = member && health.cluster.is_quarantined() && !conflict;
     let knows_one = view.fence.cluster != 0;
     let waits_for = || {
-        core.cluster
+        health
+            .cluster
             .gossip()
-            .with(|gossip| core.bootstrap.waits_for(gossip))
+            .with(|gossip| health.bootstrap.waits_for(gossip))
     };
     problems.replace(Kind::NoCluster, own((!knows_one).then(waits_for)));
     problems.replace(Kind::Joining, own((knows_one && !member).then_some("")));
     problems.replace(Kind::Start, own(starting.then_some("")));
     problems.replace(Kind::IdInUse, own(conflict.then_some("")));
 
-    let disagreement = clock_skew::disagreement(&core.clock.check());
+    let disagreement = clock::disagreement(&health.clock.check());
     problems.replace(Kind::Clock, own(disagreement));
-    problems.replace(Kind::Expiry, own(expiry::why_refused(core)));
+    problems.replace(
+        Kind::Expiry,
+        own(expiry::why_refused(&health.clock, &health.store)),
+    );
 
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
     let mut left: BTreeSet<_> = left.copied().collect();
     // Every node catches up when the first linearizable keyspace is created, and after a start.
-    if core.features.keyspaces.serves_linearizable() && !starting {
-        left.extend(catch_up::unusable(core, view));
+    if health.features.keyspaces.serves_linearizable() && !starting {
+        left.extend(catch_up::unusable(&health.registers, view));
     }
     let left = Some(left.len()).filter(|left| *left > 0);
     let left = left.map(|left| format!("{left} are left"));
@@ -134,7 +157,7 @@ fn membership<T: Transport>(core: &NodeCore<T>, view: &View) {
     let single = member && wanted == 1 && members > 1;
     problems.replace(Kind::SingleCopy, own(single.then_some("")));
     let unheeded = if knows_one {
-        unheeded(&core.config, view)
+        unheeded(&health.config, view)
     } else {
         Vec::new()
     };
@@ -174,8 +197,8 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
 }
 
 /// Checks whether the store can be written and read.
-fn store<T: Transport>(core: &NodeCore<T>) {
-    let (store, probe, problems) = (&core.store, &core.probe, &core.problems);
+fn store<T: Transport>(health: &HealthChecks<T>) {
+    let (store, probe, problems) = (&health.store, &health.probe, &health.problems);
     let stalled = probe.stalled();
     let mut failure = stalled.map(|took| format!("a write has taken {} s", took.as_secs()));
     let mut full = store.is_full().then(String::new);
@@ -195,33 +218,37 @@ fn store<T: Transport>(core: &NodeCore<T>) {
 }
 
 /// Checks counters of the store that have grown recently.
-fn counts<T: Transport>(core: &NodeCore<T>) {
-    let counters = core.store.counters();
-    let interval = core
+fn counts<T: Transport>(health: &HealthChecks<T>) {
+    let counters = health.store.counters();
+    let interval = health
         .cluster
         .gossip()
         .with(|gossip| gossip.config().interval);
-    let has_grown = |kind, count| core.growth.has_grown(kind, count, interval * GROWTH_WINDOW);
+    let has_grown = |kind, count| {
+        health
+            .growth
+            .has_grown(kind, count, interval * GROWTH_WINDOW)
+    };
 
     let damaged = counters.damaged_records;
     let damage = has_grown(Kind::Damage, damaged).then(|| format!("{damaged} times"));
-    core.problems.replace(Kind::Damage, own(damage));
+    health.problems.replace(Kind::Damage, own(damage));
 
-    let soft = core.store.options().sibling_limit_soft as u64;
+    let soft = health.store.options().sibling_limit_soft as u64;
     let (most, refused) = (counters.siblings_max, counters.siblings_refused);
     let beyond = if most >= soft { most } else { 0 };
     let siblings = has_grown(Kind::Siblings, beyond + refused).then(|| {
         format!("a key has had {most}, `siblings-soft` is {soft}; {refused} writes were refused")
     });
-    core.problems.replace(Kind::Siblings, own(siblings));
+    health.problems.replace(Kind::Siblings, own(siblings));
 }
 
 /// Checks the other nodes, and what waits for them.
-fn others<T: Transport>(core: &NodeCore<T>, view: &View) {
-    let gossip = core.cluster.gossip();
+fn others<T: Transport>(health: &HealthChecks<T>, view: &View) {
+    let gossip = health.cluster.gossip();
     let (seeds, unreached, down, id_conflicts, blockers, pending) = gossip.with(|gossip| {
         (
-            silent_seeds(gossip, &core.config.seeds),
+            silent_seeds(gossip, &health.config.seeds),
             unreached(gossip),
             down(gossip, view),
             id_conflicts(gossip, view),
@@ -229,16 +256,16 @@ fn others<T: Transport>(core: &NodeCore<T>, view: &View) {
             pending(gossip),
         )
     });
-    let problems = &core.problems;
+    let problems = &health.problems;
     problems.replace(Kind::Seeds, seeds);
     problems.replace(Kind::Unreached, unreached);
     problems.replace(Kind::Down, down.into_iter().map(|id| (id, "")));
     problems.replace(Kind::IdConflict, id_conflicts);
     problems.replace(Kind::Change, blockers);
     problems.replace(Kind::Pending, pending);
-    problems.replace(Kind::Deletes, core.delays.get());
+    problems.replace(Kind::Deletes, health.delays.get());
 
-    let hints = &core.hints;
+    let hints = &health.hints;
     let ranges = hints.targets().into_iter().filter_map(|target| {
         let ranges = hints.slices(target);
         (ranges > 0).then(|| (target, format!("{ranges} ranges")))

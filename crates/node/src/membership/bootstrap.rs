@@ -7,11 +7,12 @@
 use std::time::Duration;
 
 use dynamokv_gossip::{ClusterFacts, Contact, Gossip};
-use dynamokv_ring::NodeId;
+use dynamokv_ring::{Member, NodeId, Zone};
+use dynamokv_storage::ObjectStore;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::node::startup::member;
+use crate::saved_state::{self, SavedMembership};
 use crate::{Error, NodeConfig};
 
 /// Gossip intervals after the creation in which this node stops if it meets an older cluster of the
@@ -73,7 +74,7 @@ impl Bootstrap {
     }
 
     /// Records that the cluster was created.
-    pub(crate) fn note_created(&self) {
+    fn note_created(&self) {
         *self.founded.lock() = Some(Instant::now());
     }
 
@@ -133,6 +134,30 @@ impl Plan {
             _ => Self::After(others, facts),
         })
     }
+}
+
+/// Makes this node the first member of a new cluster.
+pub(crate) fn bootstrap_cluster(
+    store: &ObjectStore,
+    old: SavedMembership,
+    facts: &ClusterFacts,
+    bootstrap: &Bootstrap,
+) -> Result<SavedMembership, Error> {
+    saved_state::save_new_cluster(store, facts)?;
+    bootstrap.note_created();
+    let (partitions, replicas) = (facts.partitions, facts.current.replicas);
+    tracing::info!(cluster = %facts.cluster_name, partitions, replicas, "cluster founded");
+    Ok(SavedMembership {
+        facts: Some(facts.clone()),
+        member: true,
+        ..old
+    })
+}
+
+fn member(config: &NodeConfig, id: NodeId) -> Member {
+    Member::new(id)
+        .with_weight(config.weight)
+        .with_zone(Zone::from(config.zone.as_str()))
 }
 
 #[cfg(test)]

@@ -12,18 +12,20 @@ use dynamokv_gossip::{
     Change, ChangeProgress, ClusterFacts, Gossip, KEY_REMOVE, KEY_REPLACES, Stage, StageMark,
     Status,
 };
-use dynamokv_handoff::{GainedPartition, TransferConfig, gained_partitions};
+use dynamokv_handoff::{GainedPartition, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId};
 use tokio::sync::watch;
 
-use crate::membership::{audit, cluster_settings};
-use crate::node::core::NodeCore;
-use crate::node::saved_state::{self, SavedMembership};
-use crate::node::startup::bootstrap_cluster;
+use crate::Error;
+use crate::base::Base;
+use crate::cluster_settings::{self, Features};
+use crate::membership::audit;
+use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::rebalance::stream_in::{self, StreamInStatus};
 use crate::recovery::rejoin;
+use crate::registers::{self, Registers};
+use crate::saved_state::{self, SavedMembership};
 use crate::transport::Transport;
-use crate::{Error, registers};
 
 /// Interval between attempts to save the membership on a full disk.
 const ROOM_RETRY: Duration = Duration::from_secs(1);
@@ -33,9 +35,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Executes all membership changes of one node.
 pub(crate) struct ChangeExecutor<T> {
-    core: Arc<NodeCore<T>>,
+    base: Arc<Base<T>>,
+    bootstrap: Arc<Bootstrap>,
+    features: Arc<Features>,
+    registers: Arc<Registers<T>>,
     progress: ChangeProgress,
-    transfer: TransferConfig,
     streaming: watch::Sender<Option<StreamInStatus>>,
     /// What is durable already, so that only differences are written.
     saved: SavedMembership,
@@ -43,16 +47,20 @@ pub(crate) struct ChangeExecutor<T> {
 
 impl<T: Transport> ChangeExecutor<T> {
     pub(crate) fn new(
-        core: Arc<NodeCore<T>>,
+        base: Arc<Base<T>>,
+        bootstrap: Arc<Bootstrap>,
+        features: Arc<Features>,
+        registers: Arc<Registers<T>>,
         saved: SavedMembership,
-        transfer: TransferConfig,
         streaming: watch::Sender<Option<StreamInStatus>>,
     ) -> Self {
-        let progress = ChangeProgress::new(core.me, saved.mark);
+        let progress = ChangeProgress::new(base.me, saved.mark);
         Self {
-            core,
+            base,
+            bootstrap,
+            features,
+            registers,
             progress,
-            transfer,
             streaming,
             saved,
         }
@@ -60,8 +68,8 @@ impl<T: Transport> ChangeExecutor<T> {
 
     /// Runs for as long as the node does. Returns the reason why the node must stop.
     pub(crate) async fn run(mut self) -> Error {
-        let mut changes = self.core.cluster.changes();
-        let mut cleaned_up = self.core.cluster.last_cleanup();
+        let mut changes = self.base.cluster.changes();
+        let mut cleaned_up = self.base.cluster.last_cleanup();
         loop {
             changes.mark_seen();
             match self.advance().await {
@@ -90,15 +98,15 @@ impl<T: Transport> ChangeExecutor<T> {
     /// Creates the cluster that the settings ask for, once all seeds have answered that they know
     /// none.
     fn bootstrap_cluster(&mut self) -> Result<(), Error> {
-        let bootstrap = &self.core.bootstrap;
+        let bootstrap = &self.bootstrap;
         let due = self.with_gossip(|gossip| match gossip.facts() {
             Some(_) => None,
             None => bootstrap.due(gossip).cloned(),
         });
         if let Some(facts) = due {
             let old = std::mem::take(&mut self.saved);
-            self.saved = bootstrap_cluster(&self.core.store, old, &facts, bootstrap)?;
-            self.core.cluster.bootstrap_cluster(facts)?;
+            self.saved = bootstrap_cluster(&self.base.store, old, &facts, bootstrap)?;
+            self.base.cluster.bootstrap_cluster(facts)?;
         }
         Ok(())
     }
@@ -118,9 +126,9 @@ impl<T: Transport> ChangeExecutor<T> {
             // A node that did not see its removal in the open change was cut off for an unknown
             // time.
             Error::Removed if being_removed => {
-                rejoin::removed(&self.core, self.core.clock.now_ms())
+                rejoin::removed(&self.base, self.base.clock.now_ms())
             }
-            Error::Removed => rejoin::removed(&self.core, 0),
+            Error::Removed => rejoin::removed(&self.base, 0),
             other => other,
         })?;
         Ok(self.resume().await? || self.propose().await? || self.step().await?)
@@ -129,17 +137,17 @@ impl<T: Transport> ChangeExecutor<T> {
     fn is_being_removed(&self) -> bool {
         let facts = self.saved.facts.as_ref();
         let open = facts.and_then(|facts| facts.open.as_ref());
-        open.is_some_and(|open| open.removing.contains(&self.core.me))
+        open.is_some_and(|open| open.removing.contains(&self.base.me))
     }
 
     fn with_gossip<R>(&self, work: impl FnOnce(&mut Gossip) -> R) -> R {
-        self.core.cluster.gossip().with(work)
+        self.base.cluster.gossip().with(work)
     }
 
     /// Saves what must survive a restart. Must run before this node gossips anything that relies on
     /// it.
     async fn save_changes(&mut self) -> Result<(), Error> {
-        let me = self.core.me;
+        let me = self.base.me;
         let now = self.with_gossip(|gossip| SavedMembership {
             facts: gossip.facts().cloned(),
             mark: self.progress.mark(),
@@ -176,9 +184,9 @@ impl<T: Transport> ChangeExecutor<T> {
         if number <= before.current.number || streamed {
             return Ok(BTreeSet::new());
         }
-        let me = self.core.me;
+        let me = self.base.me;
         let write_quorum = self
-            .core
+            .base
             .config
             .quorums()
             .acknowledged_of(now.current.replicas);
@@ -190,7 +198,7 @@ impl<T: Transport> ChangeExecutor<T> {
     /// Waits if the disk is full. The node continues to serve, and gossips nothing new meanwhile.
     async fn save(&mut self, now: SavedMembership) -> Result<(), Error> {
         loop {
-            match saved_state::save(&self.core.store, &self.saved, &now).await {
+            match saved_state::save(&self.base.store, &self.saved, &now).await {
                 Err(Error::Storage(
                     error @ (dynamokv_storage::Error::DiskFull { .. }
                     | dynamokv_storage::Error::Unsynced { .. }),
@@ -210,8 +218,8 @@ impl<T: Transport> ChangeExecutor<T> {
     /// Changes the status to `Up` when this node has become a member, and to `Left` when all its
     /// data is with the new owners.
     fn follow_status(&self) -> Result<(), Error> {
-        let me = self.core.me;
-        let cleaned_up = *self.core.cluster.last_cleanup().borrow();
+        let me = self.base.me;
+        let cleaned_up = *self.base.cluster.last_cleanup().borrow();
         self.with_gossip(|gossip| {
             let Some(facts) = gossip.facts() else {
                 return Ok(());
@@ -251,11 +259,11 @@ impl<T: Transport> ChangeExecutor<T> {
             self.begin_refill(gained.iter().map(GainedPartition::partition).collect())?;
         }
         self.progress.resume(lost);
-        let phase = self.core.cluster.act_on(Some(lost));
-        self.core.coordinator.drain().ended_before(phase).await;
+        let phase = self.base.cluster.act_on(Some(lost));
+        self.base.coordinator.drain().ended_before(phase).await;
         self.save_changes().await?;
         self.gossip_stage(lost)?;
-        self.core.cluster.gossip().gossip_now();
+        self.base.cluster.gossip().gossip_now();
         Ok(true)
     }
 
@@ -278,10 +286,10 @@ impl<T: Transport> ChangeExecutor<T> {
     /// with the next save.
     fn begin_refill(&self, partitions: BTreeSet<PartitionId>) -> Result<(), Error> {
         for id in &partitions {
-            self.core.registers.acceptor.demote(*id, None)?;
+            self.registers.acceptor.demote(*id, None)?;
         }
-        self.core.cluster.begin_refill(&partitions);
-        saved_state::save_refill(&self.core.store, &self.core.cluster.view().forgotten)
+        self.base.cluster.begin_refill(&partitions);
+        saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
 
     /// Proposes the membership change that is due, if this node has to propose it.
@@ -310,8 +318,8 @@ impl<T: Transport> ChangeExecutor<T> {
         if self.with_gossip(|gossip| gossip.open(change)).is_ok() {
             tracing::info!(change = %id, members, "membership change proposed");
             self.with_gossip(|gossip| audit::record(gossip, &current, &target));
-            self.core.cluster.refresh();
-            self.core.cluster.gossip().gossip_now();
+            self.base.cluster.refresh();
+            self.base.cluster.gossip().gossip_now();
         }
         Ok(true)
     }
@@ -320,7 +328,7 @@ impl<T: Transport> ChangeExecutor<T> {
     /// get the same id. Once the refill has ended, this node knows every change that the other owners
     /// know, since they refuse its requests before.
     fn may_have_forgotten_a_change(&self) -> bool {
-        let view = self.core.cluster.view();
+        let view = self.base.cluster.view();
         let mut refilled = view.forgotten.iter();
         refilled.any(|partition| view.current.owns(view.me, *partition))
     }
@@ -333,7 +341,7 @@ impl<T: Transport> ChangeExecutor<T> {
             return false;
         }
         tracing::info!(?dead, "removal requested for replaced members");
-        self.core.cluster.refresh();
+        self.base.cluster.refresh();
         true
     }
 
@@ -352,14 +360,14 @@ impl<T: Transport> ChangeExecutor<T> {
         // The change may be superseded before or during the preparation. The stage is not entered
         // then.
         let entered = self.prepare_stage(&facts, step).await?
-            && self.core.cluster.gossip().with(|gossip| {
+            && self.base.cluster.gossip().with(|gossip| {
                 let view = gossip.change_view();
                 gossip
                     .facts()
                     .is_some_and(|now| self.progress.entered(step, now, &view).is_ok())
             });
         if !entered {
-            self.core.cluster.act_on(self.progress.mark());
+            self.base.cluster.act_on(self.progress.mark());
             return Ok(true);
         }
         if step.stage == Stage::Finished {
@@ -367,10 +375,10 @@ impl<T: Transport> ChangeExecutor<T> {
         } else {
             self.save_changes().await?;
             self.gossip_stage(step)?;
-            self.core.cluster.act_on(Some(step));
+            self.base.cluster.act_on(Some(step));
         }
         tracing::debug!(change = %step.change, stage = %step.stage, "stage entered");
-        self.core.cluster.gossip().gossip_now();
+        self.base.cluster.gossip().gossip_now();
         Ok(true)
     }
 
@@ -379,18 +387,18 @@ impl<T: Transport> ChangeExecutor<T> {
     async fn prepare_stage(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
         match step.stage {
             Stage::Double | Stage::ReadNew | Stage::SingleNew => {
-                let phase = self.core.cluster.act_on(Some(step));
-                self.core.coordinator.drain().ended_before(phase).await;
+                let phase = self.base.cluster.act_on(Some(step));
+                self.base.coordinator.drain().ended_before(phase).await;
                 Ok(true)
             }
             Stage::Streamed => self.stream(facts, step).await,
             Stage::Announced => {
                 // The view may still have the ring from before the last change.
-                self.core.cluster.refresh();
+                self.base.cluster.refresh();
                 // Votes of an earlier time must not count in a partition that returns.
-                let released = registers::local::release_unowned(&self.core);
+                let released = registers::local::release_unowned(&self.registers);
                 // A node that joins must know the linearizable keyspaces.
-                let followed = cluster_settings::follow(&self.core).await;
+                let followed = cluster_settings::follow(&self.base, &self.features).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     tracing::warn!(%error, "membership change not prepared");
                     tokio::time::sleep(ROOM_RETRY).await;
@@ -406,14 +414,14 @@ impl<T: Transport> ChangeExecutor<T> {
     /// another source becomes unavailable, since the plan differs then. It also requests due
     /// replacements: this node may be the only one that can declare a source dead.
     async fn stream(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
-        let unavailable = self.core.cluster.given_up();
+        let unavailable = self.base.cluster.given_up();
         let gains = self.gains(facts, &unavailable)?;
-        let mut changes = self.core.cluster.changes();
+        let mut changes = self.base.cluster.changes();
         let superseded = async {
             let open = || self.with_gossip(|gossip| gossip.facts().and_then(ClusterFacts::open_id));
             let lost = || self.with_gossip(|gossip| self.lost_stage(gossip)).is_some();
             while open() == Some(step.change)
-                && self.core.cluster.given_up() == unavailable
+                && self.base.cluster.given_up() == unavailable
                 && !lost()
                 && !self.request_replacements()
             {
@@ -422,14 +430,14 @@ impl<T: Transport> ChangeExecutor<T> {
         };
         let streamed = async {
             stream_in::run(
-                &self.core,
-                &self.transfer,
+                &self.base,
+                &self.base.config.transfer(),
                 step.change,
                 gains,
                 &self.streaming,
             )
             .await?;
-            registers::catch_up::with_next_ring(&self.core).await;
+            registers::catch_up::with_next_ring(&self.registers).await;
             Ok(true)
         };
         tokio::select! {
@@ -448,11 +456,11 @@ impl<T: Transport> ChangeExecutor<T> {
         let (current, next) = (facts.current_ring()?, facts.next_ring()?);
         let gained = next.map(|next| {
             let write_quorum = self
-                .core
+                .base
                 .config
                 .quorums()
                 .acknowledged_of(facts.current.replicas);
-            gained_partitions(&current, &next, self.core.me, write_quorum, unavailable)
+            gained_partitions(&current, &next, self.base.me, write_quorum, unavailable)
         });
         Ok(gained.transpose()?.unwrap_or_default())
     }
@@ -475,9 +483,9 @@ impl<T: Transport> ChangeExecutor<T> {
                 finished => finished,
             }
         })?;
-        self.core.cluster.act_on(Some(step));
+        self.base.cluster.act_on(Some(step));
         let positions = saved_state::drop_transfer_progress(
-            &self.core.store,
+            &self.base.store,
             gained.iter().map(GainedPartition::partition),
         );
         if let Err(error) = positions {

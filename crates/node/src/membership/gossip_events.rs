@@ -1,31 +1,33 @@
 //! Handles gossip events: refreshes the view, logs what operators should know, and stops the node
 //! if it must not continue.
 
-use std::sync::Arc;
-
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{Event, Refusal};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
+use super::bootstrap::Bootstrap;
 use crate::Error;
-use crate::node::core::NodeCore;
-use crate::node::saved_state;
-use crate::recovery::{quarantine, rejoin};
+use crate::base::Base;
+use crate::recovery::quarantine::{self, Quarantine};
+use crate::recovery::rejoin;
+use crate::saved_state;
 use crate::transport::Transport;
 
 /// Runs for as long as the node does. Returns the reason why the node must stop.
 ///
 /// `events` must be subscribed to before the first message can arrive.
 pub(crate) async fn run<T: Transport>(
-    core: Arc<NodeCore<T>>,
+    base: &Base<T>,
+    quarantine: &Quarantine<T>,
+    bootstrap: &Bootstrap,
     mut events: Receiver<Event>,
 ) -> Error {
-    core.cluster.refresh();
+    base.cluster.refresh();
     loop {
         match events.recv().await {
             Ok(event) => {
-                if let Err(error) = handle_event(&core, &event) {
+                if let Err(error) = handle_event(base, quarantine, bootstrap, &event) {
                     return error;
                 }
             }
@@ -36,32 +38,37 @@ pub(crate) async fn run<T: Transport>(
             Err(RecvError::Closed) => return Error::Stopped,
         }
         if events.is_empty() {
-            core.cluster.refresh();
+            base.cluster.refresh();
         }
     }
 }
 
-fn handle_event<T: Transport>(core: &NodeCore<T>, event: &Event) -> Result<(), Error> {
+fn handle_event<T: Transport>(
+    base: &Base<T>,
+    quarantine: &Quarantine<T>,
+    bootstrap: &Bootstrap,
+    event: &Event,
+) -> Result<(), Error> {
     match event {
         Event::GenerationAhead { seen } => {
             let why = format!("the cluster has seen generation {seen} of this node");
-            return quarantine::adopt_later_start(core, *seen, why);
+            return quarantine::adopt_later_start(quarantine, *seen, why);
         }
         Event::Refused {
             address,
             refusal: Refusal::LostMemory,
         } => {
             let why = format!("{address} has seen a later start of this node");
-            return quarantine::adopt_later_start(core, 0, why);
+            return quarantine::adopt_later_start(quarantine, 0, why);
         }
-        Event::Left(id) if *id == core.me => return Err(removed(core)),
+        Event::Left(id) if *id == base.me => return Err(removed(base)),
         Event::Refused { address, refusal } => {
-            let waiting = core
+            let waiting = base
                 .cluster
                 .gossip()
                 .with(|gossip| gossip.facts().is_none());
             if !waiting && *refusal == Refusal::MemberLeft {
-                return Err(removed(core));
+                return Err(removed(base));
             }
             if waiting {
                 return Err(Error::RefusedBy {
@@ -70,7 +77,7 @@ fn handle_event<T: Transport>(core: &NodeCore<T>, event: &Event) -> Result<(), E
                 });
             }
             if *refusal == Refusal::IdConflict {
-                quarantine::on_conflict(core, address);
+                quarantine::on_conflict(quarantine, address);
             } else {
                 tracing::error!(%address, %refusal, "a peer refuses this node");
             }
@@ -79,7 +86,7 @@ fn handle_event<T: Transport>(core: &NodeCore<T>, event: &Event) -> Result<(), E
             %id, %known, %other,
             "node id in use at two addresses; the new one is accepted when the known one is silent"
         ),
-        Event::OtherCluster { address } => return second_cluster(core, address),
+        Event::OtherCluster { address } => return second_cluster(base, bootstrap, address),
         Event::ClockJumped { gap } => tracing::warn!(?gap, "process was paused"),
         Event::Joined(id) => tracing::info!(node = %id, "node discovered"),
         Event::Up(id) => tracing::info!(node = %id, "up"),
@@ -92,25 +99,29 @@ fn handle_event<T: Transport>(core: &NodeCore<T>, event: &Event) -> Result<(), E
 
 /// Stops a node that has created a second cluster of the same name. That happens if the first
 /// member loses its disk and is started with `bootstrap` again.
-fn second_cluster<T: Transport>(core: &NodeCore<T>, address: &str) -> Result<(), Error> {
-    let is_alone = core.cluster.view().current.members().len() == 1;
-    if !is_alone || !core.bootstrap.is_young() {
+fn second_cluster<T: Transport>(
+    base: &Base<T>,
+    bootstrap: &Bootstrap,
+    address: &str,
+) -> Result<(), Error> {
+    let is_alone = base.cluster.view().current.members().len() == 1;
+    if !is_alone || !bootstrap.is_young() {
         tracing::error!(%address, "another cluster with the same name contacted this node");
         return Ok(());
     }
-    let cluster = core.config.cluster.clone();
+    let cluster = base.config.cluster.clone();
     let address = address.to_owned();
-    saved_state::save_duplicate_cluster(&core.store, &address)?;
+    saved_state::save_duplicate_cluster(&base.store, &address)?;
     Err(Error::SecondCluster { cluster, address })
 }
 
 /// The others remember a node that has left for a limited time. That limits how long ago the
 /// removal can have been.
-fn removed<T: Transport>(core: &NodeCore<T>) -> Error {
-    let remembered = core
+fn removed<T: Transport>(base: &Base<T>) -> Error {
+    let remembered = base
         .cluster
         .gossip()
         .with(|gossip| gossip.config().left_lifetime);
     let remembered_ms = u64::try_from(remembered.as_millis()).unwrap_or(u64::MAX);
-    rejoin::removed(core, core.clock.now_ms().saturating_sub(remembered_ms))
+    rejoin::removed(base, base.clock.now_ms().saturating_sub(remembered_ms))
 }

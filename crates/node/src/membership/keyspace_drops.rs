@@ -9,20 +9,19 @@
 //! No member deletes anything before all of them know of the drop, so none can bring deleted data
 //! back, and a drop that lost against another change of the settings has deleted nothing.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_gossip::{Gossip, GossipHandle};
+use dynamokv_gossip::Gossip;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 
-use crate::membership::cluster_settings;
-use crate::node::core::NodeCore;
+use crate::Error;
+use crate::base::Base;
+use crate::cluster_settings::drops::{PURGED, refuse_writes};
+use crate::cluster_settings::{self, Features};
+use crate::registers::{Registers, local};
 use crate::transport::Transport;
-use crate::{Error, registers};
 
-/// The drops whose data this node has deleted.
-const PURGED: &str = "cluster/purged-keyspaces";
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
 /// Pause after a failure of the store.
@@ -30,36 +29,15 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Longest interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Loads the drops whose data this node has deleted, and gossips them.
-pub(super) fn load(store: &ObjectStore, gossip: &GossipHandle) -> Result<(), Error> {
-    let saved = store.meta_get(PURGED)?.unwrap_or_default();
-    let unreadable = || Error::BadMemory { entry: PURGED };
-    let text = std::str::from_utf8(&saved).map_err(|_| unreadable())?;
-    let purged = text.parse().map_err(|_| unreadable())?;
-    gossip.with(|gossip| gossip.set_purged(&purged))?;
-    Ok(())
-}
-
-/// Makes the store refuse writes to the keyspaces whose drop is agreed, and to no others.
-pub(super) fn refuse_writes(store: &ObjectStore, gossip: &GossipHandle) {
-    gossip.with(|gossip| {
-        let (refused, agreed) = (store.dropped_keyspaces(), gossip.agreed_drops());
-        // A member that has agreed may be unknown again later, such as after its restart.
-        let drops = gossip.settings().drops();
-        let drops = drops.iter().filter_map(|(name, number)| {
-            let keyspace = Keyspace::new(name).ok()?;
-            let is_refused = refused.get(&keyspace) == Some(&number);
-            (is_refused || agreed.number(name) == Some(number)).then_some((keyspace, number))
-        });
-        store.set_dropped_keyspaces(drops.collect());
-    });
-}
-
 /// Carries out drops for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
-    let mut changes = core.cluster.changes();
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    registers: &Registers<T>,
+) {
+    let mut changes = base.cluster.changes();
     loop {
-        if let Err(error) = carry_out(&core).await {
+        if let Err(error) = carry_out(base, features, registers).await {
             tracing::warn!(%error, "dropped keyspaces not deleted");
             tokio::time::sleep(RETRY).await;
             continue;
@@ -72,37 +50,41 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
     }
 }
 
-async fn carry_out<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let gossip = core.cluster.gossip();
-    refuse_writes(&core.store, gossip);
+async fn carry_out<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    registers: &Registers<T>,
+) -> Result<(), Error> {
+    let gossip = base.cluster.gossip();
+    refuse_writes(&base.store, gossip);
     let is_due = |keyspace: &Keyspace, number| {
-        gossip.with(|gossip| !gossip.has_purged(core.me, keyspace.as_str(), number))
+        gossip.with(|gossip| !gossip.has_purged(base.me, keyspace.as_str(), number))
     };
-    let mut due = core.store.dropped_keyspaces();
+    let mut due = base.store.dropped_keyspaces();
     due.retain(|keyspace, number| is_due(keyspace, *number));
     for (keyspace, number) in &due {
         let records =
-            purge(&core.store, keyspace).await? + registers::local::purge(core, keyspace).await?;
+            purge(&base.store, keyspace).await? + local::purge(registers, keyspace).await?;
         tracing::info!(%keyspace, number, records, "dropped keyspace deleted");
     }
     if !due.is_empty() {
         // A delivery of hints may have read deleted values, and goes on after a message is lost.
-        let drain = core.coordinator.drain();
-        drain.ended_before(core.cluster.refresh()).await;
+        let drain = base.coordinator.drain();
+        drain.ended_before(base.cluster.refresh()).await;
         // Copies of earlier writes may still be on their way, and are refused until then.
-        tokio::time::sleep(core.config.operations_ended_after()).await;
+        tokio::time::sleep(base.config.operations_ended_after()).await;
     }
     for (keyspace, number) in due {
         let purged = gossip.with(|gossip| gossip.purged_with(keyspace.as_str(), number));
         // Synced after the deletions, so it covers them.
         let mut batch = Batch::new();
         ObjectStore::stage_meta(&mut batch, PURGED, purged.to_string());
-        core.store.wait_fsync(core.store.write(batch)?).await?;
+        base.store.wait_fsync(base.store.write(batch)?).await?;
         gossip.with(|gossip| gossip.set_purged(&purged))?;
         gossip.gossip_now();
     }
     if gossip.with(|gossip| !gossip.settings().drops().is_empty() && gossip.is_proposer()) {
-        cluster_settings::advance(core, Gossip::settings_after_drops).await?;
+        cluster_settings::advance(base, features, Gossip::settings_after_drops).await?;
     }
     Ok(())
 }

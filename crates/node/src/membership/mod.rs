@@ -1,7 +1,7 @@
 //! Who is in the cluster, and how that changes.
 //!
 //! Gossip (`dynamokv-gossip`) tells each node about the others. From that, and from the stage that this
-//! node has reached in the open membership change, [`view_publisher`] makes the one
+//! node has reached in the open membership change, [`view`](crate::view) makes the one
 //! [`View`](dynamokv_coordinator::View) that all requests go by. [`change_executor`] takes this node
 //! through a change, stage by stage; [`gossip_events`] stops the node where going on would be wrong.
 //!
@@ -11,11 +11,6 @@
 mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod change_executor;
-pub(crate) mod cluster_settings;
 pub(crate) mod gossip_events;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
-mod report_throttle;
-pub(crate) mod tokens;
-mod view_notifier;
-pub(crate) mod view_publisher;

@@ -5,7 +5,7 @@ use prometheus_client::metrics::MetricType;
 
 macro_rules! metrics {
     ($($id:ident: $kind:ident $name:literal $help:literal)*) => {
-        $(pub(super) const $id: Metric = Metric {
+        $(pub(crate) const $id: Metric = Metric {
             name: concat!("dynamokv_", $name),
             kind: MetricType::$kind,
             help: $help,

@@ -85,7 +85,7 @@ impl Requests {
     }
 
     /// Writes all counters to the page.
-    pub(super) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
+    pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
         self.all
             .write(page, &metric::REQUESTS, &metric::REQUEST_SECONDS)?;
         let failures = self.failures().map(|(operation, reason, count)| {

@@ -1,8 +1,8 @@
 //! Starts and stops a node.
 //!
 //! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
-//! the state that was saved before ([`saved_state`]) and starts gossip. All tasks and services share one
-//! [`core`]. [`process`] runs a node until a signal stops it, and [`standalone`] a raw store without a cluster.
+//! the state that was saved before and starts gossip, and [`assembly`] hands each part what it uses.
+//! [`process`] runs a node until a signal stops it, and [`standalone`] a raw store without a cluster.
 //!
 //! `tasks.rs` starts these background tasks:
 //!
@@ -10,16 +10,16 @@
 //! |---|---|
 //! | gossip events | `membership/gossip_events.rs` |
 //! | quarantine after a start, and liveness records | `recovery/quarantine.rs` |
-//! | time of day for gossip | `health/clock_skew.rs` |
+//! | time of day for gossip | `clock.rs` |
 //! | gossip | `crates/gossip/src/driver.rs` |
 //! | hash trees | `anti_entropy/hash_trees/mod.rs` |
 //! | pause detector | `crates/coordinator/src/pause.rs` |
 //! | store probe | `health/store_probe.rs` |
 //! | health checks | `health/mod.rs` |
-//! | cluster settings | `membership/cluster_settings.rs` |
+//! | cluster settings | `cluster_settings/mod.rs` |
 //! | usage of keyspaces with quotas | `quotas/mod.rs` |
 //! | membership changes | `membership/change_executor.rs` |
-//! | hint delivery | `hints/delivery.rs` |
+//! | hint delivery | `hint_delivery.rs` |
 //! | cleanup after membership changes | `rebalance/cleanup.rs` |
 //! | anti-entropy | `anti_entropy/mod.rs` |
 //! | dropped keyspaces | `membership/keyspace_drops.rs` |
@@ -30,13 +30,11 @@
 //!
 //! The last nine are suspended in quarantine. A task that ends unexpectedly stops the node.
 
-pub(crate) mod core;
+mod assembly;
 pub(crate) mod engine;
-pub(crate) mod observers;
 pub(crate) mod open_files;
 pub(crate) mod parts;
 pub(crate) mod process;
-pub(crate) mod saved_state;
 pub(crate) mod standalone;
 pub(crate) mod startup;
 pub(crate) mod stop_signal;
@@ -57,9 +55,10 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 
-use crate::metrics::Scrape;
 use crate::node::open_files::OpenFiles;
 use crate::node::parts::{Addresses, Parts, Surroundings};
+use crate::scrape::Scrape;
+use crate::seed::random_seed;
 use crate::{Error, Network, NodeConfig};
 
 /// Configures and starts a [`Node`].
@@ -367,15 +366,6 @@ fn wall_clock_ms() -> u64 {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Returns a seed from the operating system's randomness, by way of the seeds that the standard
-/// library draws for its hash maps.
-pub(crate) fn random_seed() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new()
-        .build_hasher()
-        .finish()
 }
 
 /// Greatest number of connections to the port for operators' tools.

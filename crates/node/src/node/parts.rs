@@ -1,11 +1,10 @@
 //! A whole node without its listener, its connections and the clocks of the machine.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Coordinator, Membership, PauseDetector, Replica, WallClock};
+use dynamokv_coordinator::{Membership, PauseDetector, WallClock};
 use dynamokv_gossip::GossipHandle;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::Envelope;
@@ -16,28 +15,18 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::anti_entropy::{ComparisonStats, hash_trees};
-use crate::health::clock_skew::Clock;
-use crate::health::problems::Problems;
-use crate::health::store_probe::StoreProbe;
-use crate::health::{self, RecentGrowth};
-use crate::hints::Hints;
+use crate::anti_entropy::hash_trees;
+use crate::data_path::DataPath;
 use crate::membership::bootstrap::Bootstrap;
-use crate::membership::cluster_settings::Features;
-use crate::membership::tokens::ClusterTokens;
-use crate::membership::view_publisher::ViewPublisher;
-use crate::node::core::NodeCore;
-use crate::node::observers::Observers;
-use crate::node::saved_state;
+use crate::node::assembly::assemble;
 use crate::node::startup::{load_membership, open_store, start_gossip};
 use crate::node::tasks::{self, StopReason};
-use crate::recovery::quarantine::{self, Quarantine};
-use crate::recovery::{engine_restart, power_loss, restart_ticket};
-use crate::registers::{Registers, catch_up};
+use crate::recovery::{engine_restart, power_loss, quarantine, restart_ticket};
+use crate::registers::catch_up;
 use crate::service::Service;
-use crate::tombstone_gc::Delays;
 use crate::transport::Transport;
-use crate::{Error, NodeConfig};
+use crate::view::ViewPublisher;
+use crate::{Error, NodeConfig, health, saved_state};
 
 /// Longest wait at a stop for operations in progress.
 const DRAIN_GRACE: Duration = Duration::from_secs(5);
@@ -86,7 +75,7 @@ impl dynamokv_rpc::AddressBook for Addresses {
 ///
 /// Dropping them stops all tasks without warning, as a crash would.
 pub struct Parts<T> {
-    core: Arc<NodeCore<T>>,
+    core: Arc<DataPath<T>>,
     service: Arc<Service<T>>,
     tasks: Mutex<JoinSet<()>>,
     stop_reason: StopReason,
@@ -124,12 +113,12 @@ impl<T: Transport> Parts<T> {
         let me = NodeId(store.options().node);
         let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
         let saved = load_membership(&store, me, &bootstrap)?;
-        let quarantine = Quarantine::new(&store, config, &saved, (around.wall_clock)())?;
+        let liveness = saved_state::load_liveness(&store)?;
         let ticket = restart_ticket::load(&store)?;
         let gossip = start_gossip(
             config,
             &store,
-            (&saved, quarantine.heartbeats()),
+            (&saved, liveness.map_or(0, |record| record.heartbeats)),
             &around.address,
             around.random_seed,
         )?;
@@ -146,24 +135,25 @@ impl<T: Transport> Parts<T> {
             gossip: gossip.clone(),
             saved: Arc::new(saved.addresses()),
         }));
-        let core = assemble(
+        let (streaming, progress) = watch::channel(None);
+        let service = Arc::new(assemble(
             config,
             (store, observers),
-            (cluster, quarantine, bootstrap),
+            (cluster, bootstrap),
+            (&saved, liveness),
             transport,
-            around.wall_clock,
-        )?;
-        quarantine::begin(&core)?;
+            (around.wall_clock, around.address),
+            progress,
+        )?);
+        let core = Arc::clone(&service.core);
+        quarantine::begin(&service.health.quarantine)?;
         engine_restart::report_loss(&core);
-        let (streaming, progress) = watch::channel(None);
-        let service = Service::new(Arc::clone(&core), around.address, progress);
         let stop_reason = StopReason::new();
         let mut running = JoinSet::new();
         let events = gossip.events();
         tasks::spawn(
             (&mut running, &hold),
-            &core,
-            config,
+            &service,
             (saved, ticket),
             streaming,
             events,
@@ -204,7 +194,7 @@ impl<T: Transport> Parts<T> {
 
     /// The rules of this node's ports.
     pub(crate) fn guard(&self) -> Arc<Guard> {
-        self.core.guard.get().cloned().unwrap_or_default()
+        self.service.health.guard.get().cloned().unwrap_or_default()
     }
 
     /// Detects pauses of this process. No operation continues that began before a pause.
@@ -215,7 +205,7 @@ impl<T: Transport> Parts<T> {
     /// Returns whether the node serves reads and writes: it is a member, and the other members have
     /// accepted its start.
     pub fn is_ready(&self) -> bool {
-        health::not_ready(&self.core).is_empty()
+        health::not_ready(&self.service.health).is_empty()
     }
 
     /// Number of operations that this node coordinates now, including those that were answered and
@@ -230,7 +220,7 @@ impl<T: Transport> Parts<T> {
     /// # Errors
     /// The failure of the store.
     pub fn hints(&self) -> Result<u64, Error> {
-        let hints = &self.core.hints;
+        let hints = &self.service.hints;
         let mut sum = 0;
         for target in hints.targets() {
             let held = hints.held(target)?;
@@ -242,7 +232,7 @@ impl<T: Transport> Parts<T> {
     /// Number of partitions whose linearizable keys this node must catch up with before it votes.
     /// O(partitions).
     pub fn partitions_without_vote(&self) -> usize {
-        catch_up::behind(&self.core, &self.view()).len()
+        catch_up::behind(&self.core.registers, &self.view()).len()
     }
 
     /// Number of background tasks that run, without those of single operations and exchanges.
@@ -303,72 +293,10 @@ impl<T: Transport> Parts<T> {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
         let ticket = restart_ticket::leave(&self.core).await;
-        let (store, trees) = (&self.core.store, &self.core.trees);
+        let (store, trees) = (&self.core.store, &self.service.anti_entropy.trees);
         Ok(store.close_with(|batch| {
             hash_trees::save(trees, store, batch);
             restart_ticket::stage(batch, ticket);
         })?)
     }
-}
-
-fn assemble<T: Transport>(
-    config: &NodeConfig,
-    (store, Observers { trees, quotas }): (Arc<ObjectStore>, Observers),
-    (cluster, quarantine, bootstrap): (Arc<ViewPublisher>, Quarantine, Bootstrap),
-    transport: Arc<T>,
-    wall_clock: WallClock,
-) -> Result<Arc<NodeCore<T>>, Error> {
-    let clock = Clock::new(config, Arc::clone(&wall_clock), cluster.gossip().clone());
-    let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
-    let hints = Arc::new(hints?);
-    let replica = Arc::new(Replica::new(
-        Arc::clone(&store),
-        Arc::clone(&cluster),
-        Arc::clone(&hints),
-    ));
-    let settings = dynamokv_coordinator::Config {
-        timeout: Duration::from_millis(config.timeout_ms),
-        slow_after: Duration::from_millis(config.slow_ms),
-        in_flight_max: NonZeroUsize::new(config.in_flight_max).unwrap_or(NonZeroUsize::MIN),
-        idempotency_window: config.idempotency_window(),
-        ..dynamokv_coordinator::Config::default()
-    };
-    let pauses = Arc::new(PauseDetector::default());
-    let coordinator = Coordinator::with_pause_detector(
-        settings,
-        Arc::clone(&cluster),
-        Arc::clone(&transport),
-        Arc::clone(&replica),
-        wall_clock,
-        Some(Arc::clone(&pauses)),
-    );
-    let me = NodeId(store.options().node);
-    let features = Features::open(&store, cluster.gossip(), quotas)?;
-    let tokens = ClusterTokens::open(&store, cluster.gossip())?;
-    Ok(Arc::new(NodeCore {
-        me,
-        registers: Registers::open(&store, clock.now_ms())?,
-        config: config.clone(),
-        bootstrap,
-        store,
-        hints,
-        pauses,
-        clock,
-        delays: Delays::default(),
-        expired: 0.into(),
-        cluster,
-        quarantine,
-        tickets: Mutex::default(),
-        trees,
-        comparisons: ComparisonStats::default(),
-        transport,
-        replica,
-        coordinator,
-        features,
-        guard: OnceLock::new(),
-        tokens,
-        problems: Arc::new(Problems::new(config.gossip_interval())),
-        probe: StoreProbe::default(),
-        growth: RecentGrowth::default(),
-    }))
 }

@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use dynamokv_antientropy::HashTrees;
 use dynamokv_gossip::{
-    ClusterFacts, Gossip, GossipHandle, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES, LocalNode, Profile,
-    Status,
+    Gossip, GossipHandle, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES, LocalNode, Profile, Status,
 };
-use dynamokv_ring::{Member, NodeId, Zone};
+use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectStore, StoreOptions};
 
 use crate::anti_entropy::hash_trees;
 use crate::config::MIB;
-use crate::membership::bootstrap::Bootstrap;
+use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::node::engine;
-use crate::node::observers::Observers;
 use crate::node::parts::Surroundings;
-use crate::node::saved_state::{self, SavedMembership, WeightAndZone};
+use crate::observers::Observers;
+use crate::saved_state::{self, SavedMembership, WeightAndZone};
 use crate::{Error, NodeConfig};
 
 pub(crate) fn open_store(
@@ -66,30 +65,6 @@ pub(crate) fn load_membership(
     }
 }
 
-/// Makes this node the first member of a new cluster.
-pub(crate) fn bootstrap_cluster(
-    store: &ObjectStore,
-    old: SavedMembership,
-    facts: &ClusterFacts,
-    bootstrap: &Bootstrap,
-) -> Result<SavedMembership, Error> {
-    saved_state::save_new_cluster(store, facts)?;
-    bootstrap.note_created();
-    let (partitions, replicas) = (facts.partitions, facts.current.replicas);
-    tracing::info!(cluster = %facts.cluster_name, partitions, replicas, "cluster founded");
-    Ok(SavedMembership {
-        facts: Some(facts.clone()),
-        member: true,
-        ..old
-    })
-}
-
-pub(crate) fn member(config: &NodeConfig, id: NodeId) -> Member {
-    Member::new(id)
-        .with_weight(config.weight)
-        .with_zone(Zone::from(config.zone.as_str()))
-}
-
 pub(crate) fn start_gossip(
     config: &NodeConfig,
     store: &ObjectStore,
@@ -107,7 +82,7 @@ pub(crate) fn start_gossip(
     } else {
         config.name.clone()
     };
-    let place = saved_state::load_weight_and_zone(store, &configured_weight_and_zone(config))?;
+    let place = saved_state::load_weight_and_zone(store, &WeightAndZone::configured(config))?;
     let replaced = config.replaced_id()?;
     let status = status_at_start(saved, id, replaced.is_some());
     let replaces = replaced.filter(|_| status == Status::Replacing);
@@ -150,14 +125,6 @@ pub(crate) fn start_gossip(
         gossip.set_facts(facts)?;
     }
     Ok(GossipHandle::new(gossip))
-}
-
-/// The weight and zone in the configuration.
-pub(crate) fn configured_weight_and_zone(config: &NodeConfig) -> WeightAndZone {
-    WeightAndZone {
-        weight: config.weight,
-        zone: Zone::from(config.zone.as_str()),
-    }
 }
 
 fn status_at_start(saved: &SavedMembership, id: NodeId, replaces: bool) -> Status {

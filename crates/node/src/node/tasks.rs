@@ -10,18 +10,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::anti_entropy::{self, hash_trees};
-use crate::health::{self, clock_skew};
-use crate::hints::delivery;
 use crate::membership::change_executor::ChangeExecutor;
-use crate::membership::{cluster_settings, gossip_events, keyspace_creation, keyspace_drops};
-use crate::node::core::NodeCore;
-use crate::node::saved_state::SavedMembership;
+use crate::membership::{gossip_events, keyspace_creation, keyspace_drops};
 use crate::rebalance::cleanup;
 use crate::rebalance::stream_in::StreamInStatus;
 use crate::recovery::restart_ticket::Ticket;
 use crate::recovery::{incomplete_keys, quarantine};
+use crate::saved_state::SavedMembership;
+use crate::service::Service;
 use crate::transport::Transport;
-use crate::{Error, NodeConfig, expiry, quotas, registers, tombstone_gc};
+use crate::{
+    Error, clock, cluster_settings, expiry, health, hint_delivery, quotas, registers, tombstone_gc,
+};
 
 /// Why the node stops. The first reason counts.
 #[derive(Clone)]
@@ -69,14 +69,19 @@ type Hold<'a> = &'a dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 /// Starts all tasks. `events` must be subscribed to before the first gossip message can arrive.
 pub(super) fn spawn<T: Transport>(
     (tasks, hold): (&mut JoinSet<()>, Hold<'_>),
-    core: &Arc<NodeCore<T>>,
-    config: &NodeConfig,
+    service: &Arc<Service<T>>,
     (saved, ticket): (SavedMembership, Option<Ticket>),
     streaming: watch::Sender<Option<StreamInStatus>>,
     events: Receiver<Event>,
     stop_reason: &StopReason,
 ) {
-    let shared = || Arc::clone(core);
+    macro_rules! task {
+        (|$node:ident| $work:expr) => {{
+            let $node = Arc::clone(service);
+            async move { $work.await }
+        }};
+    }
+    let core = &service.core;
     let mut spawn = |name, work: BoxFuture<'static, Option<Error>>| {
         let guard = CriticalTask {
             name,
@@ -90,29 +95,25 @@ pub(super) fn spawn<T: Transport>(
         tasks.spawn(hold(task.boxed()));
     };
 
-    let events = gossip_events::run(shared(), events);
+    let events =
+        task!(|n| gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events));
     spawn("gossip events", events.map(Some).boxed());
-    let quarantine = quarantine::run(shared(), ticket);
+    let quarantine = task!(|n| quarantine::run(&n.health.quarantine, ticket));
     spawn("quarantine", quarantine.map(Some).boxed());
-    let clock = clock_skew::run(shared(), config.gossip_interval());
+    let clock = task!(|n| clock::run(&n.core.clock, n.core.config.gossip_interval()));
     spawn("wall clock", endless(clock));
     let gossip = dynamokv_gossip::run(core.cluster.gossip().clone(), Arc::clone(&core.transport));
     spawn("gossip", endless(gossip));
-    spawn("hash trees", endless(hash_trees::maintain(shared())));
-    let of = shared();
-    spawn(
-        "pause detector",
-        endless(async move { of.pauses.run().await }),
-    );
-    let of = shared();
-    spawn(
-        "store probe",
-        endless(async move { of.probe.run(&of.store).await }),
-    );
-    spawn("health checks", endless(health::run(shared())));
-    let settings = cluster_settings::run(shared());
+    let trees = task!(|n| hash_trees::maintain(&n.core, &n.anti_entropy.trees));
+    spawn("hash trees", endless(trees));
+    spawn("pause detector", endless(task!(|n| n.core.pauses.run())));
+    let probe = task!(|n| n.health.probe.run(&n.core.store));
+    spawn("store probe", endless(probe));
+    spawn("health checks", endless(task!(|n| health::run(&n.health))));
+    let settings = task!(|n| cluster_settings::run(&n.core, &n.core.features, &n.tokens));
     spawn("cluster settings", settings.map(Some).boxed());
-    spawn("quotas", endless(quotas::run(shared())));
+    let quotas = task!(|n| quotas::run(&n.core, &n.core.features.quotas));
+    spawn("quotas", endless(quotas));
 
     // Tasks that change data as a member of the ring are suspended during quarantine.
     let mut spawn_member = |name, mut work: BoxFuture<'static, Option<Error>>| {
@@ -129,22 +130,33 @@ pub(super) fn spawn<T: Transport>(
         };
         spawn(name, work.boxed());
     };
-    let changes = ChangeExecutor::new(shared(), saved, config.transfer(), streaming);
-    spawn_member("membership changes", changes.run().map(Some).boxed());
-    let delivery = delivery::run(shared(), config.handoff());
-    spawn_member("hint delivery", endless(delivery));
-    spawn_member("cleanup", endless(cleanup::run(shared())));
-    spawn_member("anti-entropy", endless(anti_entropy::run(shared())));
-    let incomplete = incomplete_keys::run(shared());
-    spawn_member("incomplete keys", endless(incomplete));
-    spawn_member("keyspace drops", endless(keyspace_drops::run(shared())));
-    spawn_member("expiry", endless(expiry::deletion::run(shared())));
-    spawn_member("tombstone collection", endless(tombstone_gc::run(shared())));
-    spawn_member(
-        "keyspace creation",
-        endless(keyspace_creation::run(shared())),
+    let changes = ChangeExecutor::new(
+        Arc::clone(&core.base),
+        Arc::clone(&service.health.bootstrap),
+        Arc::clone(&core.features),
+        Arc::clone(&core.registers),
+        saved,
+        streaming,
     );
-    spawn_member("registers", endless(registers::run(shared())));
+    spawn_member("membership changes", changes.run().map(Some).boxed());
+    let delivery = task!(|n| hint_delivery::run(&n.core, &n.hints, n.core.config.handoff()));
+    spawn_member("hint delivery", endless(delivery));
+    let cleanup = task!(|n| cleanup::run(&n.core, &n.hints, &n.core.registers));
+    spawn_member("cleanup", endless(cleanup));
+    let exchanges = anti_entropy::run(Arc::clone(&service.anti_entropy));
+    spawn_member("anti-entropy", endless(exchanges));
+    let incomplete = task!(|n| incomplete_keys::run(&n.core, &n.core.replica));
+    spawn_member("incomplete keys", endless(incomplete));
+    let drops = task!(|n| keyspace_drops::run(&n.core, &n.core.features, &n.core.registers));
+    spawn_member("keyspace drops", endless(drops));
+    let expiry = task!(|n| expiry::deletion::run(&n.core, &n.core.features.keyspaces, &n.expired));
+    spawn_member("expiry", endless(expiry));
+    let tombstones = task!(|n| tombstone_gc::run(&n.tombstone_gc));
+    spawn_member("tombstone collection", endless(tombstones));
+    let creation = task!(|n| keyspace_creation::run(&n.core, &n.core.features, &n.core.registers));
+    spawn_member("keyspace creation", endless(creation));
+    let registers = task!(|n| registers::run(&n.core.registers));
+    spawn_member("registers", endless(registers));
 }
 
 /// A task that has no reason to stop the node.

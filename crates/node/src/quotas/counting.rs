@@ -12,7 +12,8 @@ use dynamokv_storage::{Error, ObjectKey, ObjectStore, StoreSnapshot, Usage};
 use prost::Message;
 use tokio::time::Instant;
 
-use crate::node::core::NodeCore;
+use super::Quotas;
+use crate::base::Base;
 use crate::transport::Transport;
 
 /// Work that is done before the task yields. A record or partition counts as `OVERHEAD_BYTES` more.
@@ -21,18 +22,18 @@ const OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Brings the tallies in line with the partitions that this node owns. O(partitions), and O(data) of
 /// those that are new.
-pub(super) async fn count_owned<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let (tallies, view) = (
-        core.features.quotas.tallies.load_full(),
-        core.cluster.view(),
-    );
+pub(super) async fn count_owned<T: Transport>(
+    base: &Base<T>,
+    quotas: &Quotas,
+) -> Result<(), Error> {
+    let (tallies, view) = (quotas.tallies.load_full(), base.cluster.view());
     if tallies.is_empty() {
         return Ok(());
     }
     let mut missing = Vec::new();
     for id in view.current.partition_ids() {
         let range = view.current.range_of(id);
-        let counts = view.current.owns(core.me, id) && !view.forgotten.contains(&id);
+        let counts = view.current.owns(base.me, id) && !view.forgotten.contains(&id);
         for tally in tallies.values() {
             let mut tally = tally.lock();
             if !counts {
@@ -45,8 +46,8 @@ pub(super) async fn count_owned<T: Transport>(core: &NodeCore<T>) -> Result<(), 
     }
     missing.dedup();
     let mut reader = Reader {
-        store: &core.store,
-        pace: RateLimiter::new(core.config.exchange_bytes_per_second),
+        store: &base.store,
+        pace: RateLimiter::new(base.config.exchange_bytes_per_second),
         step_bytes: 0,
     };
     for range in missing {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use self::rate::Rate;
 use self::tally::Tally;
-use crate::node::core::NodeCore;
+use crate::base::Base;
 use crate::transport::Transport;
 
 /// The meters of the keyspaces that have a quota.
@@ -110,42 +110,41 @@ impl Quotas {
     }
 
     /// Waits for the next round of a task. Without quotas there is none.
-    async fn next_round<T>(&self, core: &NodeCore<T>, wake: &Notify) {
+    async fn next_round<T>(&self, base: &Base<T>, wake: &Notify) {
         tokio::select! {
             biased;
             () = wake.notified() => {}
-            () = tokio::time::sleep(core.config.gossip_interval()), if !self.is_empty() => {}
+            () = tokio::time::sleep(base.config.gossip_interval()), if !self.is_empty() => {}
         }
     }
 }
 
 /// Counts and reports for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
-    let quotas = &core.features.quotas;
+pub(crate) async fn run<T: Transport>(base: &Base<T>, quotas: &Quotas) {
     let count = async {
         loop {
-            if let Err(error) = counting::count_owned(&core).await {
+            if let Err(error) = counting::count_owned(base, quotas).await {
                 tracing::warn!(%error, "usage of keyspaces not counted");
             }
-            quotas.next_round(&core, &quotas.count_now).await;
+            quotas.next_round(base, &quotas.count_now).await;
         }
     };
     let report = async {
         loop {
-            exchange_reports(&core);
-            quotas.next_round(&core, &quotas.report_now).await;
+            exchange_reports(base, quotas);
+            quotas.next_round(base, &quotas.report_now).await;
         }
     };
     tokio::join!(biased; count, report);
 }
 
 /// Gives the meters what the other live members report, and gossips this node's reports.
-fn exchange_reports<T: Transport>(core: &NodeCore<T>) {
-    let (quotas, gossip) = (&core.features.quotas, core.cluster.gossip());
-    let view = core.cluster.view();
+fn exchange_reports<T: Transport>(base: &Base<T>, quotas: &Quotas) {
+    let gossip = base.cluster.gossip();
+    let view = base.cluster.view();
     let others = |keyspace: &str| -> Vec<UsageReport> {
         gossip.with(|gossip| {
-            let others = view.live.iter().filter(|node| **node != core.me);
+            let others = view.live.iter().filter(|node| **node != base.me);
             let texts = others.filter_map(|node| gossip.kv(*node, KEY_USAGE));
             texts
                 .filter_map(|text| UsageReport::find(text, keyspace))

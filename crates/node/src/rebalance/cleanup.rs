@@ -2,7 +2,6 @@
 //! deletes the local copy.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_antientropy::Ranges;
@@ -12,12 +11,13 @@ use dynamokv_ring::{Placement, TokenRange};
 use dynamokv_storage::{ObjectKey, StateHash};
 use parking_lot::Mutex;
 
-use crate::health::problems::Kind;
-use crate::health::retries::Retries;
-use crate::hints::damage;
-use crate::hints::delivery::send_to_recipients;
-use crate::node::core::NodeCore;
-use crate::registers;
+use crate::base::Base;
+use crate::hints::Hints;
+use crate::problems::Kind;
+use crate::problems::retries::Retries;
+use crate::recipients::damage;
+use crate::recipients::send_to_recipients;
+use crate::registers::{Registers, local};
 use crate::transport::Transport;
 
 const PAGE_ITEMS: usize = 128;
@@ -30,21 +30,21 @@ const PAUSES: Backoff = Backoff {
 
 /// Cleans up after each finished membership change, once at the start, and whenever unowned data is
 /// reported.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+pub(crate) async fn run<T: Transport>(base: &Base<T>, hints: &Hints, registers: &Registers<T>) {
     let of = (Kind::Strays, "unowned data for");
-    let retries = Mutex::new(Retries::new(of, PAUSES, &core.problems));
-    let mut changes = core.cluster.changes();
+    let retries = Mutex::new(Retries::new(of, PAUSES, &base.problems));
+    let mut changes = base.cluster.changes();
     let mut done_for = None;
     let mut failures = 0;
     loop {
-        let view = core.cluster.view();
+        let view = base.cluster.view();
         let due =
             view.next.is_none() && view.fence.cluster != 0 && done_for != Some(view.fence.number);
         if due {
-            match clean_up(&core, &view, &retries).await {
+            match clean_up(base, hints, registers, &view, &retries).await {
                 Ok(()) => {
                     done_for = Some(view.fence.number);
-                    core.cluster.cleanup_done(view.fence.number);
+                    base.cluster.cleanup_done(view.fence.number);
                     failures = 0;
                 }
                 Err(error) => {
@@ -55,7 +55,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
                         _ => failures + 1,
                     };
                     let pause = PAUSES.after(failures);
-                    let news = tokio::time::timeout(pause, live_or_ring_changed(&core, &view));
+                    let news = tokio::time::timeout(pause, live_or_ring_changed(base, &view));
                     if news.await.is_ok() {
                         failures = 0;
                     }
@@ -66,16 +66,16 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
         tokio::select! {
             biased;
             () = changes.changed() => {}
-            () = core.hints.unowned() => done_for = None,
+            () = hints.unowned() => done_for = None,
         }
     }
 }
 
 /// Completes when the set of live nodes or the ring has changed.
-async fn live_or_ring_changed<T: Transport>(core: &NodeCore<T>, before: &View) {
-    let mut changes = core.cluster.changes();
+async fn live_or_ring_changed<T: Transport>(base: &Base<T>, before: &View) {
+    let mut changes = base.cluster.changes();
     let is_same = || {
-        let now = core.cluster.view();
+        let now = base.cluster.view();
         now.live == before.live && now.fence == before.fence
     };
     while is_same() {
@@ -85,24 +85,26 @@ async fn live_or_ring_changed<T: Transport>(core: &NodeCore<T>, before: &View) {
 
 /// Cleans up everything that this node does not own. A range that fails does not delay the others.
 async fn clean_up<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    hints: &Hints,
+    registers: &Registers<T>,
     view: &View,
     retries: &Mutex<Retries>,
 ) -> Result<(), crate::Error> {
     let ring = view.current.as_ref();
-    let unowned = ring.partition_ids().filter(|id| !ring.owns(core.me, *id));
+    let unowned = ring.partition_ids().filter(|id| !ring.owns(base.me, *id));
     // Neighbouring ranges are read together: there may be many partitions with few keys each.
     let unowned = Ranges::union(unowned.map(|id| ring.range_of(id)).collect());
-    let mut cleaned_up = registers::local::release_unowned(core).map_err(Into::into);
+    let mut cleaned_up = local::release_unowned(registers).map_err(Into::into);
     for range in unowned.iter() {
-        cleaned_up = clean_up_range(core, ring, range, retries)
+        cleaned_up = clean_up_range(base, hints, ring, range, retries)
             .await
             .and(cleaned_up);
     }
     // A node that leaves for good delivers its hints first.
-    if !ring.contains(core.me) {
-        for target in core.hints.targets() {
-            if !core.hints.held(target)?.is_empty() {
+    if !ring.contains(base.me) {
+        for target in hints.targets() {
+            if !hints.held(target)?.is_empty() {
                 return Err(crate::Error::HintsLeft { target });
             }
         }
@@ -111,7 +113,8 @@ async fn clean_up<T: Transport>(
 }
 
 async fn clean_up_range<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    hints: &Hints,
     ring: &dyn Placement,
     range: TokenRange,
     retries: &Mutex<Retries>,
@@ -121,15 +124,15 @@ async fn clean_up_range<T: Transport>(
     let (mut refused, mut first) = (0, None);
     let mut damaged = BTreeSet::new();
     loop {
-        let (_guard, view) = core.coordinator.begin();
-        let page = core
+        let (_guard, view) = base.coordinator.begin();
+        let page = base
             .store
             .scan(range, after.as_ref(), PAGE_ITEMS, PAGE_BYTES)?;
         let news = page.damaged.iter().filter_map(|record| record.key.clone());
         let news: Vec<ObjectKey> = news.filter(|key| damaged.insert(key.clone())).collect();
         if let Some(one) = news.first() {
             // Anti-entropy replaces only what this node owns. Replaced records are then read again.
-            if !damage::replace(core, &view, &news).await? {
+            if !damage::replace(base, &view, &news).await? {
                 refused += news.len();
                 first.get_or_insert(ring.partition_of(one.token()));
             }
@@ -138,18 +141,18 @@ async fn clean_up_range<T: Transport>(
         let mut unowned = Vec::with_capacity(page.entries.len());
         for (key, state) in page.entries {
             // Hints are delivered separately.
-            if !core.hints.is_held(&key)? {
+            if !hints.is_held(&key)? {
                 unowned.push(Entry { key, state });
             }
         }
         let owners = |token| view.write_sets(token).concat();
         // After a failure the next pages may still contain objects whose owners can be reached.
-        let accepted = send_to_recipients(core, &view, retries, &unowned, owners)
+        let accepted = send_to_recipients(base, &view, retries, &unowned, owners)
             .await
             .unwrap_or_else(|_| vec![false; unowned.len()]);
         for (entry, accepted) in unowned.iter().zip(&accepted) {
             if *accepted {
-                delete_unowned(core, entry)?;
+                delete_unowned(base, hints, entry)?;
             } else {
                 refused += 1;
                 first.get_or_insert(ring.partition_of(entry.key.token()));
@@ -167,13 +170,17 @@ async fn clean_up_range<T: Transport>(
 
 /// Deletes the local copy under the key's lock: only if it is still the state that all owners have
 /// acknowledged, has no hint, and does not belong to this node again.
-fn delete_unowned<T: Transport>(core: &NodeCore<T>, entry: &Entry) -> Result<(), crate::Error> {
+fn delete_unowned<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    entry: &Entry,
+) -> Result<(), crate::Error> {
     let acknowledged = StateHash::of(&entry.key, &entry.state);
-    core.store
+    base.store
         .update_locked(&entry.key, |state, update| {
             let same = state.is_some_and(|(_, hash)| hash == acknowledged);
-            let owned = core.cluster.view().stores(core.me, entry.key.token());
-            if same && !owned && !core.hints.is_held(&entry.key)? {
+            let owned = base.cluster.view().stores(base.me, entry.key.token());
+            if same && !owned && !hints.is_held(&entry.key)? {
                 update.drop_record();
             }
             Ok::<(), dynamokv_storage::Error>(())

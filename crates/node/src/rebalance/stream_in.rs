@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::health::problems::Kind;
-use crate::health::retries::{PartitionName, Retries};
-use crate::hints::delivery::sleep_until;
-use crate::node::core::NodeCore;
-use crate::node::saved_state;
+use crate::base::Base;
+use crate::clock::sleep_until;
+use crate::problems::Kind;
+use crate::problems::retries::{PartitionName, Retries};
+use crate::saved_state;
 use crate::transport::Transport;
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ type Fetched = (PartitionId, NodeId, Result<StoredPage, crate::Error>);
 /// Fetches all `gains`. Completes when all data is stored and synced. Continues where an earlier
 /// run for the same change has stopped. Dropping the future cancels the rest.
 pub(crate) async fn run<T: Transport>(
-    core: &Arc<NodeCore<T>>,
+    base: &Arc<Base<T>>,
     config: &TransferConfig,
     change: ChangeId,
     gains: Vec<GainedPartition>,
@@ -53,7 +53,7 @@ pub(crate) async fn run<T: Transport>(
     let partitions: Vec<PartitionId> = gains.iter().map(GainedPartition::partition).collect();
     let mut transfer = Transfer::new(config.clone(), gains);
     for partition in partitions {
-        let positions = saved_state::load_transfer_progress(&core.store, change, partition);
+        let positions = saved_state::load_transfer_progress(&base.store, change, partition);
         transfer.resume(partition, &positions);
     }
     let began = Instant::now();
@@ -72,16 +72,16 @@ pub(crate) async fn run<T: Transport>(
         max: config.backoff_max,
     };
     let of = (Kind::Transfers, "transfer from");
-    let mut retries = Retries::new(of, pauses, &core.problems);
+    let mut retries = Retries::new(of, pauses, &base.problems);
     // Separate tasks, so that pages are merged on all threads of the runtime.
     let mut fetches: JoinSet<Fetched> = JoinSet::new();
     while !transfer.is_complete() {
         let now = Instant::now();
         while let Some(pull) = transfer.poll(now.into_std()) {
             let (partition, source) = (pull.partition, pull.source);
-            let (core, page_bytes) = (Arc::clone(core), config.page_bytes.get());
+            let (base, page_bytes) = (Arc::clone(base), config.page_bytes.get());
             fetches.spawn(
-                async move { (partition, source, fetch_page(&core, pull, page_bytes).await) },
+                async move { (partition, source, fetch_page(&base, pull, page_bytes).await) },
             );
             if planted::is(Bug::TransferConfirmedEarly) {
                 transfer.on_page(partition, source, None, 0, 0, now.into_std());
@@ -92,7 +92,7 @@ pub(crate) async fn run<T: Transport>(
         tokio::select! {
             biased;
             Some(fetched) = fetches.join_next() => match fetched {
-                Ok(fetched) => on_fetched(core, change, (&mut transfer, &mut retries), fetched),
+                Ok(fetched) => on_fetched(base, change, (&mut transfer, &mut retries), fetched),
                 // Tasks are aborted only together with this future.
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => std::panic::resume_unwind(panic),
@@ -115,7 +115,7 @@ pub(crate) async fn run<T: Transport>(
 }
 
 fn on_fetched<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     change: ChangeId,
     (transfer, retries): (&mut Transfer, &mut Retries),
     (partition, source, landed): Fetched,
@@ -126,7 +126,7 @@ fn on_fetched<T: Transport>(
             let had = transfer.on_pages(partition, source, landed, now);
             tracing::debug!(%partition, partitions = had.len(), %source, "page stored");
             let reached = had.iter().map(|id| (*id, transfer.positions(*id)));
-            if let Err(error) = saved_state::save_transfer_progress(&core.store, change, reached) {
+            if let Err(error) = saved_state::save_transfer_progress(&base.store, change, reached) {
                 tracing::debug!(%partition, %error, "progress of the transfer not saved");
             }
             had.iter().for_each(|id| retries.done(PartitionName(*id)));
@@ -140,27 +140,27 @@ fn on_fetched<T: Transport>(
 }
 
 async fn fetch_page<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     pull: PageFetch,
     bytes_max: usize,
 ) -> Result<StoredPage, crate::Error> {
-    let fence = core.cluster.fence();
+    let fence = base.cluster.fence();
     let request = RangeRequest {
         partition: pull.partition,
         after: pull.after,
         bytes_max,
         further: pull.further,
-        asker: Some(core.me),
+        asker: Some(base.me),
     };
-    let mut page = core
+    let mut page = base
         .transport
         .fetch_range(pull.source, fence, &request, PAGE_TIMEOUT)
         .await?;
     if planted::is(Bug::MoveSkipsKey) {
         page.entries.pop();
     }
-    if let Some(newest) = core.join_all(page.entries.iter()).await? {
-        core.store.wait_fsync(newest).await?;
+    if let Some(newest) = base.join_all(page.entries.iter()).await? {
+        base.store.wait_fsync(newest).await?;
     }
     Ok(StoredPage {
         further: page.further,

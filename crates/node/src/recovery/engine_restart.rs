@@ -8,8 +8,8 @@ use dynamokv_storage::{Engine, Error as StorageError};
 use futures_util::future::BoxFuture;
 
 use crate::Error;
-use crate::health::problems::Kind;
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::problems::{Kind, LOST_WRITES};
 use crate::transport::Transport;
 
 /// Interval between checks of the engine.
@@ -19,15 +19,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Names the problem of a node that lacks synced writes.
-pub(crate) const LOST: &str = "synced writes";
-
 /// Reports that synced writes are missing, until this node is refilled.
-pub(crate) fn report_loss<T: Transport>(core: &NodeCore<T>) {
-    if core.store.engine().lost_synced_writes() {
+pub(crate) fn report_loss<T: Transport>(base: &Base<T>) {
+    if base.store.engine().lost_synced_writes() {
         let what = "the disk has lost some: this node counts in no read of a partition until it has \
          compared it with the other owners";
-        core.problems.set(Kind::Disk, LOST, what);
+        base.problems.set(Kind::Disk, LOST_WRITES, what);
     }
 }
 
@@ -47,17 +44,14 @@ pub(crate) async fn failure_to_restart_for(
 
 /// Returns whether a member continues although its engine should be opened again: if no other node
 /// has a copy of the damaged data, or if the disk has no room for a new one.
-pub(crate) fn keeps_running_despite<T: Transport>(
-    core: &NodeCore<T>,
-    failure: &StorageError,
-) -> bool {
+pub(crate) fn keeps_running_despite<T: Transport>(base: &Base<T>, failure: &StorageError) -> bool {
     let keeps_running = match failure {
         StorageError::DiskFull { .. } => true,
-        StorageError::Corrupted { .. } => core.cluster.view().current.replicas_wanted() < 2,
+        StorageError::Corrupted { .. } => base.cluster.view().current.replicas_wanted() < 2,
         _ => false,
     };
     if keeps_running {
-        core.problems.set(Kind::Disk, "damaged data", failure);
+        base.problems.set(Kind::Disk, "damaged data", failure);
     }
     keeps_running
 }

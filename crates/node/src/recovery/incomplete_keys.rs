@@ -1,26 +1,27 @@
 //! Completes keys whose record was damaged when a write replaced it. The node's copy of such a key
 //! counts in no read until every other owner has sent what it has.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, View};
+use dynamokv_coordinator::{Membership, Replica, View};
 use dynamokv_storage::ObjectKey;
 
-use crate::hints::damage;
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::hints::Hints;
+use crate::recipients::damage;
 use crate::transport::Transport;
+use crate::view::ViewPublisher;
 
 /// Pause after an owner has not answered. Also finds keys that repairs have replaced.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Completes such keys for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+pub(crate) async fn run<T: Transport>(base: &Base<T>, replica: &Replica<ViewPublisher, Hints>) {
     loop {
-        for key in core.store.incomplete_keys() {
-            let view = core.cluster.view();
-            let completed = match complete(&core, &view, &key).await {
-                Ok(true) => core.store.mark_complete(&key).map_err(Into::into),
+        for key in base.store.incomplete_keys() {
+            let view = base.cluster.view();
+            let completed = match complete(base, &view, &key).await {
+                Ok(true) => base.store.mark_complete(&key).map_err(Into::into),
                 Ok(false) => continue,
                 Err(error) => Err(error),
             };
@@ -31,7 +32,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
         }
         tokio::select! {
             biased;
-            () = core.replica.damage_replaced() => {}
+            () = replica.damage_replaced() => {}
             () = tokio::time::sleep(RETRY) => {}
         }
     }
@@ -39,13 +40,13 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
 
 /// Returns whether nothing is missing any more.
 async fn complete<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     view: &View,
     key: &ObjectKey,
 ) -> Result<bool, crate::Error> {
     // What others own is not read here.
-    if !view.stores(core.me, key.token()) {
+    if !view.stores(base.me, key.token()) {
         return Ok(true);
     }
-    damage::replace(core, view, std::slice::from_ref(key)).await
+    damage::replace(base, view, std::slice::from_ref(key)).await
 }

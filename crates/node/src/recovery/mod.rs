@@ -3,20 +3,18 @@
 //!
 //! - [`quarantine`]: after each start the other members accept the node before it serves.
 //! - [`restart_ticket`]: proves that no node has run on this disk since its last clean stop.
-//! - [`power_loss`] and [`engine_restart`]: acknowledged writes may be missing from the disk.
-//! - [`refill`]: which partitions may lack writes. They do not count in reads before anti-entropy
-//!   has compared them with the other owners.
+//! - [`power_loss`] and [`engine_restart`]: acknowledged writes may be missing from the disk. Its
+//!   partitions do not count in reads before anti-entropy has refilled them.
 //! - [`restore`] and [`rejoin`]: make a data directory from a snapshot, or from that of a removed
 //!   node.
 //!
 //! Rule: a node never trusts its own disk alone. What the other members know of it decides. The
-//! state that is saved for this is in `node/saved_state`.
+//! state that is saved for this is in `saved_state`.
 
 pub(crate) mod engine_restart;
 pub(crate) mod incomplete_keys;
 pub(crate) mod power_loss;
 pub(crate) mod quarantine;
-pub(crate) mod refill;
 pub(crate) mod rejoin;
 pub(crate) mod restart_ticket;
 pub(crate) mod restore;

@@ -16,16 +16,17 @@ use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::Gossip;
-use dynamokv_storage::{ObjectStore, Opened};
+use dynamokv_storage::Opened;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::membership::cluster_settings;
-use crate::node::core::NodeCore;
-use crate::node::saved_state::{self, LivenessRecord, SavedMembership};
+use crate::Error;
+use crate::base::{Base, deref_to_base};
+use crate::cluster_settings::{self, Features};
 use crate::recovery::restart_ticket::{self, Ticket};
+use crate::registers::Registers;
+use crate::saved_state::{self, LivenessRecord, SavedMembership};
 use crate::transport::Transport;
-use crate::{Error, NodeConfig};
 
 /// How far heartbeats may run ahead of the saved limit. A copy of the disk that is older than this
 /// is recognised. On a disk that refuses writes, a node can send heartbeats for this long.
@@ -45,8 +46,10 @@ const ASKING: u32 = 12;
 const SILENCE_MIN: u32 = 8;
 
 /// The history of this node, and the schedule of its liveness records.
-#[derive(Debug)]
-pub(crate) struct Quarantine {
+pub(crate) struct Quarantine<T> {
+    base: Arc<Base<T>>,
+    features: Arc<Features>,
+    registers: Arc<Registers<T>>,
     /// The liveness record of the previous start.
     last: LivenessRecord,
     /// Whether the disk had that record and knew a cluster. An emptied one has no data that could be
@@ -66,6 +69,7 @@ pub(crate) struct Quarantine {
     /// data directory is.
     unjudged: Mutex<Option<(u64, String)>>,
 }
+deref_to_base!(Quarantine);
 
 /// The latest liveness record.
 #[derive(Debug, Clone, Copy)]
@@ -93,14 +97,16 @@ enum Step {
     KeepSilent(Duration),
 }
 
-impl Quarantine {
+impl<T> Quarantine<T> {
+    /// `saved` is the liveness record of the previous start.
     pub(crate) fn new(
-        store: &ObjectStore,
-        config: &NodeConfig,
+        base: Arc<Base<T>>,
+        features: Arc<Features>,
+        registers: Arc<Registers<T>>,
         membership: &SavedMembership,
-        now_ms: u64,
-    ) -> Result<Self, Error> {
-        let saved = saved_state::load_liveness(store)?;
+        saved: Option<LivenessRecord>,
+    ) -> Self {
+        let (config, now_ms) = (&base.config, base.clock.now_ms());
         let last = saved.unwrap_or(LivenessRecord {
             at_ms: now_ms,
             newest_at_ms: now_ms,
@@ -109,7 +115,7 @@ impl Quarantine {
         let grace = config.tombstone_grace();
         let ahead = AHEAD_MAX.min(grace / 4);
         let rounds = ahead.as_millis() / config.gossip_interval().as_millis().max(1);
-        Ok(Self {
+        Self {
             last,
             has_age: saved.is_some() && membership.facts.is_some(),
             latest: Mutex::new(Latest {
@@ -124,7 +130,10 @@ impl Quarantine {
             conflict: Mutex::default(),
             later_since: Mutex::default(),
             unjudged: Mutex::default(),
-        })
+            base,
+            features,
+            registers,
+        }
     }
 
     /// Returns how long before this start `since_ms` was, by a clock that shows `now_ms` now. A
@@ -132,11 +141,6 @@ impl Quarantine {
     fn before_start(&self, since_ms: u64, now_ms: u64) -> Duration {
         let since = Duration::from_millis(now_ms.saturating_sub(since_ms));
         since.saturating_sub(self.began.elapsed())
-    }
-
-    /// The upper limit of all heartbeats of earlier starts.
-    pub(crate) fn heartbeats(&self) -> u64 {
-        self.last.heartbeats
     }
 
     /// Returns whether another live node is known to use this node's id.
@@ -192,44 +196,43 @@ impl Quarantine {
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if the node was restored from a snapshot that
 /// has expired since.
-pub(crate) fn begin<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let quarantine = &core.quarantine;
-    let view = core.cluster.view();
+pub(crate) fn begin<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Error> {
+    let view = quarantine.cluster.view();
     // What a node confirms of deletes is synced in every mode: after a loss of power it brings none back, however late it comes.
     let in_doubt = view.forgotten.len() == view.current.partitions() as usize
-        && !saved_state::lacks_only_latest(&core.store)?;
-    let was_away = quarantine.before_start(quarantine.last.at_ms, core.clock.now_ms());
+        && !saved_state::lacks_only_latest(&quarantine.store)?;
+    let was_away = quarantine.before_start(quarantine.last.at_ms, quarantine.clock.now_ms());
     if was_away > quarantine.grace && in_doubt {
         let why = "it was restored from a snapshot that is older than `tombstone-grace-s` by now";
         return Err(Error::OlderDisk { why: why.into() });
     }
     // Gossips the result of the start.
-    core.cluster.refresh();
-    if view.has_member(core.me) {
+    quarantine.cluster.refresh();
+    if view.has_member(quarantine.me) {
         // No heartbeat is made before the start is accepted. Otherwise a stale copy would pass for
         // the newest after enough starts.
-        allow_heartbeats(core, quarantine.last.heartbeats);
-        core.cluster.set_quarantined(true);
+        allow_heartbeats(quarantine, quarantine.last.heartbeats);
+        quarantine.cluster.set_quarantined(true);
         return Ok(());
     }
-    let now_ms = core.clock.now_ms();
+    let now_ms = quarantine.clock.now_ms();
     let record = quarantine.next_record(quarantine.last.heartbeats, now_ms, now_ms);
-    saved_state::save_liveness_blocking(&core.store, record)?;
-    adopt_record(core, record, false);
+    saved_state::save_liveness_blocking(&quarantine.store, record)?;
+    adopt_record(quarantine, record, false);
     Ok(())
 }
 
 /// Ends each quarantine when the other members have accepted the start, and writes liveness
 /// records, for as long as the node runs. Returns the reason why the node must stop.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>, ticket: Option<Ticket>) -> Error {
-    let mut unproven = (core.store.opened() == Opened::Clean).then_some(ticket);
+pub(crate) async fn run<T: Transport>(quarantine: &Quarantine<T>, ticket: Option<Ticket>) -> Error {
+    let mut unproven = (quarantine.store.opened() == Opened::Clean).then_some(ticket);
     loop {
-        if core.cluster.is_quarantined() {
-            if let Err(error) = accepted(&core).await {
+        if quarantine.cluster.is_quarantined() {
+            if let Err(error) = accepted(quarantine).await {
                 return error;
             }
             // Its data must not travel before it knows which keyspaces were dropped.
-            match cluster_settings::follow(&core).await {
+            match cluster_settings::follow(quarantine, &quarantine.features).await {
                 Ok(()) => {}
                 Err(error @ Error::OlderDisk { .. }) => return error,
                 Err(error) => {
@@ -238,30 +241,33 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>, ticket: Option<Tic
                     continue;
                 }
             }
-            match adopt_later_start_if_reused(&core, unproven.take()).await {
+            match adopt_later_start_if_reused(quarantine, unproven.take()).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) => return error,
             }
-            while !refresh_liveness(&core).await {
+            while !refresh_liveness(quarantine).await {
                 tracing::warn!("liveness not saved; nothing is served until it is");
                 tokio::time::sleep(RETRY).await;
             }
             // A refusal or an id conflict may have arrived meanwhile.
-            let accepted = core.cluster.gossip().with(|gossip| gossip.is_accepted());
-            if accepted && !core.quarantine.is_conflict() {
-                core.cluster.set_quarantined(false);
+            let accepted = quarantine
+                .cluster
+                .gossip()
+                .with(|gossip| gossip.is_accepted());
+            if accepted && !quarantine.is_conflict() {
+                quarantine.cluster.set_quarantined(false);
             }
             continue;
         }
         tokio::select! {
             biased;
-            () = core.cluster.quarantine_began() => {}
-            () = liveness_due(&core) => {
-                if !refresh_liveness(&core).await {
+            () = quarantine.cluster.quarantine_began() => {}
+            () = liveness_due(quarantine) => {
+                if !refresh_liveness(quarantine).await {
                     tokio::time::sleep(RETRY).await;
                 }
-                if let Err(error) = adopt_later_start_if_reused(&core, None).await {
+                if let Err(error) = adopt_later_start_if_reused(quarantine, None).await {
                     return error;
                 }
             }
@@ -275,16 +281,16 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>, ticket: Option<Tic
 /// # Errors
 /// The same as those of [`adopt_later_start`].
 async fn adopt_later_start_if_reused<T: Transport>(
-    core: &NodeCore<T>,
+    quarantine: &Quarantine<T>,
     clean_stop: Option<Option<Ticket>>,
 ) -> Result<bool, Error> {
-    let mut is_reused = restart_ticket::prove_earlier_stop(core).await;
+    let mut is_reused = restart_ticket::prove_earlier_stop(quarantine).await;
     if let Some(ticket) = clean_stop {
-        is_reused |= restart_ticket::prove_positions(core, ticket).await;
+        is_reused |= restart_ticket::prove_positions(quarantine, ticket).await;
     }
     if is_reused {
         let why = "another process has used it, or a copy of it, since its last clean stop";
-        adopt_later_start(core, 0, why.to_owned())?;
+        adopt_later_start(quarantine, 0, why.to_owned())?;
     }
     Ok(is_reused)
 }
@@ -293,12 +299,12 @@ async fn adopt_later_start_if_reused<T: Transport>(
 ///
 /// # Errors
 /// The same as those of [`adopt_later_start`].
-async fn accepted<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let gossip = core.cluster.gossip();
+async fn accepted<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Error> {
+    let gossip = quarantine.cluster.gossip();
     loop {
-        let unjudged = core.quarantine.unjudged.lock().take();
+        let unjudged = quarantine.unjudged.lock().take();
         if let Some((seen, why)) = unjudged {
-            adopt_later_start(core, seen, why)?;
+            adopt_later_start(quarantine, seen, why)?;
         }
         let accepted = gossip.with(|gossip| {
             let accepted = gossip.is_accepted();
@@ -307,10 +313,7 @@ async fn accepted<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
             }
             accepted
         });
-        match core
-            .quarantine
-            .conflict_step(accepted, core.store.options().random_seed)
-        {
+        match quarantine.conflict_step(accepted, quarantine.store.options().random_seed) {
             None if accepted => return Ok(()),
             None => tokio::time::sleep(LOOK_EVERY).await,
             Some(Step::Ask(pause)) => tokio::time::sleep(pause).await,
@@ -325,9 +328,9 @@ async fn accepted<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
 
 /// Handles a member that knows a live node with this node's id at another address. This node serves
 /// no requests until the other one is silent.
-pub(crate) fn on_conflict<T: Transport>(core: &NodeCore<T>, said_by: &str) {
+pub(crate) fn on_conflict<T: Transport>(quarantine: &Quarantine<T>, said_by: &str) {
     let now = Instant::now();
-    let mut known = core.quarantine.conflict.lock();
+    let mut known = quarantine.conflict.lock();
     match known.as_mut() {
         Some(conflict) => conflict.refused_at = conflict.refused_at.max(now),
         None => {
@@ -341,7 +344,7 @@ pub(crate) fn on_conflict<T: Transport>(core: &NodeCore<T>, said_by: &str) {
         }
     }
     drop(known);
-    core.cluster.set_quarantined(true);
+    quarantine.cluster.set_quarantined(true);
 }
 
 /// Handles members that know a later start of this node, or later heartbeats, than its disk does.
@@ -351,34 +354,33 @@ pub(crate) fn on_conflict<T: Transport>(core: &NodeCore<T>, said_by: &str) {
 /// [`Error::OlderDisk`] if the data directory is older than the grace time of tombstones, since it
 /// would bring deleted keys back; or the failure of the store.
 pub(crate) fn adopt_later_start<T: Transport>(
-    core: &NodeCore<T>,
+    quarantine: &Quarantine<T>,
     seen: u64,
     why: String,
 ) -> Result<(), Error> {
-    let quarantine = &core.quarantine;
     let mut later_since = quarantine.later_since.lock();
     // Responses to earlier messages may still arrive.
     if later_since.is_some_and(|since| since.elapsed() < quarantine.gossip_interval) {
         return Ok(());
     }
-    core.cluster.set_quarantined(true);
+    quarantine.cluster.set_quarantined(true);
     let newest_at_ms = quarantine.last.newest_at_ms;
-    let age = quarantine.before_start(newest_at_ms, core.clock.now_ms());
+    let age = quarantine.before_start(newest_at_ms, quarantine.clock.now_ms());
     if quarantine.has_age && age > quarantine.grace {
-        let clock = core.clock.check();
+        let clock = quarantine.clock.check();
         if !clock.agrees() || clock.heard < 2 {
             tracing::debug!(%why, ?clock, "waiting for the clocks of other members to tell the age of the data directory");
             *quarantine.unjudged.lock() = Some((seen, why));
             return Ok(());
         }
-        if let Err(error) = saved_state::save_stale_mark(&core.store, &why) {
+        if let Err(error) = saved_state::save_stale_mark(&quarantine.store, &why) {
             tracing::error!(%error, "marking the data directory as stale failed");
         }
         return Err(Error::OlderDisk { why });
     }
-    let gossip = core.cluster.gossip();
+    let gossip = quarantine.cluster.gossip();
     let (generation, heartbeats) = gossip.with(|gossip| {
-        let heartbeats = gossip.heartbeats(core.me).unwrap_or_default();
+        let heartbeats = gossip.heartbeats(quarantine.me).unwrap_or_default();
         (gossip.local().generation, heartbeats)
     });
     let generation = generation.max(seen).saturating_add(LATER);
@@ -387,27 +389,27 @@ pub(crate) fn adopt_later_start<T: Transport>(
         %why, generation,
         "data directory was emptied or is an older copy: all partitions are refilled"
     );
-    core.registers.acceptor.demote_all();
-    saved_state::save_full_refill(&core.store)?;
-    core.store.raise_generation(generation)?;
-    core.store.void_positions()?;
-    restart_ticket::drop_pending(&core.store);
+    quarantine.registers.acceptor.demote_all();
+    saved_state::save_full_refill(&quarantine.store)?;
+    quarantine.store.raise_generation(generation)?;
+    quarantine.store.void_positions()?;
+    restart_ticket::drop_pending(&quarantine.store);
     let newest_at_ms = quarantine.latest.lock().record.newest_at_ms;
-    let record = quarantine.next_record(heartbeats, core.clock.now_ms(), newest_at_ms);
-    saved_state::save_liveness_blocking(&core.store, record)?;
-    core.cluster.begin_full_refill();
+    let record = quarantine.next_record(heartbeats, quarantine.clock.now_ms(), newest_at_ms);
+    saved_state::save_liveness_blocking(&quarantine.store, record)?;
+    quarantine.cluster.begin_full_refill();
     gossip.with(|gossip: &mut Gossip| gossip.begin_again(generation, heartbeats))?;
-    adopt_record(core, record, false);
+    adopt_record(quarantine, record, false);
     *later_since = Some(Instant::now());
     Ok(())
 }
 
 /// Waits until the next liveness record is due: after an interval, or once another member accepts a
 /// start that ran alone until then.
-async fn liveness_due<T: Transport>(core: &NodeCore<T>) {
-    let due = Instant::now() + core.quarantine.note_every;
-    let gossip = core.cluster.gossip();
-    while !core.quarantine.latest.lock().is_confirmed && Instant::now() < due {
+async fn liveness_due<T: Transport>(quarantine: &Quarantine<T>) {
+    let due = Instant::now() + quarantine.note_every;
+    let gossip = quarantine.cluster.gossip();
+    while !quarantine.latest.lock().is_confirmed && Instant::now() < due {
         if gossip.with(|gossip| gossip.is_accepted_by_another()) {
             return;
         }
@@ -418,36 +420,40 @@ async fn liveness_due<T: Transport>(core: &NodeCore<T>) {
 
 /// Writes a liveness record, which allows further heartbeats if another member has accepted this
 /// start. Returns whether it succeeded.
-async fn refresh_liveness<T: Transport>(core: &NodeCore<T>) -> bool {
-    let (made, nodes, is_confirmed) = core.cluster.gossip().with(|gossip| {
-        let made = gossip.heartbeats(core.me).unwrap_or_default();
+async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>) -> bool {
+    let (made, nodes, is_confirmed) = quarantine.cluster.gossip().with(|gossip| {
+        let made = gossip.heartbeats(quarantine.me).unwrap_or_default();
         (made, gossip.memory(), gossip.is_accepted_by_another())
     });
-    let at_ms = core.clock.now_ms();
+    let at_ms = quarantine.clock.now_ms();
     let record = if is_confirmed {
-        core.quarantine.next_record(made, at_ms, at_ms)
+        quarantine.next_record(made, at_ms, at_ms)
     } else {
-        let latest = core.quarantine.latest.lock().record;
+        let latest = quarantine.latest.lock().record;
         LivenessRecord { at_ms, ..latest }
     };
-    let kept = saved_state::save_liveness(&core.store, record, &nodes).await;
+    let kept = saved_state::save_liveness(&quarantine.store, record, &nodes).await;
     match &kept {
-        Ok(()) => adopt_record(core, record, is_confirmed),
+        Ok(()) => adopt_record(quarantine, record, is_confirmed),
         Err(error) => tracing::debug!(%error, "liveness not saved"),
     }
     kept.is_ok()
 }
 
 /// Allows the heartbeats of a liveness record that is saved. Later records continue from it.
-fn adopt_record<T: Transport>(core: &NodeCore<T>, record: LivenessRecord, is_confirmed: bool) {
-    *core.quarantine.latest.lock() = Latest {
+fn adopt_record<T: Transport>(
+    quarantine: &Quarantine<T>,
+    record: LivenessRecord,
+    is_confirmed: bool,
+) {
+    *quarantine.latest.lock() = Latest {
         record,
         is_confirmed,
     };
-    allow_heartbeats(core, record.heartbeats);
+    allow_heartbeats(quarantine, record.heartbeats);
 }
 
-fn allow_heartbeats<T: Transport>(core: &NodeCore<T>, upto: u64) {
-    let gossip = core.cluster.gossip();
+fn allow_heartbeats<T: Transport>(quarantine: &Quarantine<T>, upto: u64) {
+    let gossip = quarantine.cluster.gossip();
     gossip.with(|gossip| gossip.allow_heartbeats(upto));
 }

@@ -8,9 +8,9 @@ use dynamokv_gossip::ClusterFacts;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
 
-use crate::node::core::NodeCore;
-use crate::node::random_seed;
-use crate::node::saved_state::{self, LivenessRecord};
+use crate::base::Base;
+use crate::saved_state::{self, LivenessRecord};
+use crate::seed::random_seed;
 use crate::transport::Transport;
 use crate::{Error, NodeConfig};
 
@@ -86,8 +86,8 @@ pub fn rejoin(engine: Arc<dyn Engine>, order: &Rejoin) -> Result<NodeId, Error> 
 
 /// Saves in the data directory that this node was removed, at `since_ms` at the earliest. Returns
 /// the error with which the node stops.
-pub(crate) fn removed<T: Transport>(core: &NodeCore<T>, since_ms: u64) -> Error {
-    if let Err(error) = saved_state::save_removed(&core.store, since_ms) {
+pub(crate) fn removed<T: Transport>(base: &Base<T>, since_ms: u64) -> Error {
+    if let Err(error) = saved_state::save_removed(&base.store, since_ms) {
         tracing::error!(%error, "marking the node as removed failed");
     }
     Error::Removed

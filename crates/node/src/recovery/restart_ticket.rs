@@ -15,8 +15,9 @@ use dynamokv_coordinator::{Membership, ReplicaError};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Batch, Error, ObjectStore};
+use parking_lot::Mutex;
 
-use crate::node::core::NodeCore;
+use crate::base::Base;
 use crate::transport::Transport;
 
 /// Longest time for a member to store or delete a ticket.
@@ -36,23 +37,23 @@ pub(crate) struct Ticket {
 }
 
 /// Leaves a ticket with a live member, before a clean stop. Returns `None` if no member keeps one.
-pub(crate) async fn leave<T: Transport>(core: &NodeCore<T>) -> Option<Ticket> {
-    let view = core.cluster.view();
+pub(crate) async fn leave<T: Transport>(base: &Base<T>) -> Option<Ticket> {
+    let view = base.cluster.view();
     let members = view.current.members().iter().map(|member| member.id);
     let mut keepers: Vec<NodeId> = members
-        .filter(|id| *id != core.me && view.live.contains(id))
+        .filter(|id| *id != base.me && view.live.contains(id))
         .collect();
     // Unique to this run of the process, and otherwise never sent.
-    let number = core.store.options().random_seed;
+    let number = base.store.options().random_seed;
     let first = number as usize % keepers.len().max(1);
     keepers.rotate_left(first);
     for keeper in keepers.into_iter().take(KEEPERS_TRIED) {
-        if !is_free(&core.store, keeper).await {
+        if !is_free(&base.store, keeper).await {
             continue;
         }
-        let kept = core
+        let kept = base
             .transport
-            .restart_ticket(keeper, (core.me, number), false, ANSWER_TIMEOUT);
+            .restart_ticket(keeper, (base.me, number), false, ANSWER_TIMEOUT);
         if let Ok(true) = kept.await {
             return Some(Ticket { keeper, number });
         }
@@ -80,62 +81,61 @@ async fn is_free(store: &ObjectStore, keeper: NodeId) -> bool {
 /// Invalidates the issuing positions unless the ticket is redeemed. Returns whether it had been
 /// redeemed before: then another process has used this data directory, or a copy of it, since the
 /// last clean stop.
-pub(crate) async fn prove_positions<T: Transport>(
-    core: &NodeCore<T>,
-    ticket: Option<Ticket>,
-) -> bool {
+pub(crate) async fn prove_positions<T: Transport>(base: &Base<T>, ticket: Option<Ticket>) -> bool {
     let redeemed = match ticket {
-        Some(ticket) => Some(redeem(core, ticket).await),
+        Some(ticket) => Some(redeem(base, ticket).await),
         None => None,
     };
     if let Some(Ok(true)) = redeemed {
         return false;
     }
     tracing::debug!("last clean stop not confirmed: writes get new epochs");
-    if let Err(error) = core.store.void_positions() {
+    if let Err(error) = base.store.void_positions() {
         // The store repeats this before its next write.
         tracing::warn!(%error, "issuing positions not invalidated yet");
     }
     if let (Some(ticket), Some(Err(ReplicaError::Unreachable(_)))) = (ticket, &redeemed) {
         let mut batch = Batch::new();
         ObjectStore::stage_meta(&mut batch, PENDING, ticket.encode());
-        write_pending(&core.store, batch);
+        write_pending(&base.store, batch);
     }
     matches!(redeemed, Some(Ok(false)))
 }
 
 /// Redeems the ticket of an earlier clean stop if its keeper is back. Returns whether it had been
 /// redeemed before.
-pub(crate) async fn prove_earlier_stop<T: Transport>(core: &NodeCore<T>) -> bool {
-    let Ok(Some(ticket)) = load_pending(&core.store) else {
+pub(crate) async fn prove_earlier_stop<T: Transport>(base: &Base<T>) -> bool {
+    let Ok(Some(ticket)) = load_pending(&base.store) else {
         return false;
     };
-    let redeemed = redeem(core, ticket).await;
+    let redeemed = redeem(base, ticket).await;
     if !matches!(redeemed, Err(ReplicaError::Unreachable(_))) {
-        drop_pending(&core.store);
+        drop_pending(&base.store);
     }
     matches!(redeemed, Ok(false))
 }
 
-async fn redeem<T: Transport>(core: &NodeCore<T>, ticket: Ticket) -> Result<bool, ReplicaError> {
+async fn redeem<T: Transport>(base: &Base<T>, ticket: Ticket) -> Result<bool, ReplicaError> {
     let Ticket { keeper, number } = ticket;
-    let redeemed = core
+    let redeemed = base
         .transport
-        .restart_ticket(keeper, (core.me, number), true, ANSWER_TIMEOUT);
+        .restart_ticket(keeper, (base.me, number), true, ANSWER_TIMEOUT);
     redeemed.await
 }
 
-/// Stores or redeems the ticket of another node. Returns whether that was done, durably.
+/// Stores or redeems the ticket of another node, under the lock `tickets`. Returns whether that was
+/// done, durably.
 pub(crate) async fn answer<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    tickets: &Mutex<()>,
     node: NodeId,
     number: u64,
     redeem: bool,
 ) -> Result<bool, Error> {
     let seq = {
         // Only one of two copies of a data directory can redeem the ticket.
-        let _alone = core.tickets.lock();
-        if redeem && kept(&core.store, node)? != Some(number) {
+        let _alone = tickets.lock();
+        if redeem && kept(&base.store, node)? != Some(number) {
             return Ok(false);
         }
         if redeem && planted::is(Bug::TicketRedeemedTwice) {
@@ -143,9 +143,9 @@ pub(crate) async fn answer<T: Transport>(
         }
         let mut batch = Batch::new();
         stage_kept(&mut batch, node, (!redeem).then_some(number));
-        core.store.write(batch)?
+        base.store.write(batch)?
     };
-    core.store.wait_fsync(seq).await?;
+    base.store.wait_fsync(seq).await?;
     Ok(true)
 }
 

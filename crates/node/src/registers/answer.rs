@@ -8,42 +8,45 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
 use prost::Message;
 
+use super::Registers;
 use super::peers::epoch;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Answers the encoded request of another node.
 pub(crate) async fn encoded<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     fence: Fence,
     request: Bytes,
 ) -> Result<Bytes, ReplicaError> {
     let request =
         Request::decode(request).map_err(|error| ReplicaError::Failed(error.to_string()))?;
-    Ok(answer(core, fence, &request).await?.encode_to_vec().into())
+    Ok(answer(registers, fence, &request)
+        .await?
+        .encode_to_vec()
+        .into())
 }
 
 /// Answers once everything that the response tells is synced, in every durability mode.
 pub(super) async fn answer<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     fence: Fence,
     request: &Request,
 ) -> Result<Response, ReplicaError> {
-    let (response, written) = carry_out(core, fence, request)?;
+    let (response, written) = carry_out(registers, fence, request)?;
     if let Some(written) = written.filter(|_| !planted::is(Bug::VoteNotSynced)) {
-        core.store.wait_fsync(written).await?;
+        registers.store.wait_fsync(written).await?;
     }
     Ok(response)
 }
 
 fn carry_out<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     fence: Fence,
     request: &Request,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
-    let (acceptor, view) = (&core.registers.acceptor, core.cluster.view());
+    let (acceptor, view) = (&registers.acceptor, registers.cluster.view());
     let ring = view.current.as_ref();
-    let admit = |partition| admit(core, fence, request.epoch, partition);
+    let admit = |partition| admit(registers, fence, request.epoch, partition);
     let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
     let action = request.action.as_ref().ok_or_else(unknown)?;
     match action {
@@ -61,10 +64,11 @@ fn carry_out<T: Transport>(
                     _ => true,
                 })
             })?;
-            core.features
+            registers
+                .features
                 .quotas
                 .resized(&key, usage(&response.slot) - before);
-            core.registers.ballots.see(response.slot.promised);
+            registers.ballots.see(response.slot.promised);
             if response.is_outbid || response.slot.accepted == ballot {
                 response.slot.register = Register::default();
             }
@@ -88,12 +92,12 @@ fn carry_out<T: Transport>(
 }
 
 fn admit<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     fence: Fence,
     theirs: u64,
     partition: PartitionId,
 ) -> Result<(), ReplicaError> {
-    let view = core.cluster.view();
+    let view = registers.cluster.view();
     view.fence.admit(&fence, view.required)?;
     if theirs < epoch(&view) {
         let required = view.required;
@@ -102,7 +106,7 @@ fn admit<T: Transport>(
     let mut rings = [Some(&view.current), view.next.as_ref()]
         .into_iter()
         .flatten();
-    if core.cluster.is_quarantined() || !rings.any(|ring| ring.owns(core.me, partition)) {
+    if registers.cluster.is_quarantined() || !rings.any(|ring| ring.owns(registers.me, partition)) {
         return Err(Refusal::NotOwner.into());
     }
     Ok(())

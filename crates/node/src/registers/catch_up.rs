@@ -12,99 +12,102 @@ use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
 
+use super::Registers;
 use super::has_registers;
 use super::peers::{epoch, sorted_owners};
 use super::survey::{Survey, groups};
-use crate::health::problems::Kind;
-use crate::node::core::NodeCore;
+use crate::problems::Kind;
 use crate::transport::Transport;
 
 const RETRY: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
-pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
+pub(super) async fn run<T: Transport>(registers: &Registers<T>) {
     loop {
-        core.cluster.quarantine_ended().await;
-        let view = core.cluster.view();
-        if has_registers(core)
-            && let Err(error) = catch_up(core, &view, behind(core, &view)).await
+        registers.cluster.quarantine_ended().await;
+        let view = registers.cluster.view();
+        if has_registers(registers)
+            && let Err(error) = catch_up(registers, &view, behind(registers, &view)).await
         {
             tracing::debug!(%error, "registers not caught up");
         }
-        tokio::time::sleep(core.config.gossip_interval()).await;
+        tokio::time::sleep(registers.config.gossip_interval()).await;
     }
 }
 
 /// Returns the partitions that this node must catch up with. O(partitions).
-pub(crate) fn behind<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<PartitionId> {
-    if !core.features.keyspaces.has_linearizable() {
+pub(crate) fn behind<T: Transport>(registers: &Registers<T>, view: &View) -> Vec<PartitionId> {
+    if !registers.features.keyspaces.has_linearizable() {
         return Vec::new();
     }
     let is_behind = |id: &PartitionId| {
         let token = view.current.range_of(*id).first;
-        let votes = || core.registers.acceptor.counts(*id).unwrap_or(false);
-        view.answers(token) && view.takes_writes(core.me, token) && !votes()
+        let votes = || registers.acceptor.counts(*id).unwrap_or(false);
+        view.answers(token) && view.takes_writes(registers.me, token) && !votes()
     };
     view.current.partition_ids().filter(is_behind).collect()
 }
 
 /// Returns those of the partitions [`behind`] in which no request can count this node.
-pub(crate) fn unusable<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<PartitionId> {
-    let is_voter = |id| core.registers.acceptor.is_voter(id).unwrap_or(false);
-    let mut partitions = behind(core, view);
-    partitions.retain(|id| core.config.require_catch_up || !is_voter(*id));
+pub(crate) fn unusable<T: Transport>(registers: &Registers<T>, view: &View) -> Vec<PartitionId> {
+    let is_voter = |id| registers.acceptor.is_voter(id).unwrap_or(false);
+    let mut partitions = behind(registers, view);
+    partitions.retain(|id| registers.config.require_catch_up || !is_voter(*id));
     partitions
 }
 
 /// Completes when a majority of the next ring has every register of the partitions that this node
 /// shares with other owners than before. Owners that stay do this too: there may be no new one.
-pub(crate) async fn with_next_ring<T: Transport>(core: &NodeCore<T>) {
-    while core.features.keyspaces.has_linearizable() {
-        let view = core.cluster.view();
+pub(crate) async fn with_next_ring<T: Transport>(registers: &Registers<T>) {
+    while registers.features.keyspaces.has_linearizable() {
+        let view = registers.cluster.view();
         let (current, Some(next)) = (view.current.as_ref(), view.next.as_deref()) else {
             break;
         };
         let changed = next.partition_ids().filter(|id| {
-            next.owns(core.me, *id) && sorted_owners(current, *id) != sorted_owners(next, *id)
+            next.owns(registers.me, *id) && sorted_owners(current, *id) != sorted_owners(next, *id)
         });
-        match catch_up(core, &view, changed.collect()).await {
+        match catch_up(registers, &view, changed.collect()).await {
             Ok(()) => break,
-            Err(error) => core.problems.set(Kind::Transfers, SUBJECT, error),
+            Err(error) => registers.problems.set(Kind::Transfers, SUBJECT, error),
         }
         tokio::time::sleep(RETRY).await;
     }
-    core.problems.clear(Kind::Transfers, SUBJECT);
+    registers.problems.clear(Kind::Transfers, SUBJECT);
 }
 
 async fn catch_up<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     view: &Arc<View>,
     partitions: Vec<PartitionId>,
 ) -> Result<(), ReplicaError> {
     let mut result = Ok(());
     for group in groups(view, partitions) {
-        result = catch_up_group(core, view, &group).await.and(result);
+        result = catch_up_group(registers, view, &group).await.and(result);
     }
     result
 }
 
 async fn catch_up_group<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     view: &Arc<View>,
     group: &[PartitionId],
 ) -> Result<(), ReplicaError> {
-    let _alone = core.registers.catching_up.lock().await;
-    let (me, acceptor) = (core.me, &core.registers.acceptor);
+    let _alone = registers.catching_up.lock().await;
+    let (me, acceptor) = (registers.me, &registers.acceptor);
     let losses = acceptor.losses();
     // The others know which generations this node has used.
-    Survey::new(core, view, group).await?.page(None).await?;
+    Survey::new(registers, view, group)
+        .await?
+        .page(None)
+        .await?;
     for id in group {
         if !acceptor.counts(*id)? {
             acceptor.raise_generation(*id)?;
         }
     }
-    let mut survey = Survey::new(core, view, group).await?;
+    let mut survey = Survey::new(registers, view, group).await?;
     let generations = survey.standings.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
     let mut after = None;
@@ -121,7 +124,7 @@ async fn catch_up_group<T: Transport>(
         }
     }
     for (id, generation) in group.iter().zip(generations) {
-        if epoch(&core.cluster.view()) != epoch(view)
+        if epoch(&registers.cluster.view()) != epoch(view)
             || !acceptor.promote(*id, generation, losses)?
         {
             return Err(ReplicaError::Failed(format!(

@@ -5,18 +5,18 @@ use dynamokv_ring::{PartitionId, Placement, TokenRange};
 use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
 use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
+use super::Registers;
 use super::requests::state_of;
 use crate::expiry;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Returns the value that this node has accepted last, which a majority may not have.
 pub(crate) fn own_copy<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     key: &ObjectKey,
 ) -> Result<ReplicaState, Error> {
-    let partition = core.cluster.view().current.partition_of(key.token());
-    let state = match core.registers.acceptor.read(partition, key)?.register {
+    let partition = registers.cluster.view().current.partition_of(key.token());
+    let state = match registers.acceptor.read(partition, key)?.register {
         register if register.version == 0 => State::new(),
         register => state_of(register),
     };
@@ -26,20 +26,20 @@ pub(crate) fn own_copy<T: Transport>(
 
 /// Returns a page of the keys of a linearizable keyspace, with the ballot in place of a hash.
 pub(crate) fn keys<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     ring: &dyn Placement,
     partitions: &[PartitionId],
     scan: &KeyScan,
 ) -> Result<KeyStates, ReplicaError> {
-    let acceptor = &core.registers.acceptor;
+    let acceptor = &registers.acceptor;
     let page = acceptor.list(ring, partitions, scan.after.as_ref())?;
     for id in partitions {
         if !acceptor.is_voter(*id)? {
             return Err(ReplicaError::Failed(RECOVERING.to_owned()));
         }
     }
-    let now_ms =
-        expiry::hidden_until_ms(core).map_err(|error| ReplicaError::Failed(error.to_string()));
+    let now_ms = expiry::hidden_until_ms(&registers.clock)
+        .map_err(|error| ReplicaError::Failed(error.to_string()));
     let mut states = KeyStates::default();
     for listed in page.listed {
         let key = ObjectKey::decode(&listed.key)?;
@@ -58,17 +58,17 @@ pub(crate) fn keys<T: Transport>(
 
 /// Deletes the registers of partitions that this node does not own in the current ring, and makes it
 /// a learner there. Must not run once the node has acknowledged an open change.
-pub(crate) fn release_unowned<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let view = core.cluster.view();
-    let removals = core.cluster.gossip().with(|gossip| gossip.removals());
-    let has_any = core.store.has_registers(TokenRange::ALL)?;
-    if !has_any && !core.registers.acceptor.was_promoted()? {
+pub(crate) fn release_unowned<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
+    let view = registers.cluster.view();
+    let removals = registers.cluster.gossip().with(|gossip| gossip.removals());
+    let has_any = registers.store.has_registers(TokenRange::ALL)?;
+    if !has_any && !registers.acceptor.was_promoted()? {
         return Ok(());
     }
     for id in view
         .current
         .partition_ids()
-        .filter(|id| !view.current.owns(core.me, *id))
+        .filter(|id| !view.current.owns(registers.me, *id))
     {
         let range = view.current.range_of(id);
         // If all new owners were given up, this copy is needed when the partition returns.
@@ -77,18 +77,19 @@ pub(crate) fn release_unowned<T: Transport>(core: &NodeCore<T>) -> Result<(), Er
             .owners_of(id)
             .iter()
             .any(|owner| !removals.contains(owner));
-        let span = (has_any && has_heir && core.store.has_registers(range)?).then(|| range.into());
-        core.registers.acceptor.demote(id, span)?;
+        let span =
+            (has_any && has_heir && registers.store.has_registers(range)?).then(|| range.into());
+        registers.acceptor.demote(id, span)?;
     }
     Ok(())
 }
 
 /// Deletes the registers of a dropped keyspace, and returns their number.
 pub(crate) async fn purge<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     keyspace: &Keyspace,
 ) -> Result<u64, Error> {
-    let (acceptor, view) = (&core.registers.acceptor, core.cluster.view());
+    let (acceptor, view) = (&registers.acceptor, registers.cluster.view());
     let ring = view.current.as_ref();
     // Writes that began before the store refused them.
     acceptor.barrier();

@@ -23,18 +23,20 @@ use std::sync::Arc;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_register::Acceptor;
-use dynamokv_storage::ObjectStore;
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
-use crate::node::core::NodeCore;
+use crate::base::{Base, deref_to_base};
+use crate::cluster_settings::Features;
 use crate::transport::Transport;
 
 /// Number of keys whose next ballot this node remembers, about 150 bytes each.
 const PROMISES_MAX: usize = 1 << 17;
 
 /// What a node has for its registers.
-pub(crate) struct Registers {
+pub(crate) struct Registers<T> {
+    base: Arc<Base<T>>,
+    features: Arc<Features>,
     pub(crate) acceptor: Acceptor,
     ballots: ballots::Ballots,
     /// By the hash of the key. The lock keeps rounds of this node from interrupting each other.
@@ -42,24 +44,29 @@ pub(crate) struct Registers {
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
 }
+deref_to_base!(Registers);
 
-impl Registers {
-    pub(crate) fn open(store: &Arc<ObjectStore>, now_ms: u64) -> Result<Self, crate::Error> {
+impl<T> Registers<T> {
+    pub(crate) fn open(base: Arc<Base<T>>, features: Arc<Features>) -> Result<Self, crate::Error> {
+        let (store, now_ms) = (&base.store, base.clock.now_ms());
         Ok(Self {
             acceptor: Acceptor::open(Arc::clone(store))?,
             ballots: ballots::Ballots::new(now_ms, store.options().random_seed),
             promises: Cache::new(PROMISES_MAX),
             catching_up: Mutex::default(),
+            base,
+            features,
         })
     }
 }
 
 /// Catches up and sweeps for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
-    tokio::join!(biased; catch_up::run(&core), sweep::run(&core));
+pub(crate) async fn run<T: Transport>(registers: &Registers<T>) {
+    tokio::join!(biased; catch_up::run(registers), sweep::run(registers));
 }
 
 /// Returns whether this node is a member of a cluster with registers.
-fn has_registers<T: Transport>(core: &NodeCore<T>) -> bool {
-    core.features.keyspaces.has_linearizable() && core.cluster.view().has_member(core.me)
+fn has_registers<T: Transport>(registers: &Registers<T>) -> bool {
+    registers.features.keyspaces.has_linearizable()
+        && registers.cluster.view().has_member(registers.me)
 }

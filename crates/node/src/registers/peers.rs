@@ -10,8 +10,8 @@ use dynamokv_storage::planted::{self, Bug};
 use prost::Message;
 use tokio::time::Instant;
 
+use super::Registers;
 use super::answer::answer;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
@@ -39,13 +39,17 @@ pub(super) struct Outgoing {
 
 /// The nodes that decide the registers of a partition.
 pub(super) struct Peers<'a, T> {
-    pub(super) core: &'a NodeCore<T>,
+    pub(super) registers: &'a Registers<T>,
     pub(super) view: Arc<View>,
     pub(super) owners: Owners,
 }
 
 impl<'a, T: Transport> Peers<'a, T> {
-    pub(super) fn new(core: &'a NodeCore<T>, view: Arc<View>, partition: PartitionId) -> Self {
+    pub(super) fn new(
+        registers: &'a Registers<T>,
+        view: Arc<View>,
+        partition: PartitionId,
+    ) -> Self {
         let mut owners = Owners::default();
         if view.writes != WriteRings::Next {
             owners
@@ -63,14 +67,18 @@ impl<'a, T: Transport> Peers<'a, T> {
                 ReadRing::Current => owners.filling = next,
                 ReadRing::Next => owners.deciding.push(next),
             }
-            owners.removed = core.cluster.given_up().into_iter().collect();
+            owners.removed = registers.cluster.given_up().into_iter().collect();
         }
-        Self { core, view, owners }
+        Self {
+            registers,
+            view,
+            owners,
+        }
     }
 
     /// The owners that count as live: this node first, and then an order of its own.
     pub(super) fn live(&self) -> Vec<NodeId> {
-        let (me, mut nodes) = (self.core.me, self.owners.nodes());
+        let (me, mut nodes) = (self.registers.me, self.owners.nodes());
         nodes.retain(|node| *node == me || self.view.live.contains(node));
         nodes.sort_by_key(|node| node.0.wrapping_sub(me.0));
         nodes
@@ -92,22 +100,23 @@ impl<'a, T: Transport> Peers<'a, T> {
         Outgoing { request, encoded }: &Outgoing,
         deadline: Instant,
     ) -> Result<Response, ReplicaError> {
-        let (core, fence) = (self.core, self.view.fence);
-        if to == core.me {
-            let answered = tokio::time::timeout_at(deadline, answer(core, fence, request)).await;
+        let (registers, fence) = (self.registers, self.view.fence);
+        if to == registers.me {
+            let answered =
+                tokio::time::timeout_at(deadline, answer(registers, fence, request)).await;
             return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
         }
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let answered = core
+        let answered = registers
             .transport
             .ask_acceptor(to, fence, encoded.clone(), timeout)
             .await;
-        core.coordinator.report(to, &answered);
+        registers.coordinator.report(to, &answered);
         if matches!(
             answered,
             Err(ReplicaError::Refused(Refusal::StaleRing { .. }))
         ) {
-            core.cluster.gossip().gossip_now();
+            registers.cluster.gossip().gossip_now();
         }
         Response::decode(answered?).map_err(|error| ReplicaError::Failed(error.to_string()))
     }

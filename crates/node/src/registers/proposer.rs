@@ -16,9 +16,9 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::Registers;
 use super::peers::{Peers, epoch};
 use crate::expiry;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// The pause before another attempt is random, and its limit doubles from the first to the second.
@@ -57,11 +57,11 @@ pub(super) struct Proposer<'a, T> {
 }
 
 impl<'a, T: Transport> Proposer<'a, T> {
-    pub(super) fn new(core: &'a NodeCore<T>, key: &'a ObjectKey, deadline: Instant) -> Self {
-        let view = core.cluster.view();
+    pub(super) fn new(registers: &'a Registers<T>, key: &'a ObjectKey, deadline: Instant) -> Self {
+        let view = registers.cluster.view();
         let partition = view.current.partition_of(key.token());
         Self {
-            peers: Peers::new(core, view, partition),
+            peers: Peers::new(registers, view, partition),
             key,
             encoded_key: key.encode(),
             partition,
@@ -109,7 +109,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
     async fn rewrite_in_rounds(&mut self) -> Result<Promise, Error> {
         loop {
             let prepared = if planted::is(Bug::RegisterCopied) {
-                let ballot = self.peers.core.registers.ballots.next();
+                let ballot = self.peers.registers.ballots.next();
                 self.own_slot().map(|own| (ballot, own.register))
             } else {
                 self.prepare().await
@@ -199,7 +199,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     /// Phase 1. Returns the ballot, and the value to continue from.
     async fn prepare(&mut self) -> Option<(u64, Register)> {
-        let ballot = self.peers.core.registers.ballots.next();
+        let ballot = self.peers.registers.ballots.next();
         let action = Action::Prepare(self.proposal(ballot, Register::default()));
         let votes = self.gather(action, Reach::Quorum).await?;
         Some((ballot, self.peers.owners.latest(&votes)?.register.clone()))
@@ -242,7 +242,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
         let ask = |&node: &NodeId| async move { (node, peers.ask(node, request, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
         let slow = self.slow();
-        let may_trust = reach != Reach::All && !peers.core.config.require_catch_up;
+        let may_trust = reach != Reach::All && !peers.registers.config.require_catch_up;
         let (mut votes, mut is_outbid) = (Vec::new(), false);
         loop {
             let is_quorum = peers.owners.is_quorum(&votes);
@@ -267,7 +267,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
             };
             let kind = match answered {
                 Ok(mut response) => {
-                    peers.core.registers.ballots.see(response.slot.promised);
+                    peers.registers.ballots.see(response.slot.promised);
                     is_outbid |= response.is_outbid;
                     match response.standings.pop().filter(|_| !response.is_outbid) {
                         Some(standing) => {
@@ -297,23 +297,20 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     /// Waits before another attempt, which uses the current view. Fails if none can succeed.
     async fn pause(&mut self) -> Result<(), Error> {
-        let core = self.peers.core;
-        let share = (core.registers.ballots.random() % 1_024) as u32;
+        let registers = self.peers.registers;
+        let share = (registers.ballots.random() % 1_024) as u32;
         let until = Instant::now() + self.pause * share / 1_024;
         if until >= self.deadline || !self.has_live_quorum() {
             return Err(self.no_majority());
         }
         self.pause = PAUSE_MAX.min(self.pause * 2);
         sleep_until(until).await;
-        self.peers = Peers::new(core, core.cluster.view(), self.partition);
+        self.peers = Peers::new(registers, registers.cluster.view(), self.partition);
         Ok(())
     }
 
     async fn lock(&mut self) -> Result<OwnedMutexGuard<Option<Promise>>, Error> {
-        let (promises, hash) = (
-            &self.peers.core.registers.promises,
-            xxh3_128(&self.encoded_key),
-        );
+        let (promises, hash) = (&self.peers.registers.promises, xxh3_128(&self.encoded_key));
         let Ok(entry) = promises.get_or_insert_with(&hash, || Ok::<_, Infallible>(Arc::default()));
         let locked = timeout_at(self.deadline, entry.lock_owned()).await;
         locked.map_err(|_| Error::TooLate)
@@ -321,20 +318,20 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     /// This node's slot, which may be unsynced or outdated.
     fn own_slot(&self) -> Option<Slot> {
-        let core = self.peers.core;
-        if !self.peers.view.stores(core.me, self.key.token()) {
+        let registers = self.peers.registers;
+        if !self.peers.view.stores(registers.me, self.key.token()) {
             return None;
         }
-        core.registers.acceptor.read(self.partition, self.key).ok()
+        registers.acceptor.read(self.partition, self.key).ok()
     }
 
     fn expire(&self, register: &mut Register) -> Result<bool, Error> {
         Ok(register.expires_ms.is_some()
-            && register.expire(expiry::hidden_until_ms(self.peers.core)?))
+            && register.expire(expiry::hidden_until_ms(&self.peers.registers.clock)?))
     }
 
     fn slow(&self) -> Duration {
-        Duration::from_millis(self.peers.core.config.slow_ms)
+        Duration::from_millis(self.peers.registers.config.slow_ms)
     }
 
     fn has_live_quorum(&self) -> bool {

@@ -9,35 +9,35 @@ use dynamokv_storage::{ObjectKey, State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::Registers;
 use super::proposer::Proposer;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 pub(crate) async fn get<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     request: GetRequest,
 ) -> Result<GetReply, Error> {
     check(&request.key, &request.options, "r")?;
-    let (deadline, _permit) = core.coordinator.reserve(request.options.timeout)?;
-    let mut proposer = Proposer::new(core, &request.key, deadline);
+    let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
+    let mut proposer = Proposer::new(registers, &request.key, deadline);
     let register = proposer.read().await?;
     Ok(GetReply {
         state: state_of(register),
         answers: proposer.answers,
-        coordinator: core.me,
+        coordinator: registers.me,
     })
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.
 pub(crate) async fn put<T: Transport>(
-    core: &NodeCore<T>,
+    registers: &Registers<T>,
     request: PutRequest,
     condition: Condition,
 ) -> Result<PutReply, Error> {
     check(&request.key, &request.options, "w")?;
-    let (deadline, _permit) = core.coordinator.reserve(request.options.timeout)?;
-    check_copies(core)?;
-    let time_ms = core.clock.now_ms();
+    let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
+    check_copies(registers)?;
+    let time_ms = registers.clock.now_ms();
     let ttl = request
         .options
         .ttl
@@ -48,9 +48,9 @@ pub(crate) async fn put<T: Transport>(
         content_type: request.content_type.clone(),
         expires_ms: ttl.map(|ttl| time_ms.saturating_add(ttl.as_millis() as u64)),
     };
-    core.store.check_value(&value)?;
+    registers.store.check_value(&value)?;
     let write = Write {
-        id: write_id(&request, condition).unwrap_or_else(|| core.registers.ballots.random()),
+        id: write_id(&request, condition).unwrap_or_else(|| registers.ballots.random()),
         body: value.body.clone(),
         content_type: value.content_type.as_deref().map(str::to_owned),
         time_ms,
@@ -58,13 +58,13 @@ pub(crate) async fn put<T: Transport>(
         if_version: condition.if_version,
         is_repeated: condition.repeated,
     };
-    let mut proposer = Proposer::new(core, &request.key, deadline);
+    let mut proposer = Proposer::new(registers, &request.key, deadline);
     let state = state(proposer.write(&write).await?, value);
     Ok(PutReply {
         context: state.context().clone(),
         state: request.return_values.then_some(state),
         answers: proposer.answers,
-        coordinator: core.me,
+        coordinator: registers.me,
     })
 }
 
@@ -77,8 +77,8 @@ fn check(key: &ObjectKey, options: &Options, quorum: &'static str) -> Result<(),
 }
 
 /// In a cluster with fewer than N members, a majority of the owners may be fewer copies than promised.
-fn check_copies<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let view = core.cluster.view();
+fn check_copies<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
+    let view = registers.cluster.view();
     let ring = view.read_ring();
     let (needed, reachable) = (ring.replicas_wanted() / 2 + 1, ring.members().len());
     if reachable < needed {

@@ -13,9 +13,9 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
+use super::Registers;
 use super::peers::{Peers, sorted_owners};
 use super::proposer::Proposer;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Longest time for one request or round.
@@ -66,26 +66,26 @@ impl Page {
 
 impl<'a, T: Transport> Survey<'a, T> {
     pub(super) async fn new(
-        core: &'a NodeCore<T>,
+        registers: &'a Registers<T>,
         view: &Arc<View>,
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {
-        let acceptor = &core.registers.acceptor;
+        let acceptor = &registers.acceptor;
         let (mut standings, mut written) = (Vec::new(), None);
         for id in group {
             standings.push(acceptor.standing(*id)?);
             written = written.max(acceptor.last_write(*id)?);
         }
         if let Some(written) = written {
-            core.store.wait_fsync(written).await?;
+            registers.store.wait_fsync(written).await?;
         }
-        let peers = Peers::new(core, Arc::clone(view), group[0]);
+        let peers = Peers::new(registers, Arc::clone(view), group[0]);
         Ok(Self { peers, standings })
     }
 
     /// Reads a page from all live owners. Fails unless they are a quorum.
     pub(super) async fn page(&mut self, after: Option<Bytes>) -> Result<Page, ReplicaError> {
-        let me = self.peers.core.me;
+        let me = self.peers.registers.me;
         let others = self.peers.live().into_iter().filter(|node| *node != me);
         let asked = join_all(others.map(|node| self.ask(node, &after))).await;
         let mut responses: Vec<_> = asked.into_iter().flatten().collect();
@@ -110,7 +110,7 @@ impl<'a, T: Transport> Survey<'a, T> {
             .into_iter()
             .flat_map(|(_, response)| response.listed)
         {
-            self.peers.core.registers.ballots.see(listed.promised);
+            self.peers.registers.ballots.see(listed.promised);
             if page.next.as_ref().is_none_or(|end| listed.key <= end) {
                 page.keys
                     .entry(listed.key.clone())
@@ -123,13 +123,17 @@ impl<'a, T: Transport> Survey<'a, T> {
 
     /// Runs a round for each key. One that fails does not hold up the others.
     pub(super) async fn rewrite(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
-        let core = self.peers.core;
+        let registers = self.peers.registers;
         let rounds = stream::iter(keys).map(|key| async move {
             let key = ObjectKey::decode(&key)?;
-            if core.store.dropped_keyspaces().contains_key(key.keyspace()) {
+            if registers
+                .store
+                .dropped_keyspaces()
+                .contains_key(key.keyspace())
+            {
                 return Ok(());
             }
-            let written = Proposer::new(core, &key, Instant::now() + TIMEOUT)
+            let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)
                 .rewrite()
                 .await;
             written.map_err(|error| ReplicaError::Failed(format!("{key}: {error}")))

@@ -8,10 +8,10 @@ use dynamokv_register::{Action, Forget, Listed};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::Registers;
 use super::has_registers;
 use super::survey::{Page, Survey, TIMEOUT, groups};
 use crate::expiry;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Gossip intervals between two sweeps.
@@ -21,19 +21,20 @@ const EVERY: u32 = 5;
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 
-pub(super) async fn run<T: Transport>(core: &NodeCore<T>) {
+pub(super) async fn run<T: Transport>(registers: &Registers<T>) {
     loop {
-        tokio::time::sleep(core.config.gossip_interval() * EVERY).await;
-        if !has_registers(core) {
+        tokio::time::sleep(registers.config.gossip_interval() * EVERY).await;
+        if !has_registers(registers) {
             continue;
         }
-        let view = core.cluster.view();
+        let view = registers.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
             let mut owners = view.current.owners_of(*id).iter();
-            view.next.is_none() && owners.find(|node| view.live.contains(node)) == Some(&core.me)
+            view.next.is_none()
+                && owners.find(|node| view.live.contains(node)) == Some(&registers.me)
         });
         for group in groups(&view, led) {
-            let swept = async { sweep(Survey::new(core, &view, &group).await?).await };
+            let swept = async { sweep(Survey::new(registers, &view, &group).await?).await };
             if let Err(error) = swept.await {
                 tracing::debug!(%error, "registers not compared");
             }
@@ -46,7 +47,7 @@ async fn sweep<T: Transport>(mut survey: Survey<'_, T>) -> Result<(), ReplicaErr
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
-        let now_ms = expiry::hidden_until_ms(survey.peers.core).ok();
+        let now_ms = expiry::hidden_until_ms(&survey.peers.registers.clock).ok();
         let is_expired = |slot: &Listed| slot.expires_ms.is_some_and(|at| Some(at) <= now_ms);
         let due = page
             .keys
@@ -71,8 +72,8 @@ async fn forget<T: Transport>(survey: &Survey<'_, T>, page: &Page) -> usize {
     let (peers, owners) = (&survey.peers, survey.peers.owners.nodes());
     // A repeated delete should find its first attempt. Safety does not depend on this time.
     let (now_ms, window) = (
-        peers.core.clock.now_ms(),
-        peers.core.config.idempotency_window(),
+        peers.registers.clock.now_ms(),
+        peers.registers.config.idempotency_window(),
     );
     let is_old = |at_ms: u64| Duration::from_millis(now_ms.abs_diff(at_ms)) >= window;
     let agreed = page

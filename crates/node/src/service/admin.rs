@@ -15,12 +15,11 @@ use super::admin_format::{
     settings, transfers, unmet,
 };
 use super::{Service, admin_tokens, exchanges, keyspace_size, preview, snapshot};
+use crate::cluster_settings;
 use crate::config::DurabilityMode;
 use crate::health::certificate;
-use crate::health::problems::Problem;
-use crate::membership::cluster_settings;
-use crate::node::saved_state::{self, WeightAndZone};
-use crate::node::startup::configured_weight_and_zone;
+use crate::problems::Problem;
+use crate::saved_state::{self, WeightAndZone};
 use crate::transport::Transport;
 use crate::{Error, health, registers};
 
@@ -28,7 +27,7 @@ impl<T: Transport> AdminService for Service<T> {
     async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
         let core = &self.core;
         let view = core.cluster.view();
-        let problems = health::report(core);
+        let problems = health::report(&self.health);
         // If the disk cannot be read, the problems say so.
         let held = self.held().unwrap_or_default();
         let hints = held.values().map(|held| held.hints).sum();
@@ -37,7 +36,7 @@ impl<T: Transport> AdminService for Service<T> {
             DurabilityMode::Interval => "interval",
             DurabilityMode::Os => "os",
         };
-        let certificate = certificate::in_use(core).map(|in_use| pb::CertificateStatus {
+        let certificate = certificate::in_use(&self.health).map(|in_use| pb::CertificateStatus {
             identity: in_use.identity,
             expires_in_s: in_use.expires_in.as_secs(),
         });
@@ -111,7 +110,7 @@ impl<T: Transport> AdminService for Service<T> {
     }
 
     async fn hints(&self, _: pb::HintsRequest) -> Result<pb::HintsResponse, AdminError> {
-        let (hints, mut held) = (&self.core.hints, self.held()?);
+        let (hints, mut held) = (&self.hints, self.held()?);
         let (deliveries, now_ms) = (hints.deliveries(), hints.now_ms());
         for target in deliveries.keys() {
             held.entry(*target).or_default();
@@ -137,7 +136,7 @@ impl<T: Transport> AdminService for Service<T> {
         &self,
         _: pb::ExchangesRequest,
     ) -> Result<pb::ExchangesResponse, AdminError> {
-        Ok(exchanges::report(&self.core))
+        Ok(exchanges::report(&self.anti_entropy))
     }
 
     async fn read_local(
@@ -152,7 +151,8 @@ impl<T: Transport> AdminService for Service<T> {
             .get(key.keyspace())
             .linearizable
         {
-            registers::local::own_copy(&self.core, &key).map_err(|error| error.to_string())
+            registers::local::own_copy(&self.core.registers, &key)
+                .map_err(|error| error.to_string())
         } else {
             self.core
                 .replica
@@ -222,7 +222,7 @@ impl<T: Transport> AdminService for Service<T> {
             zone: request.zone.map_or(Ok(known.zone), zone)?,
         };
         // Durable before the answer, so that a restart continues with it.
-        let configured = configured_weight_and_zone(&self.core.config);
+        let configured = WeightAndZone::configured(&self.core.config);
         let saved = saved_state::save_weight_and_zone(&core.store, &ordered, &configured);
         let failed = |error: dynamokv_storage::Error| AdminError::Failed(error.to_string());
         saved.await.map_err(failed)?;
@@ -265,7 +265,7 @@ impl<T: Transport> AdminService for Service<T> {
         let changes: Vec<_> = changes
             .map(|change| (change.name.as_str(), change.value.as_deref()))
             .collect();
-        let changed = cluster_settings::change(&self.core, &changes).await;
+        let changed = cluster_settings::change(&self.core, &self.core.features, &changes).await;
         changed.map_err(|error| match error {
             Error::Gossip(error @ dynamokv_gossip::Error::FeatureUnknown { .. }) => {
                 AdminError::Precondition(error.to_string())
@@ -280,14 +280,14 @@ impl<T: Transport> AdminService for Service<T> {
         &self,
         request: pb::KeyspaceSizeRequest,
     ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
-        keyspace_size::estimate(&self.core, &request.keyspace).await
+        keyspace_size::estimate(&self.core, &self.core.features.keyspaces, &request.keyspace).await
     }
 
     async fn create_token(
         &self,
         request: pb::CreateTokenRequest,
     ) -> Result<pb::CreateTokenResponse, AdminError> {
-        admin_tokens::create(&self.core, request).await
+        admin_tokens::create(&self.core, &self.tokens, request).await
     }
 
     async fn tokens(&self, _: pb::TokensRequest) -> Result<pb::TokensResponse, AdminError> {
@@ -298,7 +298,7 @@ impl<T: Transport> AdminService for Service<T> {
         &self,
         request: pb::RevokeTokenRequest,
     ) -> Result<pb::RevokeTokenResponse, AdminError> {
-        admin_tokens::revoke(&self.core, &request.id).await
+        admin_tokens::revoke(&self.core, &self.tokens, &request.id).await
     }
 
     async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
@@ -332,7 +332,7 @@ impl<T: Transport> AdminService for Service<T> {
 
 impl<T: Transport> Service<T> {
     fn held(&self) -> Result<BTreeMap<NodeId, Held>, AdminError> {
-        let hints = &self.core.hints;
+        let hints = &self.hints;
         let targets = hints.targets().into_iter();
         targets
             .map(|target| {

@@ -13,7 +13,7 @@ use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
 
 use crate::health::KEY_PROBLEMS;
-use crate::health::problems::Problem;
+use crate::problems::Problem;
 use crate::rebalance::stream_in::StreamInStatus;
 
 /// Returns the open membership change as this node sees it.

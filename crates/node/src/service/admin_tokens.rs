@@ -5,12 +5,13 @@ use std::time::Duration;
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_security::{Grant, Identity};
 
-use crate::membership::tokens::{self, Refused};
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::cluster_settings::tokens::{self, ClusterTokens, Refused};
 use crate::transport::Transport;
 
 pub(super) async fn create<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    tokens: &ClusterTokens,
     request: pb::CreateTokenRequest,
 ) -> Result<pb::CreateTokenResponse, AdminError> {
     let wrong = |field| {
@@ -29,7 +30,7 @@ pub(super) async fn create<T: Transport>(
     let identity = Identity::new(&request.name, roles.map_err(wrong("roles"))?);
     let identity = identity.map_err(wrong("name"))?;
     let valid_for = Duration::from_secs(request.valid_for_s);
-    let token = tokens::create(core, identity, valid_for)
+    let token = tokens::create(base, tokens, identity, valid_for)
         .await
         .map_err(refused)?;
     Ok(pb::CreateTokenResponse {
@@ -38,9 +39,9 @@ pub(super) async fn create<T: Transport>(
     })
 }
 
-pub(super) fn list<T: Transport>(core: &NodeCore<T>) -> pb::TokensResponse {
-    let now_s = core.clock.now_ms() / 1_000;
-    let tokens = tokens::all(core).into_values().map(|record| pb::TokenInfo {
+pub(super) fn list<T: Transport>(base: &Base<T>) -> pb::TokensResponse {
+    let now_s = base.clock.now_ms() / 1_000;
+    let tokens = tokens::all(base).into_values().map(|record| pb::TokenInfo {
         id: format!("{:016x}", record.id),
         name: record.identity.name().to_owned(),
         roles: record
@@ -58,12 +59,13 @@ pub(super) fn list<T: Transport>(core: &NodeCore<T>) -> pb::TokensResponse {
 }
 
 pub(super) async fn revoke<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    tokens: &ClusterTokens,
     id: &str,
 ) -> Result<pb::RevokeTokenResponse, AdminError> {
     let id = u64::from_str_radix(id, 16)
         .map_err(|_| AdminError::InvalidArgument("id: must be 16 hexadecimal digits".to_owned()))?;
-    tokens::revoke(core, id).await.map_err(refused)?;
+    tokens::revoke(base, tokens, id).await.map_err(refused)?;
     Ok(pb::RevokeTokenResponse {})
 }
 

@@ -7,16 +7,16 @@ use dynamokv_rpc::pb;
 use tokio::time::Instant;
 
 use super::admin_format::count;
+use crate::anti_entropy::AntiEntropy;
 use crate::anti_entropy::led_pairs;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Returns the results of the exchanges that this node leads, for partitions that both nodes still
 /// own.
-pub(super) fn report<T: Transport>(core: &NodeCore<T>) -> pb::ExchangesResponse {
-    let (rows, now) = (led_pairs(core), Instant::now());
-    let (counted, buckets) = core.trees.ready_share();
-    let total = core.comparisons.total();
+pub(super) fn report<T: Transport>(part: &AntiEntropy<T>) -> pb::ExchangesResponse {
+    let (rows, now) = (led_pairs(part), Instant::now());
+    let (counted, buckets) = part.trees.ready_share();
+    let total = part.comparisons.total();
     let exchanges = rows.iter().map(|(pair, row)| pb::PartitionExchange {
         partition: pair.partition.0,
         peer: pair.peer.to_string(),
@@ -28,8 +28,8 @@ pub(super) fn report<T: Transport>(core: &NodeCore<T>) -> pb::ExchangesResponse 
     pb::ExchangesResponse {
         buckets_counted: count(counted),
         buckets: count(buckets),
-        keys: core.trees.keys(Prefix::ROOT),
-        tree_bytes: core.trees.leaves().1 as u64,
+        keys: part.trees.keys(Prefix::ROOT),
+        tree_bytes: part.trees.leaves().1 as u64,
         exchanges: exchanges.collect(),
         oldest_difference_ms: rows
             .values()

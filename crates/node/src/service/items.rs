@@ -16,7 +16,7 @@ use dynamokv_storage::{ItemRange, ObjectKey, State, StateHash, visible_values};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
-use crate::node::core::NodeCore;
+use crate::data_path::DataPath;
 use crate::transport::Transport;
 use crate::{anti_entropy, expiry, keyspaces};
 
@@ -24,7 +24,7 @@ use crate::{anti_entropy, expiry, keyspaces};
 ///
 /// # Errors
 /// [`Error::ItemsOff`] for an item while a member may be unable to store it.
-pub(super) fn admit<T>(core: &NodeCore<T>, key: &ObjectKey) -> Result<(), Error> {
+pub(super) fn admit<T>(core: &DataPath<T>, key: &ObjectKey) -> Result<(), Error> {
     if key.sort().is_some() && !core.features.is_on(Feature::Items) {
         return Err(Error::ItemsOff);
     }
@@ -37,7 +37,7 @@ pub(super) fn admit<T>(core: &NodeCore<T>, key: &ObjectKey) -> Result<(), Error>
 /// # Errors
 /// [`Error::Unreadable`] if too few owners answer, or as for a read.
 pub(super) async fn range<T: Transport>(
-    core: &NodeCore<T>,
+    core: &DataPath<T>,
     request: ItemsRequest,
 ) -> Result<ItemPage, Error> {
     if !core.features.is_on(Feature::Items) {
@@ -102,7 +102,7 @@ fn state_bytes(state: &State) -> usize {
 /// # Errors
 /// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
 pub(super) fn scan<T: Transport>(
-    core: &NodeCore<T>,
+    core: &DataPath<T>,
     view: &View,
     scan: &ItemScan,
 ) -> Result<ItemStates, ReplicaError> {
@@ -144,7 +144,7 @@ pub(super) fn scan<T: Transport>(
 
 /// A range that is read for a client.
 struct Reading<'a, T> {
-    core: &'a NodeCore<T>,
+    core: &'a DataPath<T>,
     key: &'a ObjectKey,
     settings: KeyspaceSettings,
     options: &'a Options,
@@ -264,7 +264,7 @@ impl<T: Transport> Reading<'_, T> {
                 self.core.coordinator.get(request).await?.state
             }
         };
-        expiry::visible(self.core, keyspaces::resolve(&self.settings, state))
+        expiry::visible(&self.core.clock, keyspaces::resolve(&self.settings, state))
     }
 }
 

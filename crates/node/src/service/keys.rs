@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::ranges;
-use crate::node::core::NodeCore;
+use crate::data_path::DataPath;
 use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
 
@@ -27,7 +27,7 @@ use crate::{expiry, keyspaces, registers};
 /// # Errors
 /// [`Error::Unreadable`] if too few owners of a partition answer.
 pub(super) async fn list<T: Transport>(
-    core: &NodeCore<T>,
+    core: &DataPath<T>,
     request: KeysRequest,
 ) -> Result<KeyPage, Error> {
     let view = core.cluster.view();
@@ -105,7 +105,7 @@ fn fitting(keys: &[ObjectKey]) -> usize {
 /// # Errors
 /// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
 pub(super) fn scan<T: Transport>(
-    core: &NodeCore<T>,
+    core: &DataPath<T>,
     view: &View,
     scan: &KeyScan,
 ) -> Result<KeyStates, ReplicaError> {
@@ -120,7 +120,7 @@ pub(super) fn scan<T: Transport>(
     let partitions = ranges::accepted(scan.partition, &scan.further, tells)?;
     let settings = core.features.keyspaces.get(&scan.keyspace);
     if settings.linearizable {
-        let states = registers::local::keys(core, ring, &partitions, scan)?;
+        let states = registers::local::keys(&core.registers, ring, &partitions, scan)?;
         let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
         let further = ranges::further(ring, &partitions, end);
         return Ok(KeyStates { further, ..states });
@@ -143,7 +143,7 @@ pub(super) fn scan<T: Transport>(
             // A damaged record is left out; other owners list the key. Items are not listed.
             if *record.key.keyspace() == scan.keyspace && record.key.sort().is_none() {
                 let state = keyspaces::resolve(&settings, record.state);
-                match expiry::visible(core, state) {
+                match expiry::visible(&core.clock, state) {
                     Ok(state) => states.keys.push(KeyState {
                         live: !visible_values(&state).is_empty(),
                         hash: record.hash,
@@ -170,7 +170,7 @@ pub(super) fn scan<T: Transport>(
 }
 
 struct Listing<'a, T> {
-    core: &'a NodeCore<T>,
+    core: &'a DataPath<T>,
     view: &'a Arc<View>,
     quorum: NonZeroUsize,
     keyspace: Keyspace,
@@ -322,12 +322,12 @@ impl<T: Transport> Listing<'_, T> {
         };
         let settings = self.core.features.keyspaces.get(&self.keyspace);
         let reply = if settings.linearizable {
-            registers::requests::get(self.core, request).await?
+            registers::requests::get(&self.core.registers, request).await?
         } else {
             self.core.coordinator.get(request).await?
         };
         let state = keyspaces::resolve(&settings, reply.state);
-        let state = expiry::visible(self.core, state)?;
+        let state = expiry::visible(&self.core.clock, state)?;
         Ok((key, !visible_values(&state).is_empty()))
     }
 }

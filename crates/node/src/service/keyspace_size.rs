@@ -8,7 +8,8 @@ use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 
 use super::admin_format::keyspace_named;
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::keyspaces::Keyspaces;
 use crate::quotas::counting::{walk_linearizable, walk_ordinary};
 use crate::transport::Transport;
 
@@ -20,18 +21,19 @@ const STEP_RECORDS: usize = 1_000;
 
 /// Reads partitions that this node owns, and multiplies what they have by their share of the ring.
 pub(super) async fn estimate<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    keyspaces: &Keyspaces,
     keyspace: &str,
 ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
     let keyspace = keyspace_named(keyspace)?;
-    let view = core.cluster.view();
+    let view = base.cluster.view();
     let ring = view.current.as_ref();
     let mut sample = Sample::default();
-    for partition in ring.partition_ids().filter(|id| ring.owns(core.me, *id)) {
+    for partition in ring.partition_ids().filter(|id| ring.owns(base.me, *id)) {
         if sample.records >= RECORDS_MAX {
             break;
         }
-        let read = sample.read(core, ring.range_of(partition), &keyspace);
+        let read = sample.read(base, keyspaces, ring.range_of(partition), &keyspace);
         read.map_err(|error| AdminError::Failed(error.to_string()))?;
         tokio::task::yield_now().await;
     }
@@ -58,7 +60,8 @@ const ALL_TOKENS: u128 = 1 << u64::BITS;
 impl Sample {
     fn read<T: Transport>(
         &mut self,
-        core: &NodeCore<T>,
+        base: &Base<T>,
+        keyspaces: &Keyspaces,
         range: TokenRange,
         keyspace: &Keyspace,
     ) -> Result<(), dynamokv_storage::Error> {
@@ -75,10 +78,10 @@ impl Sample {
             last = key.token();
             ControlFlow::Break(())
         };
-        if core.features.keyspaces.get(keyspace).linearizable {
-            walk_linearizable(&core.store, range, None, count)?;
+        if keyspaces.get(keyspace).linearizable {
+            walk_linearizable(&base.store, range, None, count)?;
         } else {
-            walk_ordinary(&core.store.snapshot(), range, None, count)?;
+            walk_ordinary(&base.store.snapshot(), range, None, count)?;
         }
         self.records += read;
         self.tokens += u128::from(last.0 - range.first.0) + 1;

@@ -35,7 +35,7 @@ impl<T: Transport> KvService for Service<T> {
             }
             // The value that was written last may have expired: an older one does not come back.
             let state = keyspaces::resolve(&keyspace, reply.state);
-            let state = expiry::visible(&self.core, state)?;
+            let state = expiry::visible(&self.core.clock, state)?;
             Ok(GetReply { state, ..reply })
         });
         self.requests.read(&answer, began.elapsed());
@@ -60,14 +60,19 @@ impl<T: Transport> KvService for Service<T> {
         let keyspace = self.core.features.keyspaces.get(request.key.keyspace());
         let began = Instant::now();
         let mut prepared = keyspaces::complete_write(&keyspace, &mut request)
-            .and_then(|()| expiry::admit(&self.core, &mut request))
+            .and_then(|()| expiry::admit(&self.core.clock, &self.core.features, &mut request))
             .and_then(|()| self.count_request(&keyspace, request.key.keyspace()));
         if prepared.is_ok() && keyspace.keys_max.or(keyspace.bytes_max).is_some() {
             prepared = Box::pin(self.check_room(&keyspace, &mut request)).await;
         }
         let answer = match prepared {
             Ok(()) if keyspace.linearizable => {
-                Box::pin(registers::requests::put(&self.core, request, condition)).await
+                Box::pin(registers::requests::put(
+                    &self.core.registers,
+                    request,
+                    condition,
+                ))
+                .await
             }
             Ok(()) if condition.if_version.is_some() => Err(Error::NotLinearizable),
             Ok(()) => self.core.coordinator.put(request).await,
@@ -77,7 +82,7 @@ impl<T: Transport> KvService for Service<T> {
         answer.map(|reply| {
             let state = reply.state.map(|state| {
                 let state = keyspaces::resolve(&keyspace, state);
-                expiry::visible_after_write(&self.core, state)
+                expiry::visible_after_write(&self.core.clock, state)
             });
             PutReply { state, ..reply }
         })
@@ -124,7 +129,7 @@ impl<T: Transport> Service<T> {
     ) -> Result<GetReply, Error> {
         if keyspace.linearizable {
             // Boxed, so that the future of an ordinary request stays small.
-            Box::pin(registers::requests::get(&self.core, request)).await
+            Box::pin(registers::requests::get(&self.core.registers, request)).await
         } else {
             self.core.coordinator.get(request).await
         }

@@ -22,47 +22,47 @@ mod snapshot;
 mod topology;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::{Health, Listener, RunningServer, ServerBuilder};
 use dynamokv_security::Guard;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::health::{self, file_descriptors};
+use crate::anti_entropy::AntiEntropy;
+use crate::cluster_settings::tokens::ClusterTokens;
+use crate::data_path::DataPath;
+use crate::health::{self, HealthChecks, file_descriptors};
+use crate::hints::Hints;
 use crate::metrics::Requests;
-use crate::node::core::NodeCore;
 use crate::rebalance::stream_in::StreamInStatus;
+use crate::tombstone_gc::TombstoneGc;
 use crate::transport::Transport;
 
 /// The services of one node.
 pub struct Service<T> {
-    pub(crate) core: Arc<NodeCore<T>>,
-    address: String,
+    pub(crate) core: Arc<DataPath<T>>,
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) anti_entropy: Arc<AntiEntropy<T>>,
+    pub(crate) tombstone_gc: TombstoneGc<T>,
+    pub(crate) health: HealthChecks<T>,
+    pub(crate) tokens: ClusterTokens,
+    /// Held while the restart ticket of another node is read and changed.
+    pub(crate) tickets: Mutex<()>,
+    /// Number of keys whose expired values this node has deleted.
+    pub(crate) expired: AtomicU64,
+    pub(crate) address: String,
     pub(crate) streaming: watch::Receiver<Option<StreamInStatus>>,
     pub(crate) started: Instant,
     pub(crate) requests: Requests,
-    topology: ArcSwap<topology::CachedTopology>,
+    pub(crate) topology: ArcSwap<topology::CachedTopology>,
 }
 
 impl<T: Transport> Service<T> {
-    pub(crate) fn new(
-        core: Arc<NodeCore<T>>,
-        address: String,
-        streaming: watch::Receiver<Option<StreamInStatus>>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            core,
-            address,
-            streaming,
-            started: Instant::now(),
-            requests: Requests::default(),
-            topology: ArcSwap::default(),
-        })
-    }
-
     /// Returns whether this node serves requests. Waits for a node that has just started.
     async fn is_serving(&self) -> bool {
         let cluster = &self.core.cluster;
@@ -88,9 +88,9 @@ impl<T: Transport> Service<T> {
     /// Serves all services on one listener. The health service reports the node healthy while it
     /// serves reads and writes.
     pub(crate) fn serve(self: Arc<Self>, listener: impl Listener, guard: Guard) -> RunningServer {
-        let tokens = Some(Arc::clone(&self.core.tokens.valid));
+        let tokens = Some(Arc::clone(&self.tokens.valid));
         let guard = Arc::new(Guard { tokens, ..guard });
-        let guard = Arc::clone(self.core.guard.get_or_init(|| guard));
+        let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
         let builder = ServerBuilder::new(self.core.config.server());
         let builder = builder
             .close_after_pauses(Arc::clone(&self.core.pauses))
@@ -107,17 +107,17 @@ impl<T: Transport> Service<T> {
 const START_MAX: Duration = Duration::from_secs(1);
 
 async fn follow_health<T: Transport>(service: Arc<Service<T>>, health: Health) {
-    let core = &service.core;
+    let checks = &service.health;
     tokio::join!(
-        follow_readiness(core, &health),
-        file_descriptors::watch(core)
+        follow_readiness(checks, &health),
+        file_descriptors::watch(&checks.problems)
     );
 }
 
-async fn follow_readiness<T: Transport>(core: &NodeCore<T>, health: &Health) {
-    let mut changes = core.cluster.changes();
+async fn follow_readiness<T: Transport>(checks: &HealthChecks<T>, health: &Health) {
+    let mut changes = checks.cluster.changes();
     loop {
-        health.set_ready(health::not_ready(core).is_empty());
+        health.set_ready(health::not_ready(checks).is_empty());
         tokio::select! {
             () = changes.changed() => {}
             () = tokio::time::sleep(health::CHECK_EVERY) => {}

@@ -57,7 +57,7 @@ impl<T: Transport> PeerService for Service<T> {
 
     async fn ask_acceptor(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
         self.admit_once_started().await?;
-        registers::answer::encoded(&self.core, fence, request).await
+        registers::answer::encoded(&self.core.registers, fence, request).await
     }
 
     async fn forward_put(&self, mut forwarded: Forwarded) -> Result<PutReply, Error> {
@@ -70,7 +70,7 @@ impl<T: Transport> PeerService for Service<T> {
             .keyspaces
             .get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
-        expiry::check_clock(&self.core, &mut forwarded.put)?;
+        expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
         self.core.coordinator.put_forwarded(forwarded).await
     }
 
@@ -94,7 +94,7 @@ impl<T: Transport> PeerService for Service<T> {
         request: CollectRequest,
     ) -> Result<Vec<bool>, ReplicaError> {
         self.admit(&fence)?;
-        tombstone_gc::answer(&self.core, fence, request).await
+        tombstone_gc::answer(&self.tombstone_gc, fence, request).await
     }
 
     async fn fetch_hints(&self, fence: Fence, request: HintRequest) -> Result<Page, ReplicaError> {
@@ -107,7 +107,7 @@ impl<T: Transport> PeerService for Service<T> {
             bytes,
             held_before_ms: None,
         };
-        let (hints, after) = (&self.core.hints, request.after.as_ref());
+        let (hints, after) = (&self.hints, request.after.as_ref());
         Ok(hints.page(request.target, after, &limits)?.page)
     }
 
@@ -131,7 +131,7 @@ impl<T: Transport> PeerService for Service<T> {
             bytes: request.bytes_max.min(PAGE_BYTES_MAX),
         };
         match request.asker {
-            Some(heir) => ranges::read_for(core, heir, ring, wanted).await,
+            Some(heir) => ranges::read_for(core, &self.hints, heir, ring, wanted).await,
             None => Ok(ranges::read(core, ring, &wanted)?),
         }
     }
@@ -152,7 +152,7 @@ impl<T: Transport> PeerService for Service<T> {
         question: ExchangeRequest<Entry>,
     ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
         let view = self.admit(&fence)?;
-        anti_entropy::answer(&self.core, &view, question).await
+        anti_entropy::answer(&self.anti_entropy, &view, question).await
     }
 
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
@@ -187,7 +187,7 @@ impl<T: Transport> PeerService for Service<T> {
         ticket: u64,
         redeem: bool,
     ) -> Result<bool, ReplicaError> {
-        let done = restart_ticket::answer(&self.core, node, ticket, redeem).await;
+        let done = restart_ticket::answer(&self.core, &self.tickets, node, ticket, redeem).await;
         let done = done.map_err(|error| ReplicaError::Failed(error.to_string()))?;
         if redeem && !done && !self.core.cluster.view().forgotten.is_empty() {
             let why = "this node's disk has lost data, perhaps the ticket too";

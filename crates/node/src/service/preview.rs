@@ -11,18 +11,18 @@ use dynamokv_storage::ObjectStore;
 
 use super::admin::{node_id, weight, zone};
 use super::admin_format::{count, names};
+use crate::base::Base;
 use crate::config::Quorums;
-use crate::node::core::NodeCore;
 use crate::transport::Transport;
 
 /// Previews the requested change, or the next planned one if the request is empty, after the open
 /// change.
 pub(super) fn preview<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     request: &pb::PreviewChangeRequest,
 ) -> Result<pb::PreviewChangeResponse, AdminError> {
     let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
-    let (facts, live) = core
+    let (facts, live) = base
         .cluster
         .gossip()
         .with(|gossip| {
@@ -31,8 +31,8 @@ pub(super) fn preview<T: Transport>(
             Some((facts.clone(), live.collect::<BTreeSet<NodeId>>()))
         })
         .ok_or_else(wait)?;
-    let (base, target) = if *request == pb::PreviewChangeRequest::default() {
-        let coming = core.cluster.gossip().with(|gossip| gossip.next_members());
+    let (before, target) = if *request == pb::PreviewChangeRequest::default() {
+        let coming = base.cluster.gossip().with(|gossip| gossip.next_members());
         match (coming, &facts.open) {
             (Some(target), Some(open)) => (open.target.clone(), target),
             (Some(target), None) => (facts.current.clone(), target),
@@ -40,29 +40,29 @@ pub(super) fn preview<T: Transport>(
             (None, None) => (facts.current.clone(), facts.current.clone()),
         }
     } else {
-        let base = goal(&facts);
-        let ordered = core
+        let before = goal(&facts);
+        let ordered = base
             .cluster
             .gossip()
             .with(|gossip| gossip.settings().replicas());
-        (base.clone(), planned(base, request, ordered)?)
+        (before.clone(), planned(before, request, ordered)?)
     };
     let failed = |error: dynamokv_gossip::Error| AdminError::Failed(error.to_string());
-    let current = facts.ring_of(&base).map_err(failed)?;
+    let current = facts.ring_of(&before).map_err(failed)?;
     let next = facts.ring_of(&target).map_err(failed)?;
     let forecast =
         Forecast::of(&current, &next).map_err(|error| AdminError::Failed(error.to_string()))?;
-    let view = core.cluster.view();
-    let density = Density::sample(&core.store, view.current.as_ref(), core.me)
+    let view = base.cluster.view();
+    let density = Density::sample(&base.store, view.current.as_ref(), base.me)
         .map_err(|error| AdminError::Failed(error.to_string()))?;
-    let quorums = core.config.quorums();
+    let quorums = base.config.quorums();
     let write_quorum = quorums.write_of(target.replicas).get();
-    let mut warnings = warnings(&base, &target, &forecast, write_quorum, &live);
+    let mut warnings = warnings(&before, &target, &forecast, write_quorum, &live);
     warnings.extend(postponed(&target, request));
-    if target.replicas != base.replicas {
+    if target.replicas != before.replicas {
         warnings.extend(other_copies(&target, quorums));
     }
-    warnings.extend(minority(core, &facts.current, request)?);
+    warnings.extend(minority(base, &facts.current, request)?);
     Ok(answer(&current, &next, &forecast, &density, warnings))
 }
 
@@ -74,11 +74,11 @@ fn goal(facts: &ClusterFacts) -> &RingMembers {
 
 /// Returns the members after the requested change.
 fn planned(
-    base: &RingMembers,
+    before: &RingMembers,
     request: &pb::PreviewChangeRequest,
     ordered: Option<usize>,
 ) -> Result<RingMembers, AdminError> {
-    let mut members: BTreeMap<NodeId, Member> = base
+    let mut members: BTreeMap<NodeId, Member> = before
         .members
         .iter()
         .map(|member| (member.id, member.clone()))
@@ -115,7 +115,7 @@ fn planned(
             text => node_id("joining.node", text)?,
         };
         let fresh = Member::new(id).with_zone("default");
-        if members.insert(id, placed(fresh, node)?).is_some() || base.contains(id) {
+        if members.insert(id, placed(fresh, node)?).is_some() || before.contains(id) {
             return wrong(format!("joining.node: {id} is a member already"));
         }
     }
@@ -123,8 +123,8 @@ fn planned(
         return wrong("leaving: no member would be left".to_owned());
     }
     let asked = request.replicas.map(|asked| asked as usize);
-    let replicas = asked.or(ordered).unwrap_or(base.replicas);
-    let least = base.replicas.min(2);
+    let replicas = asked.or(ordered).unwrap_or(before.replicas);
+    let least = before.replicas.min(2);
     if !(least..=REPLICAS_MAX).contains(&replicas) {
         return wrong(format!(
             "replicas: {replicas}, but must be {least} to {REPLICAS_MAX}"
@@ -132,8 +132,8 @@ fn planned(
     }
     let is_due = replicas <= members.len();
     Ok(RingMembers {
-        number: base.number.saturating_add(1),
-        replicas: if is_due { replicas } else { base.replicas },
+        number: before.number.saturating_add(1),
+        replicas: if is_due { replicas } else { before.replicas },
         members: members.into_values().collect(),
     })
 }
@@ -148,7 +148,7 @@ fn placed(member: Member, node: &pb::PlannedNode) -> Result<Member, AdminError> 
 }
 
 fn warnings(
-    base: &RingMembers,
+    before: &RingMembers,
     target: &RingMembers,
     forecast: &Forecast,
     write_quorum: usize,
@@ -175,7 +175,7 @@ fn warnings(
         ));
     }
     let awaited = |id: &NodeId| target.contains(*id) && !live.contains(id);
-    for id in base.ids().filter(awaited) {
+    for id in before.ids().filter(awaited) {
         warnings.push(format!("{id} is down and would block the change"));
     }
     warnings
@@ -217,7 +217,7 @@ fn postponed(target: &RingMembers, request: &pb::PreviewChangeRequest) -> Option
 
 /// Warns if the requested removals, together with earlier ones, leave no majority of the members.
 fn minority<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     current: &RingMembers,
     request: &pb::PreviewChangeRequest,
 ) -> Result<Option<String>, AdminError> {
@@ -227,7 +227,7 @@ fn minority<T: Transport>(
         .filter(|id| !id.is_empty())
         .map(|id| node_id("removing", id))
         .collect::<Result<_, _>>()?;
-    let removed = &core.cluster.gossip().with(|gossip| gossip.removals()) | &going;
+    let removed = &base.cluster.gossip().with(|gossip| gossip.removals()) | &going;
     if going.is_empty() || current.keeps_majority_without(&removed) {
         return Ok(None);
     }

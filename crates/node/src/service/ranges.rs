@@ -8,7 +8,8 @@ use dynamokv_handoff::{Entry, Page};
 use dynamokv_ring::{NodeId, PartitionId, Placement, Token};
 use dynamokv_storage::ObjectKey;
 
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::hints::Hints;
 use crate::transport::Transport;
 
 /// What a page should contain.
@@ -43,7 +44,7 @@ pub(super) fn accepted(
 /// # Errors
 /// The failure of the store.
 pub(super) fn read<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     ring: &dyn Placement,
     wanted: &Wanted<'_>,
 ) -> Result<Page, dynamokv_storage::Error> {
@@ -54,7 +55,7 @@ pub(super) fn read<T: Transport>(
     for range in Ranges::union(ranges.collect()).iter() {
         let room = wanted.items.saturating_sub(page.entries.len());
         let room = (room, wanted.bytes.saturating_sub(bytes));
-        let scanned = core.store.scan(range, wanted.after, room.0, room.1)?;
+        let scanned = base.store.scan(range, wanted.after, room.0, room.1)?;
         let scanned = Page::from(scanned);
         bytes += scanned.bytes();
         page.entries.extend(scanned.entries);
@@ -76,30 +77,31 @@ pub(super) fn read<T: Transport>(
 /// The failure of the store, or that the rest of the partition is such an object, which has not
 /// arrived yet.
 pub(super) async fn read_for<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    hints: &Hints,
     heir: NodeId,
     ring: &dyn Placement,
     wanted: Wanted<'_>,
 ) -> Result<Page, ReplicaError> {
-    let is_waiting = core.hints.oldest_ms(heir).is_some();
+    let is_waiting = hints.oldest_ms(heir).is_some();
     let first = wanted.partitions.get(..1).unwrap_or_default();
     let wanted = Wanted {
         partitions: if is_waiting { first } else { wanted.partitions },
         ..wanted
     };
-    let mut page = read(core, ring, &wanted)?;
+    let mut page = read(base, ring, &wanted)?;
     if let Some(at) = page.entries.iter().position(Entry::is_large) {
         let large = page.entries.swap_remove(at).key;
         page.entries.truncate(at);
-        let held = core.hints.hold(&large, heir)?;
+        let held = hints.hold(&large, heir)?;
         // The next page continues after this object, so its hint must be durable.
-        core.store.wait_fsync(held).await?;
+        base.store.wait_fsync(held).await?;
         page.further = further(ring, wanted.partitions, large.token());
         page.next = Some(large);
         return Ok(page);
     }
     let is_held = match first {
-        [id] if is_waiting => core.hints.holds_within(heir, ring.range_of(*id)),
+        [id] if is_waiting => hints.holds_within(heir, ring.range_of(*id)),
         _ => Ok(false),
     };
     if page.next.is_none() && is_held? {

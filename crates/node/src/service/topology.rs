@@ -11,7 +11,7 @@ use super::admin_format::count;
 
 /// The topology of the view with this `phase`.
 #[derive(Default)]
-pub(super) struct CachedTopology {
+pub(crate) struct CachedTopology {
     pub(super) phase: u64,
     pub(super) topology: Option<Arc<Topology>>,
 }

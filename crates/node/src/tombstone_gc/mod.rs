@@ -10,7 +10,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError, View};
+use dynamokv_coordinator::{Fence, Membership, PauseDetector, Refusal, ReplicaError, View};
 use dynamokv_gossip::Status;
 use dynamokv_handoff::{CollectRequest, CollectStep};
 use dynamokv_ring::{NodeId, Token};
@@ -20,9 +20,11 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::health::clock_skew;
-use crate::hints::delivery::{accepted_by_all, by_recipient};
-use crate::node::core::NodeCore;
+use crate::base::{Base, deref_to_base};
+use crate::clock;
+use crate::cluster_settings::Features;
+use crate::hints::Hints;
+use crate::recipients::{accepted_by_all, by_recipient};
 use crate::transport::Transport;
 use crate::{NodeConfig, expiry};
 
@@ -44,6 +46,16 @@ const PAUSED: &str = "this process was paused in the last minute; earlier operat
 
 type Found = (ObjectKey, StateHash);
 
+/// What the collection of tombstones uses, and what it waits for.
+pub(crate) struct TombstoneGc<T> {
+    pub(crate) base: Arc<Base<T>>,
+    pub(crate) features: Arc<Features>,
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) pauses: Arc<PauseDetector>,
+    pub(crate) delays: Arc<Delays>,
+}
+deref_to_base!(TombstoneGc);
+
 /// Members that prevent the deletion of tombstones, with the last reason of each.
 #[derive(Default)]
 pub(crate) struct Delays(Mutex<BTreeMap<NodeId, String>>);
@@ -64,15 +76,15 @@ impl Delays {
 }
 
 /// Collects tombstones for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
+pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>) {
     let mut first_seen = FirstSeen::default();
-    let interval = Duration::from_millis(core.config.tombstone_interval_ms);
+    let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
     loop {
         tokio::time::sleep(interval).await;
-        let view = core.cluster.view();
+        let view = gc.cluster.view();
         let mut round = Round {
-            all_members: all_members(&core, &view),
-            core: &core,
+            all_members: all_members(gc, &view),
+            gc,
             view,
             delays: BTreeMap::new(),
         };
@@ -81,15 +93,15 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) {
             Err(error) => tracing::debug!(%error, "tombstones wait"),
         }
         let delays = round.delays;
-        core.delays.replace(delays);
+        gc.delays.replace(delays);
     }
 }
 
 /// Returns all members, and the nodes that have left the ring but may still deliver data.
-fn all_members<T: Transport>(core: &NodeCore<T>, view: &View) -> Vec<NodeId> {
+fn all_members<T: Transport>(gc: &TombstoneGc<T>, view: &View) -> Vec<NodeId> {
     let members = view.current.members().iter().map(|member| member.id);
     let mut all_members: Vec<NodeId> = members.collect();
-    core.cluster.gossip().with(|gossip| {
+    gc.cluster.gossip().with(|gossip| {
         let leaving = gossip.members().filter(|state| {
             state.profile.status == Status::Leaving && !view.current.contains(state.id)
         });
@@ -152,7 +164,7 @@ fn lacks(proof: Option<TombstoneConfirmation>, change: u64, now_ms: u64, grace: 
 fn grace(config: &NodeConfig, ttl_max_s: Option<NonZeroU64>) -> Duration {
     let expired = ttl_max_s.map_or(Duration::MAX, |ttl_s| {
         // The clock may have been behind at the confirmation, and be ahead now.
-        Duration::from_secs(ttl_s.get()) + expiry::SKEW + 2 * clock_skew::skew_max(config)
+        Duration::from_secs(ttl_s.get()) + expiry::SKEW + 2 * clock::skew_max(config)
     });
     expired.min(config.tombstone_grace())
 }
@@ -176,7 +188,7 @@ impl Page {
 
 /// One scan of the tombstones of all partitions of which this node is the first owner.
 struct Round<'a, T> {
-    core: &'a NodeCore<T>,
+    gc: &'a TombstoneGc<T>,
     view: Arc<View>,
     all_members: Vec<NodeId>,
     delays: BTreeMap<NodeId, String>,
@@ -186,16 +198,16 @@ impl<T: Transport> Round<'_, T> {
     /// Runs one round. Does nothing while a membership change is open, or while this node's clock
     /// differs from the others', since the grace time cannot be measured then.
     async fn run(&mut self, first_seen: &mut FirstSeen) -> Result<(), crate::Error> {
-        let Some(now_ms) = self.core.clock.confirmed_ms() else {
+        let Some(now_ms) = self.gc.clock.confirmed_ms() else {
             return Ok(());
         };
         if self.view.next.is_some() {
             return Ok(());
         }
-        let (core, ring) = (self.core, Arc::clone(&self.view.current));
+        let (gc, ring) = (self.gc, Arc::clone(&self.view.current));
         let (mut unproven, mut due) = (Page::default(), Page::default());
         for partition in ring.partition_ids() {
-            if ring.owners_of(partition).first() != Some(&core.me) {
+            if ring.owners_of(partition).first() != Some(&gc.me) {
                 continue;
             }
             // There may be many partitions without a tombstone.
@@ -211,9 +223,9 @@ impl<T: Transport> Round<'_, T> {
                     Lacks::Time => false,
                     Lacks::Nothing => true,
                 };
-                let found =
-                    core.store
-                        .tombstones_where(range, after.as_ref(), PAGE_ITEMS, is_wanted);
+                let found = gc
+                    .store
+                    .tombstones_where(range, after.as_ref(), PAGE_ITEMS, is_wanted);
                 let (found, next) = match found {
                     Ok(found) => found,
                     Err(error) => {
@@ -251,9 +263,9 @@ impl<T: Transport> Round<'_, T> {
         let grace = if planted::is(Bug::TombstoneCollectedEarly) {
             Duration::ZERO
         } else {
-            let keyspace = self.core.features.keyspaces.get(key.keyspace());
+            let keyspace = self.gc.features.keyspaces.get(key.keyspace());
             grace(
-                &self.core.config,
+                &self.gc.config,
                 keyspace.ttl_max_s.filter(|_| !keyspace.pending),
             )
         };
@@ -261,7 +273,7 @@ impl<T: Transport> Round<'_, T> {
     }
 
     fn is_ripe(&self, first_seen: &mut FirstSeen, tombstone: StateHash) -> bool {
-        let ripe_after = self.core.config.operations_ended_after();
+        let ripe_after = self.gc.config.operations_ended_after();
         let is_ripe = first_seen.is_ripe(tombstone, Instant::now(), ripe_after);
         is_ripe || planted::is(Bug::TombstoneCollectedEarly)
     }
@@ -270,13 +282,13 @@ impl<T: Transport> Round<'_, T> {
     /// and so is never durable without it.
     async fn confirm(&mut self, tombstones: Vec<Found>) -> Result<(), crate::Error> {
         let agreed = self.ask(CollectStep::Confirm, tombstones).await?;
-        let Some(since_ms) = self.core.clock.confirmed_ms() else {
+        let Some(since_ms) = self.gc.clock.confirmed_ms() else {
             return Ok(());
         };
         let change = self.view.fence.number;
         for (key, hash) in agreed {
             let proof = TombstoneConfirmation { change, since_ms };
-            self.core.store.confirm_tombstone(&key, hash, proof)?;
+            self.gc.store.confirm_tombstone(&key, hash, proof)?;
         }
         Ok(())
     }
@@ -286,12 +298,12 @@ impl<T: Transport> Round<'_, T> {
     async fn delete_confirmed(&mut self, tombstones: Vec<Found>) -> Result<(), crate::Error> {
         let agreed = self.ask(CollectStep::Confirm, tombstones).await?;
         let gone = self.ask(CollectStep::Drop, agreed).await?;
-        let (_guard, view) = self.core.coordinator.begin();
+        let (_guard, view) = self.gc.coordinator.begin();
         if gone.is_empty() || view.fence != self.view.fence || view.next.is_some() {
             return Ok(());
         }
         for (key, hash) in &gone {
-            self.core.store.delete_tombstone(key, *hash)?;
+            self.gc.store.delete_tombstone(key, *hash)?;
         }
         tracing::info!(objects = gone.len(), "tombstones deleted");
         Ok(())
@@ -317,9 +329,9 @@ impl<T: Transport> Round<'_, T> {
         step: CollectStep,
         tombstones: Vec<Found>,
     ) -> Result<Vec<Found>, crate::Error> {
-        let (core, live) = (self.core, Arc::clone(&self.view.live));
+        let (gc, live) = (self.gc, Arc::clone(&self.view.live));
         let tokens = tombstones.iter().map(|(key, _)| key.token());
-        let by_recipient = by_recipient(core.me, tokens, |token| self.needed(step, token));
+        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token));
         let by_recipient = by_recipient
             .into_iter()
             .filter(|(to, _)| live.contains(to) || !planted::is(Bug::TombstoneCollectedEarly));
@@ -341,11 +353,11 @@ impl<T: Transport> Round<'_, T> {
                 };
                 let fence = self.view.fence;
                 async move {
-                    let transport = &core.transport;
+                    let transport = &gc.transport;
                     let answer = transport
                         .collect_tombstones(*to, fence, &request, ANSWER_TIMEOUT)
                         .await;
-                    core.coordinator.report(*to, &answer);
+                    gc.coordinator.report(*to, &answer);
                     (*to, answer)
                 }
             });
@@ -373,7 +385,7 @@ impl<T: Transport> Round<'_, T> {
         if let Some(error) = failure {
             return Err(error.into());
         }
-        if !core.pauses.no_recent_pause(Instant::now()) {
+        if !gc.pauses.no_recent_pause(Instant::now()) {
             return Err(ReplicaError::Failed(PAUSED.to_owned()).into());
         }
         let agreed = accepted_by_all(tombstones.len(), &agreed);
@@ -404,11 +416,11 @@ fn unless_unreachable(done: Result<(), crate::Error>) -> Result<(), crate::Error
 /// # Errors
 /// A refusal, with nothing done, or a failure of the store.
 pub(crate) async fn answer<T: Transport>(
-    core: &NodeCore<T>,
+    gc: &TombstoneGc<T>,
     fence: Fence,
     request: CollectRequest,
 ) -> Result<Vec<bool>, ReplicaError> {
-    let (_guard, view) = core.coordinator.begin();
+    let (_guard, view) = gc.coordinator.begin();
     view.fence.admit(&fence, view.required)?;
     if view.fence != fence || view.next.is_some() {
         return Err(Refusal::StaleRing {
@@ -416,7 +428,7 @@ pub(crate) async fn answer<T: Transport>(
         }
         .into());
     }
-    if !core.pauses.no_recent_pause(Instant::now()) {
+    if !gc.pauses.no_recent_pause(Instant::now()) {
         return Err(ReplicaError::Failed(PAUSED.to_owned()));
     }
     let mut newest: Option<WriteSeq> = None;
@@ -424,9 +436,9 @@ pub(crate) async fn answer<T: Transport>(
     for (key, hash) in &request.tombstones {
         let owned = view.stores(view.me, key.token());
         let answer = match request.step {
-            CollectStep::Confirm if owned => core.store.is_tombstone(key, *hash),
-            CollectStep::Confirm => has_nothing_older(core, key, *hash),
-            CollectStep::Drop if owned => core.store.delete_tombstone(key, *hash),
+            CollectStep::Confirm if owned => gc.store.is_tombstone(key, *hash),
+            CollectStep::Confirm => has_nothing_older(gc, key, *hash),
+            CollectStep::Drop if owned => gc.store.delete_tombstone(key, *hash),
             CollectStep::Drop => return Err(Refusal::NotOwner.into()),
         };
         match answer {
@@ -442,7 +454,7 @@ pub(crate) async fn answer<T: Transport>(
         }
     }
     if let Some(newest) = newest {
-        core.store.wait_fsync(newest).await?;
+        gc.store.wait_fsync(newest).await?;
     }
     Ok(agreed)
 }
@@ -450,15 +462,15 @@ pub(crate) async fn answer<T: Transport>(
 /// Returns whether this node, which does not own the key, has no state of it or exactly the
 /// tombstone. The returned write must be synced before the answer.
 fn has_nothing_older<T: Transport>(
-    core: &NodeCore<T>,
+    gc: &TombstoneGc<T>,
     key: &ObjectKey,
     tombstone: StateHash,
 ) -> Result<(bool, WriteSeq), dynamokv_storage::Error> {
-    let settled = core.store.update_locked(key, |state, _| {
+    let settled = gc.store.update_locked(key, |state, _| {
         state.is_none_or(|(_, hash)| hash == tombstone)
     })?;
-    if !settled.output && !core.hints.is_held(key)? {
-        core.hints.unowned_found();
+    if !settled.output && !gc.hints.is_held(key)? {
+        gc.hints.unowned_found();
     }
     Ok((settled.output, settled.seq))
 }

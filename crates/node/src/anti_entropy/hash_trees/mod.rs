@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_antientropy::{HashTrees, Prefix, Rebuild, RebuildReport, SAVED_PARTS};
@@ -15,9 +14,9 @@ use dynamokv_ring::{Placement, TokenRange};
 use dynamokv_storage::{Batch, ObjectStore, Opened, StoreSnapshot};
 use tokio::time::Instant;
 
-use crate::health::problems::Kind;
-use crate::health::retries::Retries;
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::problems::Kind;
+use crate::problems::retries::Retries;
 use crate::transport::Transport;
 
 /// The generation of the store that has saved the trees.
@@ -74,11 +73,10 @@ const SCRUB_BYTES_PER_SECOND: u64 = 1 << 20;
 const SCRUB_ROUND: u32 = 16;
 
 /// Rebuilds the trees that need it, and scrubs all of them slowly, for as long as the node runs.
-pub(crate) async fn maintain<T: Transport>(core: Arc<NodeCore<T>>) {
-    let trees = core.trees.as_ref();
+pub(crate) async fn maintain<T: Transport>(base: &Base<T>, trees: &HashTrees) {
     let began = Instant::now();
-    let interval = core.config.exchange_interval();
-    let mut pace = RateLimiter::new(core.config.exchange_bytes_per_second);
+    let interval = base.config.exchange_interval();
+    let mut pace = RateLimiter::new(base.config.exchange_bytes_per_second);
     let mut rebuilding = !trees.is_ready();
     let mut buckets_a_step = 64;
     let mut scrub = Scrub {
@@ -87,28 +85,28 @@ pub(crate) async fn maintain<T: Transport>(core: Arc<NodeCore<T>>) {
         due: began,
     };
     let of = (Kind::HashTrees, "hash trees of");
-    let mut retries = Retries::new(of, PAUSES, &core.problems);
+    let mut retries = Retries::new(of, PAUSES, &base.problems);
     let mut unreadable: BTreeSet<usize> = BTreeSet::new();
     loop {
-        ensure_partition_depth(&core);
-        let waits = |at: &&usize| !retries.is_due(core.me, bucket(trees, **at));
+        ensure_partition_depth(base, trees);
+        let waits = |at: &&usize| !retries.is_due(base.me, bucket(trees, **at));
         let waiting = unreadable.iter().filter(waits).copied().collect();
         if let Some(due) = trees.next_to_rebuild_except(buckets_a_step, &waiting) {
             let (first, count) = (due.start, due.len());
             pace.reserve(STEP_BYTES, Instant::now().into_std());
-            match recount(&core.store, trees, due.clone()) {
+            match recount(&base.store, trees, due.clone()) {
                 Ok((_, bytes)) => {
                     pace.correct(STEP_BYTES, bytes);
                     buckets_a_step = fitting(count, bytes);
                     for at in due.filter(|at| unreadable.remove(at)) {
-                        retries.worked(core.me, bucket(trees, at));
+                        retries.worked(base.me, bucket(trees, at));
                     }
                 }
                 // One of the buckets cannot be read. The others are rebuilt.
                 Err(_) if count > 1 => buckets_a_step = count / 2,
                 Err(error) => {
                     unreadable.insert(first);
-                    retries.failed(core.me, bucket(trees, first), error);
+                    retries.failed(base.me, bucket(trees, first), error);
                 }
             }
             let now = Instant::now();
@@ -125,7 +123,7 @@ pub(crate) async fn maintain<T: Transport>(core: Arc<NodeCore<T>>) {
         }
         let now = Instant::now();
         if scrub.due <= now {
-            scrub.due = now + scrub.step(&core, interval);
+            scrub.due = now + scrub.step(base, trees, interval);
         }
         tokio::time::sleep(interval).await;
     }
@@ -147,12 +145,16 @@ struct Scrub {
 
 impl Scrub {
     /// Rebuilds some buckets from disk. Returns the time until the next step.
-    fn step<T: Transport>(&mut self, core: &NodeCore<T>, interval: Duration) -> Duration {
-        let trees = core.trees.as_ref();
+    fn step<T: Transport>(
+        &mut self,
+        base: &Base<T>,
+        trees: &HashTrees,
+        interval: Duration,
+    ) -> Duration {
         let first = self.at % trees.buckets();
         let end = (first + self.buckets).min(trees.buckets());
         self.at = end;
-        match recount(&core.store, trees, first..end) {
+        match recount(&base.store, trees, first..end) {
             Ok((recounted, bytes)) => {
                 self.buckets = fitting(end - first, bytes);
                 if recounted.corrected > 0 {
@@ -183,10 +185,10 @@ fn fitting(buckets: usize, bytes: u64) -> usize {
 }
 
 /// Makes the trees deep enough that the partitions of the ring end between leaves.
-fn ensure_partition_depth<T: Transport>(core: &NodeCore<T>) {
-    let view = core.cluster.view();
+fn ensure_partition_depth<T: Transport>(base: &Base<T>, trees: &HashTrees) {
+    let view = base.cluster.view();
     let ring: &dyn Placement = view.current.as_ref();
-    core.trees.ensure_depth(ring.partitions().ilog2() as u8);
+    trees.ensure_depth(ring.partitions().ilog2() as u8);
 }
 
 /// Rebuilds some buckets while the store takes writes. Blocks for the reading. Returns the bytes

@@ -1,6 +1,8 @@
 //! The hash trees of a real store match it, whatever is written during a rebuild, and across stops
 //! and crashes.
 
+use std::sync::Arc;
+
 use dynamokv_antientropy::SubtreeHash;
 use dynamokv_ring::Token;
 use dynamokv_storage::{
@@ -12,7 +14,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::node::observers::Observers;
+use crate::observers::Observers;
 
 #[derive(Debug, Clone)]
 enum Op {

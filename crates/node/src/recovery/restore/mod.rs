@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
 
-use crate::node::saved_state::{self, LivenessRecord};
+use crate::saved_state::{self, LivenessRecord};
 use crate::{Error, NodeConfig};
 
 pub use folder::restore;

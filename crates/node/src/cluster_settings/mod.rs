@@ -1,6 +1,9 @@
 //! Settings that all nodes of the cluster share. They are durable before this node applies and
 //! gossips them.
 
+pub(crate) mod drops;
+pub(crate) mod tokens;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,12 +14,12 @@ use dynamokv_storage::{Batch, ObjectStore};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use self::tokens::ClusterTokens;
 use crate::Error;
+use crate::base::Base;
 use crate::keyspaces::Keyspaces;
-use crate::membership::{keyspace_drops, tokens};
-use crate::node::core::NodeCore;
-use crate::node::saved_state;
 use crate::quotas::Quotas;
+use crate::saved_state;
 use crate::transport::Transport;
 
 const SETTINGS: &str = "cluster/settings";
@@ -56,7 +59,7 @@ impl Features {
         let kept = store.meta_get(SETTINGS)?;
         let kept = kept.map(|bytes| String::from_utf8(bytes.to_vec()).ok()?.parse().ok());
         gossip.with(|gossip| gossip.announce_features())?;
-        keyspace_drops::load(store, gossip)?;
+        drops::load(store, gossip)?;
         if let Some(kept) = kept {
             features.apply(store, gossip, &kept.ok_or_else(unreadable)?)?;
         }
@@ -80,7 +83,7 @@ impl Features {
         settings: &ClusterSettings,
     ) -> Result<(), Error> {
         gossip.with(|gossip| gossip.set_settings(settings))?;
-        keyspace_drops::refuse_writes(store, gossip);
+        drops::refuse_writes(store, gossip);
         let named_messages = settings.is_on(Feature::NamedMessages);
         self.named_messages.store(named_messages, Ordering::Release);
         let expiry = settings.is_on(Feature::Expiry);
@@ -99,13 +102,14 @@ impl Features {
 /// # Errors
 /// What is wrong with the change, or the failure of the store; nothing has changed then.
 pub(crate) async fn change<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    features: &Features,
     changes: &[(&str, Option<&str>)],
 ) -> Result<ClusterSettings, Error> {
-    let mut saving = lock(core).await?;
-    let gossip = core.cluster.gossip();
+    let mut saving = lock(base, features).await?;
+    let gossip = base.cluster.gossip();
     let ordered = gossip.with(|gossip| gossip.order_settings(changes.iter().copied()))?;
-    save(core, &mut saving, &ordered).await?;
+    save(base, features, &mut saving, &ordered).await?;
     gossip.gossip_now();
     Ok(ordered)
 }
@@ -114,14 +118,15 @@ pub(crate) async fn change<T: Transport>(
 ///
 /// # Errors
 /// The failure of the store; nothing has changed then.
-pub(super) async fn advance<T: Transport>(
-    core: &NodeCore<T>,
+pub(crate) async fn advance<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
     next: impl FnOnce(&Gossip) -> Option<ClusterSettings>,
 ) -> Result<(), Error> {
-    let mut saving = lock(core).await?;
-    let gossip = core.cluster.gossip();
+    let mut saving = lock(base, features).await?;
+    let gossip = base.cluster.gossip();
     if let Some(settings) = gossip.with(|gossip| next(gossip)) {
-        save(core, &mut saving, &settings).await?;
+        save(base, features, &mut saving, &settings).await?;
         gossip.gossip_now();
     }
     Ok(())
@@ -131,38 +136,45 @@ type Saving<'a> = MutexGuard<'a, Option<ClusterSettings>>;
 
 /// Locks the settings, and finishes a change whose caller has given up. It is on the disk, and would
 /// otherwise take effect at the next start, however much later that is.
-async fn lock<T: Transport>(core: &NodeCore<T>) -> Result<Saving<'_>, Error> {
-    let mut saving = core.features.saving.lock().await;
+async fn lock<'a, T: Transport>(
+    base: &Base<T>,
+    features: &'a Features,
+) -> Result<Saving<'a>, Error> {
+    let mut saving = features.saving.lock().await;
     if let Some(interrupted) = saving.take() {
-        save(core, &mut saving, &interrupted).await?;
+        save(base, features, &mut saving, &interrupted).await?;
     }
     Ok(saving)
 }
 
 async fn save<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    features: &Features,
     saving: &mut Saving<'_>,
     settings: &ClusterSettings,
 ) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, SETTINGS, settings.to_string());
-    let written = core.store.write(batch)?;
+    let written = base.store.write(batch)?;
     **saving = Some(settings.clone());
-    let synced = core.store.wait_fsync(written).await;
+    let synced = base.store.wait_fsync(written).await;
     **saving = None;
     synced?;
-    core.features
-        .apply(&core.store, core.cluster.gossip(), settings)
+    features.apply(&base.store, base.cluster.gossip(), settings)
 }
 
 /// Applies newer settings from gossip, and switches features on when all members have known them
 /// for long enough. Runs for as long as the node does. Returns the reason why it must stop.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) -> Error {
-    let mut changes = core.cluster.changes();
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    tokens: &ClusterTokens,
+) -> Error {
+    let mut changes = base.cluster.changes();
     let mut known_since: Option<(Vec<Feature>, Instant)> = None;
     loop {
-        let followed = match follow(&core).await {
-            Ok(()) => tokens::follow(&core).await,
+        let followed = match follow(base, features).await {
+            Ok(()) => tokens::follow(base, tokens).await,
             Err(error) => Err(error),
         };
         if let Err(error) = followed {
@@ -173,13 +185,13 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) -> Error {
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        let gossip = core.cluster.gossip();
+        let gossip = base.cluster.gossip();
         let (coming, delay_s, leads) = gossip.with(|gossip| {
             let delay_s = gossip.settings().feature_delay_s();
             (gossip.features_to_come(), delay_s, gossip.is_proposer())
         });
         let since = match known_since.take() {
-            Some((features, since)) if features == coming => since,
+            Some((known, since)) if known == coming => since,
             _ => Instant::now(),
         };
         let mut due = coming.clone();
@@ -189,7 +201,7 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) -> Error {
             delay_s.is_some_and(|delay_s| since.elapsed() >= wait(delay_s))
         });
         if leads && !due.is_empty() {
-            switch_on(&core, &due).await;
+            switch_on(base, features, &due).await;
         }
         known_since = Some((coming, since));
         tokio::select! {
@@ -205,37 +217,37 @@ pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>) -> Error {
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
-pub(crate) async fn follow<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let mut saving = lock(core).await?;
-    let gossip = core.cluster.gossip();
+pub(crate) async fn follow<T: Transport>(base: &Base<T>, features: &Features) -> Result<(), Error> {
+    let mut saving = lock(base, features).await?;
+    let gossip = base.cluster.gossip();
     if let Some(newer) = gossip.with(|gossip| gossip.newer_settings()) {
         let has_missed_drop = gossip.with(|gossip| gossip.has_missed_drop(&newer));
         if has_missed_drop
-            && (core.store.has_registers(TokenRange::ALL)?
-                || !core
+            && (base.store.has_registers(TokenRange::ALL)?
+                || !base
                     .store
                     .scan(TokenRange::ALL, None, 1, 1)?
                     .entries
                     .is_empty())
         {
             let why = "a keyspace was dropped since";
-            saved_state::save_stale_mark(&core.store, why)?;
+            saved_state::save_stale_mark(&base.store, why)?;
             return Err(Error::OlderDisk { why: why.into() });
         }
-        save(core, &mut saving, &newer).await?;
+        save(base, features, &mut saving, &newer).await?;
         let (version, writer) = (newer.version(), newer.writer());
         tracing::info!(version, %writer, "cluster settings changed");
     }
     Ok(())
 }
 
-async fn switch_on<T: Transport>(core: &NodeCore<T>, features: &[Feature]) {
-    let changes: Vec<_> = features
+async fn switch_on<T: Transport>(base: &Base<T>, features: &Features, due: &[Feature]) {
+    let changes: Vec<_> = due
         .iter()
         .map(|feature| (feature.name(), Some("on")))
         .collect();
-    let names: Vec<&str> = features.iter().map(|feature| feature.name()).collect();
-    match change(core, &changes).await {
+    let names: Vec<&str> = due.iter().map(|feature| feature.name()).collect();
+    match change(base, features, &changes).await {
         Ok(_) => tracing::info!(?names, "cluster features switched on"),
         Err(error) => tracing::debug!(?names, %error, "cluster features not switched on"),
     }

@@ -8,15 +8,14 @@ use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::GainedPartition;
 use dynamokv_ring::{NodeId, PartitionId, ReadRing};
 
-use crate::health::problems::Kind;
-use crate::node::core::NodeCore;
-use crate::node::saved_state;
-use crate::recovery::engine_restart;
+use crate::base::Base;
+use crate::problems::{Kind, LOST_WRITES};
+use crate::saved_state;
 use crate::transport::Transport;
 
 /// The owners with which each partition was compared since the start.
 #[derive(Default)]
-pub(crate) struct RefillProgress {
+pub(super) struct RefillProgress {
     /// For each owner, whether it was itself complete.
     compared: BTreeMap<PartitionId, BTreeMap<NodeId, bool>>,
     unsaved: bool,
@@ -28,79 +27,79 @@ impl RefillProgress {
     ///
     /// `began` is the view when the comparison began: one that began before the refill proves
     /// nothing.
-    pub(crate) fn compared<T: Transport>(
+    pub(super) fn compared<T: Transport>(
         &mut self,
-        core: &NodeCore<T>,
+        base: &Base<T>,
         peer: NodeId,
         partitions: &[PartitionId],
         began: &View,
     ) {
-        let view = core.cluster.view();
+        let view = base.cluster.view();
         if view.forgotten.is_empty() {
             return;
         }
         let refilled = |partition: &&PartitionId| {
             view.forgotten.contains(partition) && began.forgotten.contains(partition)
         };
-        let is_whole = !core.cluster.is_recovering(peer);
-        let gone = gone(core);
+        let is_whole = !base.cluster.is_recovering(peer);
+        let gone = gone(base);
         let mut complete = BTreeSet::new();
         for partition in partitions.iter().filter(refilled) {
             let compared = self.compared.entry(*partition).or_default();
             *compared.entry(peer).or_default() |= is_whole;
-            if self.is_complete(core, &view, &gone, *partition) {
+            if self.is_complete(base, &view, &gone, *partition) {
                 complete.insert(*partition);
             }
         }
         if !complete.is_empty() {
-            self.finish(core, &complete);
+            self.finish(base, &complete);
         }
     }
 
     /// Checks all partitions again, since the ring may have changed, and saves which are left.
     /// O(partitions to refill).
-    pub(crate) fn review<T: Transport>(&mut self, core: &NodeCore<T>) {
-        let view = core.cluster.view();
+    pub(super) fn review<T: Transport>(&mut self, base: &Base<T>) {
+        let view = base.cluster.view();
         if view.forgotten.is_empty() && !self.unsaved {
             return;
         }
-        let gone = gone(core);
+        let gone = gone(base);
         let complete = |partition: &&PartitionId| {
-            view.current.owns(core.me, **partition)
-                && self.is_complete(core, &view, &gone, **partition)
+            view.current.owns(base.me, **partition)
+                && self.is_complete(base, &view, &gone, **partition)
         };
         let complete: BTreeSet<PartitionId> =
             view.forgotten.iter().filter(complete).copied().collect();
         if !complete.is_empty() {
-            self.finish(core, &complete);
+            self.finish(base, &complete);
         }
         if self.unsaved {
-            self.save(core, &core.cluster.view().forgotten);
+            self.save(base, &base.cluster.view().forgotten);
         }
     }
 
-    fn finish<T: Transport>(&mut self, core: &NodeCore<T>, partitions: &BTreeSet<PartitionId>) {
-        let view = core.cluster.view();
+    fn finish<T: Transport>(&mut self, base: &Base<T>, partitions: &BTreeSet<PartitionId>) {
+        let view = base.cluster.view();
         let left: BTreeSet<PartitionId> = &*view.forgotten - partitions;
-        let owned = |partition: &PartitionId| view.current.owns(core.me, *partition);
+        let owned = |partition: &PartitionId| view.current.owns(base.me, *partition);
         let is_last = !left.iter().any(owned);
         self.unsaved = true;
         // Saved before the refill ends visibly. Otherwise a stop right afterwards would start all
         // of it again.
         if is_last {
-            self.save(core, &left);
+            self.save(base, &left);
         }
-        core.cluster.end_refill(partitions);
+        base.cluster.end_refill(partitions);
         self.compared
             .retain(|partition, _| !partitions.contains(partition));
         if is_last {
-            core.problems.clear(Kind::Disk, engine_restart::LOST);
+            base.problems.clear(Kind::Disk, LOST_WRITES);
             tracing::info!("refill finished: this node counts in all reads");
         }
     }
 
-    fn save<T: Transport>(&mut self, core: &NodeCore<T>, left: &BTreeSet<PartitionId>) {
-        match saved_state::save_refill(&core.store, left) {
+    fn save<T: Transport>(&mut self, base: &Base<T>, left: &BTreeSet<PartitionId>) {
+        match saved_state::save_refill(&base.store, left) {
             Ok(()) => self.unsaved = false,
             Err(error) => tracing::warn!(%error, "progress of the refill not saved"),
         }
@@ -110,7 +109,7 @@ impl RefillProgress {
     /// left. Nodes in `gone` do not count as owners.
     fn is_complete<T: Transport>(
         &self,
-        core: &NodeCore<T>,
+        base: &Base<T>,
         view: &View,
         gone: &BTreeSet<NodeId>,
         partition: PartitionId,
@@ -118,7 +117,7 @@ impl RefillProgress {
         // As for a node that has lost the partition and gains it again.
         let owners = view.current.owners_of(partition);
         let copies = view.current.replicas_wanted();
-        let acknowledged = core.config.quorums().acknowledged_of(copies);
+        let acknowledged = base.config.quorums().acknowledged_of(copies);
         let gain = GainedPartition::of_quorum(partition, owners, acknowledged, gone);
         // A single copy became several, which are owners once the change has finished. Earlier they
         // need this one to be complete, since they copy it.
@@ -135,8 +134,8 @@ impl RefillProgress {
 
 /// The nodes whose copies are not compared: this one, and those that an operator has asked to
 /// remove.
-fn gone<T: Transport>(core: &NodeCore<T>) -> BTreeSet<NodeId> {
-    let mut gone = core.cluster.gossip().with(|gossip| gossip.removals());
-    gone.insert(core.me);
+fn gone<T: Transport>(base: &Base<T>) -> BTreeSet<NodeId> {
+    let mut gone = base.cluster.gossip().with(|gossip| gossip.removals());
+    gone.insert(base.me);
     gone
 }

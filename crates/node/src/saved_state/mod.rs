@@ -15,7 +15,7 @@ use dynamokv_rpc::{decode_facts, encode_facts};
 use dynamokv_storage::{Batch, Engine, ObjectStore};
 
 use self::nodes::{has_changed, nodes_from_text, stage_nodes};
-use crate::Error;
+use crate::{Error, NodeConfig};
 
 /// [`ClusterFacts`], encoded by `rpc`.
 const FACTS: &str = "cluster/facts";
@@ -179,6 +179,15 @@ pub(crate) struct WeightAndZone {
     pub(crate) weight: NonZeroU32,
     /// Contains no line break.
     pub(crate) zone: Zone,
+}
+
+impl WeightAndZone {
+    pub(crate) fn configured(config: &NodeConfig) -> Self {
+        Self {
+            weight: config.weight,
+            zone: Zone::from(config.zone.as_str()),
+        }
+    }
 }
 
 pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {

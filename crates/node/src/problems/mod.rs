@@ -1,5 +1,8 @@
 //! The problems of this node: what does not work, since when, and what helps.
 
+pub(crate) mod bisection;
+pub(crate) mod retries;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -168,6 +171,9 @@ kinds! {
         "tombstones are kept until NODE confirms that it holds nothing older"
         => "nothing, if it comes back; `dynamokv remove NODE` if it is gone for good"
 }
+
+/// The subject of [`Kind::Disk`] for a node that lacks synced writes.
+pub(crate) const LOST_WRITES: &str = "synced writes";
 
 /// Greatest number of problems of one kind.
 const SUBJECTS_MAX: usize = 100;

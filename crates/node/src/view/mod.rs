@@ -1,6 +1,9 @@
 //! Builds the node's [`View`] of the cluster from gossip and from the stage of the open membership
 //! change.
 
+mod notifier;
+mod report_throttle;
+
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::Quorums;
-use crate::membership::report_throttle::ReportThrottle;
-use crate::membership::view_notifier::{ViewNotifier, ViewSubscriber};
+use crate::view::notifier::{ViewNotifier, ViewSubscriber};
+use crate::view::report_throttle::ReportThrottle;
 
 /// Gossip key of a node that is being refilled: it may lack writes that it has acknowledged.
 pub(crate) const KEY_RECOVERING: &str = "recovering";

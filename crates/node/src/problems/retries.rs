@@ -9,7 +9,7 @@ use dynamokv_handoff::Backoff;
 use dynamokv_ring::PartitionId;
 use tokio::time::Instant;
 
-use crate::health::problems::{Kind, Problems};
+use crate::problems::{Kind, Problems};
 
 /// Names a partition as an item. Formatted only when it is needed: nearly always nothing has failed.
 pub(crate) struct PartitionName(pub(crate) PartitionId);

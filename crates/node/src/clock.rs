@@ -1,7 +1,6 @@
 //! Compares this node's wall clock with those of the other members. While it differs from most of
 //! them, nothing expires: neither hints nor tombstones.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::WallClock;
@@ -9,8 +8,6 @@ use dynamokv_gossip::{ClockCheck, GossipHandle};
 use tokio::time::Instant;
 
 use crate::NodeConfig;
-use crate::node::core::NodeCore;
-use crate::transport::Transport;
 
 /// Greatest difference between clocks that are right, whatever the settings allow.
 const SKEW_MAX: Duration = Duration::from_secs(600);
@@ -84,12 +81,19 @@ impl Clock {
 }
 
 /// Passes the time of day to gossip for as long as the node runs.
-pub(crate) async fn run<T: Transport>(core: Arc<NodeCore<T>>, every: Duration) {
+pub(crate) async fn run(clock: &Clock, every: Duration) {
     loop {
-        let (now, ms) = (Instant::now().into_std(), core.clock.now_ms());
-        let gossip = core.cluster.gossip();
-        gossip.with(|gossip| gossip.set_wall_clock(now, ms));
+        let (now, ms) = (Instant::now().into_std(), clock.now_ms());
+        clock.gossip.with(|gossip| gossip.set_wall_clock(now, ms));
         tokio::time::sleep(every).await;
+    }
+}
+
+/// Waits until `at`, or for ever.
+pub(crate) async fn sleep_until(at: Option<std::time::Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at.into()).await,
+        None => std::future::pending().await,
     }
 }
 

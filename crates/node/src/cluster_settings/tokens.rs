@@ -10,7 +10,7 @@ use dynamokv_security::{Identity, Role, Token, TokenRecord, Tokens};
 use dynamokv_storage::{Batch, ObjectStore};
 
 use crate::Error;
-use crate::node::core::NodeCore;
+use crate::base::Base;
 use crate::transport::Transport;
 
 type Records = BTreeMap<u64, TokenRecord>;
@@ -50,8 +50,8 @@ fn load(store: &ObjectStore) -> Result<Records, Error> {
 }
 
 /// Returns all records that this node knows.
-pub(crate) fn all<T: Transport>(core: &NodeCore<T>) -> Records {
-    let gossip = core.cluster.gossip();
+pub(crate) fn all<T: Transport>(base: &Base<T>) -> Records {
+    let gossip = base.cluster.gossip();
     gossip.with(|gossip| records_of(gossip.local().kv.iter()))
 }
 
@@ -60,7 +60,8 @@ pub(crate) fn all<T: Transport>(core: &NodeCore<T>) -> Records {
 /// # Errors
 /// A role that tokens cannot have, too many tokens, or the failure of the store.
 pub(crate) async fn create<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
+    tokens: &ClusterTokens,
     identity: Identity,
     valid_for: Duration,
 ) -> Result<Token, Refused> {
@@ -69,27 +70,27 @@ pub(crate) async fn create<T: Transport>(
             "roles: a token has `read`, `write` or `operate`; nodes and gateways need certificates";
         return Err(Refused::Invalid(reason.to_owned()));
     }
-    let cluster = cluster_of(core.cluster.gossip())
+    let cluster = cluster_of(base.cluster.gossip())
         .ok_or_else(|| Refused::Precondition("this node knows no cluster".to_owned()))?;
     let token = Token::create(cluster).map_err(|error| Refused::Precondition(error.to_string()))?;
     let record = TokenRecord {
         id: token.id(),
         identity,
-        expires_s: now_s(core).saturating_add(valid_for.as_secs()),
+        expires_s: now_s(base).saturating_add(valid_for.as_secs()),
         hash: Some(token.hash()),
     };
     if record.to_string().len() > RECORD_BYTES_MAX {
         return Err(Refused::Invalid("roles: too many for one token".to_owned()));
     }
-    let _saving = core.tokens.saving.lock().await;
-    let mut records = all(core);
+    let _saving = tokens.saving.lock().await;
+    let mut records = all(base);
     if records.len() >= TOKENS_MAX {
         return Err(Refused::Precondition(format!(
             "{TOKENS_MAX} tokens, which is the limit; revoked ones count until they expire"
         )));
     }
     records.insert(record.id, record);
-    save(core, &records).await?;
+    save(base, tokens, &records).await?;
     Ok(token)
 }
 
@@ -97,14 +98,18 @@ pub(crate) async fn create<T: Transport>(
 ///
 /// # Errors
 /// There is no such token, or the failure of the store.
-pub(crate) async fn revoke<T: Transport>(core: &NodeCore<T>, id: u64) -> Result<(), Refused> {
-    let _saving = core.tokens.saving.lock().await;
-    let mut records = all(core);
+pub(crate) async fn revoke<T: Transport>(
+    base: &Base<T>,
+    tokens: &ClusterTokens,
+    id: u64,
+) -> Result<(), Refused> {
+    let _saving = tokens.saving.lock().await;
+    let mut records = all(base);
     let record = records.get_mut(&id);
     let record =
         record.ok_or_else(|| Refused::Invalid(format!("id: there is no token {id:016x}")))?;
     record.hash = None;
-    Ok(save(core, &records).await?)
+    Ok(save(base, tokens, &records).await?)
 }
 
 /// Why a token was not created or revoked.
@@ -121,34 +126,41 @@ impl From<Error> for Refused {
 }
 
 /// Applies what other nodes gossip.
-pub(super) async fn follow<T: Transport>(core: &NodeCore<T>) -> Result<(), Error> {
-    let gossip = core.cluster.gossip();
-    let _saving = core.tokens.saving.lock().await;
+pub(super) async fn follow<T: Transport>(
+    base: &Base<T>,
+    tokens: &ClusterTokens,
+) -> Result<(), Error> {
+    let gossip = base.cluster.gossip();
+    let _saving = tokens.saving.lock().await;
     let (own, mut known) = gossip.with(|gossip| {
         let everything = gossip.members().flat_map(|state| state.kv.iter());
         (records_of(gossip.local().kv.iter()), records_of(everything))
     });
-    let oldest = now_s(core).saturating_sub(KEPT_S);
+    let oldest = now_s(base).saturating_sub(KEPT_S);
     known.retain(|_, record| record.expires_s >= oldest);
     if known != own {
-        save(core, &known).await?;
-    } else if cluster_of(gossip).unwrap_or_default() != core.tokens.valid.cluster() {
+        save(base, tokens, &known).await?;
+    } else if cluster_of(gossip).unwrap_or_default() != tokens.valid.cluster() {
         // This node has joined a cluster.
-        core.tokens.apply(gossip, &own);
+        tokens.apply(gossip, &own);
     }
     Ok(())
 }
 
 /// Saves, gossips and applies the records, in this order.
-async fn save<T: Transport>(core: &NodeCore<T>, records: &Records) -> Result<(), Error> {
+async fn save<T: Transport>(
+    base: &Base<T>,
+    tokens: &ClusterTokens,
+    records: &Records,
+) -> Result<(), Error> {
     let text: Vec<String> = records.values().map(ToString::to_string).collect();
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, TOKENS, text.join("\n"));
-    core.store.wait_fsync(core.store.write(batch)?).await?;
-    let gossip = core.cluster.gossip();
+    base.store.wait_fsync(base.store.write(batch)?).await?;
+    let gossip = base.cluster.gossip();
     gossip.with(|gossip| publish(gossip, records))?;
     gossip.gossip_now();
-    core.tokens.apply(gossip, records);
+    tokens.apply(gossip, records);
     Ok(())
 }
 
@@ -190,8 +202,8 @@ fn cluster_of(gossip: &GossipHandle) -> Option<u64> {
     gossip.with(|gossip| gossip.facts().map(|facts| facts.cluster_id))
 }
 
-fn now_s<T: Transport>(core: &NodeCore<T>) -> u64 {
-    core.clock.now_ms() / 1_000
+fn now_s<T: Transport>(base: &Base<T>) -> u64 {
+    base.clock.now_ms() / 1_000
 }
 
 const TOKENS: &str = "cluster/tokens";

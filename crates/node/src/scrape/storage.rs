@@ -4,13 +4,13 @@ use std::fmt;
 
 use dynamokv_http::Page;
 
-use super::catalogue as metric;
-use crate::health::problems::Kind;
-use crate::node::core::NodeCore;
+use crate::base::Base;
+use crate::metrics::catalogue as metric;
+use crate::problems::Kind;
 
-pub(super) fn write<T>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
-    let store = &core.store;
-    let problems = core.problems.all();
+pub(super) fn write<T>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+    let store = &base.store;
+    let problems = base.problems.all();
     let is_full = problems
         .iter()
         .any(|problem| problem.kind == Kind::DiskFull);

@@ -8,8 +8,8 @@ use dynamokv_coordinator::{ReplicaAnswer, ReplicaRead, View};
 use dynamokv_storage::ObjectKey;
 use futures_util::future::try_join_all;
 
-use super::delivery::every_owner;
-use crate::node::core::NodeCore;
+use super::every_owner;
+use crate::base::Base;
 use crate::transport::Transport;
 
 /// Longest time for an owner to send its copy of a key.
@@ -23,12 +23,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The store's failure.
 pub(crate) async fn replace<T: Transport>(
-    core: &NodeCore<T>,
+    base: &Base<T>,
     view: &View,
     keys: &[ObjectKey],
 ) -> Result<bool, crate::Error> {
     // Those that an operator has asked to remove may never answer.
-    let gone = core.cluster.gossip().with(|gossip| gossip.removals());
+    let gone = base.cluster.gossip().with(|gossip| gossip.removals());
     let mut all_answered = true;
     for key in keys {
         let request = ReplicaRead {
@@ -41,8 +41,8 @@ pub(crate) async fn replace<T: Transport>(
         let owners = every_owner(view, key.token());
         let others = owners
             .into_iter()
-            .filter(|owner| *owner != core.me && !gone.contains(owner));
-        let reads = others.map(|owner| core.transport.read(owner, request.clone(), READ_TIMEOUT));
+            .filter(|owner| *owner != base.me && !gone.contains(owner));
+        let reads = others.map(|owner| base.transport.read(owner, request.clone(), READ_TIMEOUT));
         let Ok(answers) = try_join_all(reads).await else {
             all_answered = false;
             continue;
@@ -51,7 +51,7 @@ pub(crate) async fn replace<T: Transport>(
             if let ReplicaAnswer::Copy(copy) = answer
                 && !copy.state.is_empty()
             {
-                core.store.join(key, &copy.state, |_| {})?;
+                base.store.join(key, &copy.state, |_| {})?;
             }
         }
     }

@@ -1,11 +1,8 @@
 //! Hinted handoff: writes that a replica has missed are kept here and delivered when it is back.
 //!
 //! The hint log (`dynamokv_handoff::HintLog`) is durable: a hint is synced before it counts as a
-//! copy, and is deleted only when its target has acknowledged exactly that state. [`delivery`]
-//! sends the hints; it wakes when a new one is stored.
-
-pub(crate) mod damage;
-pub(crate) mod delivery;
+//! copy, and is deleted only when its target has acknowledged exactly that state.
+//! [`hint_delivery`](crate::hint_delivery) sends the hints; it wakes when a new one is stored.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -18,7 +15,7 @@ use dynamokv_storage::{Batch, Error, ObjectKey, ObjectStore, WriteSeq};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::health::clock_skew::Clock;
+use crate::clock::Clock;
 
 /// The time of a hint that was stored while the time was unknown. Such a hint never expires.
 const NO_TIME: u64 = u64::MAX;

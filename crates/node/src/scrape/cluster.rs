@@ -10,34 +10,35 @@ use dynamokv_http::Page;
 use dynamokv_ring::NodeId;
 use tokio::time::Instant;
 
-use super::catalogue as metric;
-use crate::anti_entropy::led_pairs;
-use crate::node::core::NodeCore;
+use crate::anti_entropy::{AntiEntropy, led_pairs};
+use crate::base::Base;
+use crate::hints::Hints;
+use crate::metrics::catalogue as metric;
 use crate::service::Service;
 use crate::transport::Transport;
 
 pub(super) fn write<T: Transport>(page: &mut Page<'_>, service: &Service<T>) -> fmt::Result {
-    let core = &service.core;
-    gossip(page, core)?;
-    wall_clock(page, core)?;
-    ring(page, core)?;
+    let base = &service.core;
+    gossip(page, base)?;
+    wall_clock(page, base)?;
+    ring(page, base)?;
     let streaming = service.streaming.borrow().clone();
     let progress = streaming.map(|streaming| streaming.progress);
     let (gained, complete) = progress.map_or((0, 0), |now| (now.partitions, now.complete));
     page.gauge(&metric::TRANSFER_PARTITIONS, gained)?;
     page.gauge(&metric::TRANSFER_COMPLETE, complete)?;
-    hints(page, core)?;
-    page.counter(&metric::EXPIRED, core.expired.load(Relaxed))?;
-    let waits = names(core.delays.get());
+    hints(page, &service.hints)?;
+    page.counter(&metric::EXPIRED, service.expired.load(Relaxed))?;
+    let waits = names(service.tombstone_gc.delays.get());
     let waits = waits
         .iter()
         .map(|(node, _)| ([("node", node.as_str())], 1.0));
     page.gauges(&metric::TOMBSTONES_WAIT, waits)?;
-    exchange(page, core)
+    exchange(page, &service.anti_entropy)
 }
 
-fn gossip<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
-    let gossip = core.cluster.gossip();
+fn gossip<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+    let gossip = base.cluster.gossip();
     let (known, live) = gossip.with(|gossip| (gossip.members().count(), gossip.live_count()));
     page.gauge(&metric::NODES_KNOWN, known)?;
     page.gauge(&metric::NODES_LIVE, live)?;
@@ -67,16 +68,16 @@ fn gossip<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result 
     page.counter(&metric::NODES_UP, counts.ups)
 }
 
-fn wall_clock<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
-    let check = core.clock.check();
+fn wall_clock<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+    let check = base.clock.check();
     page.gauge(&metric::CLOCK_AGREES, u32::from(check.agrees()))?;
     page.gauge(&metric::CLOCK_AHEAD, check.ahead_ms as f64 / 1_000.0)
 }
 
-fn ring<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
-    let view = core.cluster.view();
+fn ring<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+    let view = base.cluster.view();
     let ring = view.current.as_ref();
-    let owned = ring.partition_ids().filter(|id| ring.owns(core.me, *id));
+    let owned = ring.partition_ids().filter(|id| ring.owns(base.me, *id));
     page.gauge(&metric::PARTITIONS_OWNED, owned.count())?;
     page.gauge(&metric::PARTITIONS, ring.partitions())?;
     page.gauge(&metric::PARTITIONS_FORGOTTEN, view.forgotten.len())?;
@@ -84,8 +85,7 @@ fn ring<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
     page.gauge(&metric::CHANGE_OPEN, u32::from(view.next.is_some()))
 }
 
-fn hints<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
-    let hints = &core.hints;
+fn hints(page: &mut Page<'_>, hints: &Hints) -> fmt::Result {
     let now_ms = hints.now_ms();
     // Other metrics report a store that cannot be read. Its values are left out here.
     let held = hints.targets().into_iter().filter_map(|target| {
@@ -111,8 +111,8 @@ fn hints<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
     )
 }
 
-fn exchange<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Result {
-    let (rows, now) = (led_pairs(core), Instant::now());
+fn exchange<T: Transport>(page: &mut Page<'_>, part: &AntiEntropy<T>) -> fmt::Result {
+    let (rows, now) = (led_pairs(part), Instant::now());
     let longest =
         |times: &mut dyn Iterator<Item = Duration>| times.max().unwrap_or_default().as_secs_f64();
     let compared = rows.values().filter_map(|row| row.compared);
@@ -123,7 +123,7 @@ fn exchange<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Resul
     let ages: Vec<Duration> = rows.values().filter_map(|row| row.age(now)).collect();
     page.gauge(&metric::EXCHANGE_PAIRS_DIFFER, ages.len())?;
     page.gauge(&metric::EXCHANGE_DIFFERS, longest(&mut ages.into_iter()))?;
-    let total = core.comparisons.total();
+    let total = part.comparisons.total();
     let both = |pulled, pushed| {
         [
             ([("direction", "pulled")], pulled),
@@ -138,8 +138,8 @@ fn exchange<T: Transport>(page: &mut Page<'_>, core: &NodeCore<T>) -> fmt::Resul
         &metric::EXCHANGE_BYTES,
         both(total.bytes_pulled, total.bytes_pushed),
     )?;
-    page.gauge(&metric::KEYS, core.trees.keys(Prefix::ROOT))?;
-    let (counted, buckets) = core.trees.ready_share();
+    page.gauge(&metric::KEYS, part.trees.keys(Prefix::ROOT))?;
+    let (counted, buckets) = part.trees.ready_share();
     page.gauge(
         &metric::TREES_COUNTED,
         counted as f64 / buckets.max(1) as f64,

@@ -1,0 +1,76 @@
+//! What nearly every part of a node uses. Anything else is handed to the parts that need it.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Coordinator, Membership, View};
+use dynamokv_handoff::Entry;
+use dynamokv_ring::NodeId;
+use dynamokv_storage::{ObjectStore, WriteSeq};
+
+use crate::NodeConfig;
+use crate::clock::Clock;
+use crate::hints::Hints;
+use crate::problems::Problems;
+use crate::transport::Transport;
+use crate::view::ViewPublisher;
+
+pub(crate) struct Base<T> {
+    pub(crate) me: NodeId,
+    pub(crate) config: NodeConfig,
+    pub(crate) store: Arc<ObjectStore>,
+    pub(crate) cluster: Arc<ViewPublisher>,
+    pub(crate) clock: Clock,
+    pub(crate) transport: Arc<T>,
+    /// Also knows the operations in progress, for which a membership change waits.
+    pub(crate) coordinator: Coordinator<ViewPublisher, T, Hints>,
+    /// What does not work now.
+    pub(crate) problems: Arc<Problems>,
+}
+
+/// Lets a part with a field `base` stand wherever a [`Base`] is needed.
+macro_rules! deref_to_base {
+    ($part:ident) => {
+        impl<T> std::ops::Deref for $part<T> {
+            type Target = $crate::base::Base<T>;
+
+            fn deref(&self) -> &Self::Target {
+                &self.base
+            }
+        }
+    };
+}
+pub(crate) use deref_to_base;
+
+/// Entries merged before the task yields; about 0.5 ms of work.
+const JOINED_AT_ONCE: usize = 32;
+
+impl<T: Transport> Base<T> {
+    /// R for requests that do not name one, under this view.
+    pub(crate) fn read_quorum(&self, view: &View) -> NonZeroUsize {
+        let copies = view.read_ring().replicas_wanted();
+        self.config.quorums().read_of(copies)
+    }
+
+    /// W for requests that do not name one, in the current ring.
+    pub(crate) fn write_quorum(&self) -> NonZeroUsize {
+        let copies = self.cluster.view().current.replicas_wanted();
+        self.config.quorums().write_of(copies)
+    }
+
+    /// Merges all entries into the store and yields between chunks. Returns the sequence number of
+    /// the last write, which covers the others; `None` if there were no entries.
+    pub(crate) async fn join_all<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
+        let entries: Vec<&Entry> = entries.collect();
+        let mut newest = None;
+        for some in entries.chunks(JOINED_AT_ONCE) {
+            let some = some.iter().map(|entry| (&entry.key, &entry.state));
+            newest = newest.max(self.store.join_all(some)?);
+            tokio::task::yield_now().await;
+        }
+        Ok(newest)
+    }
+}

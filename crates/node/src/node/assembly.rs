@@ -1,0 +1,130 @@
+//! Builds the parts of a node from the lowest floor up, and hands each one the parts that it uses.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Coordinator, PauseDetector, Replica, WallClock};
+use dynamokv_ring::NodeId;
+use dynamokv_storage::ObjectStore;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::anti_entropy::AntiEntropy;
+use crate::base::Base;
+use crate::clock::Clock;
+use crate::cluster_settings::Features;
+use crate::cluster_settings::tokens::ClusterTokens;
+use crate::data_path::DataPath;
+use crate::health::HealthChecks;
+use crate::hints::Hints;
+use crate::membership::bootstrap::Bootstrap;
+use crate::observers::Observers;
+use crate::problems::Problems;
+use crate::rebalance::stream_in::StreamInStatus;
+use crate::recovery::quarantine::Quarantine;
+use crate::registers::Registers;
+use crate::saved_state::{LivenessRecord, SavedMembership};
+use crate::service::Service;
+use crate::tombstone_gc::TombstoneGc;
+use crate::transport::Transport;
+use crate::view::ViewPublisher;
+use crate::{Error, NodeConfig};
+
+pub(super) fn assemble<T: Transport>(
+    config: &NodeConfig,
+    (store, Observers { trees, quotas }): (Arc<ObjectStore>, Observers),
+    (cluster, bootstrap): (Arc<ViewPublisher>, Bootstrap),
+    (saved, liveness): (&SavedMembership, Option<LivenessRecord>),
+    transport: Arc<T>,
+    (wall_clock, address): (WallClock, String),
+    streaming: watch::Receiver<Option<StreamInStatus>>,
+) -> Result<Service<T>, Error> {
+    let clock = Clock::new(config, Arc::clone(&wall_clock), cluster.gossip().clone());
+    let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
+    let hints = Arc::new(hints?);
+    let replica = Arc::new(Replica::new(
+        Arc::clone(&store),
+        Arc::clone(&cluster),
+        Arc::clone(&hints),
+    ));
+    let settings = dynamokv_coordinator::Config {
+        timeout: Duration::from_millis(config.timeout_ms),
+        slow_after: Duration::from_millis(config.slow_ms),
+        in_flight_max: NonZeroUsize::new(config.in_flight_max).unwrap_or(NonZeroUsize::MIN),
+        idempotency_window: config.idempotency_window(),
+        ..dynamokv_coordinator::Config::default()
+    };
+    let pauses = Arc::new(PauseDetector::default());
+    let coordinator = Coordinator::with_pause_detector(
+        settings,
+        Arc::clone(&cluster),
+        Arc::clone(&transport),
+        Arc::clone(&replica),
+        wall_clock,
+        Some(Arc::clone(&pauses)),
+    );
+    let features = Arc::new(Features::open(&store, cluster.gossip(), quotas)?);
+    let tokens = ClusterTokens::open(&store, cluster.gossip())?;
+    let base = Arc::new(Base {
+        me: NodeId(store.options().node),
+        config: config.clone(),
+        store,
+        cluster,
+        clock,
+        transport,
+        coordinator,
+        problems: Arc::new(Problems::new(config.gossip_interval())),
+    });
+    let (base, features) = (|| Arc::clone(&base), || Arc::clone(&features));
+    let registers = Arc::new(Registers::open(base(), features())?);
+    let (hints, registers) = (|| Arc::clone(&hints), || Arc::clone(&registers));
+    let anti_entropy = Arc::new(AntiEntropy {
+        base: base(),
+        trees,
+        hints: hints(),
+        comparisons: Default::default(),
+    });
+    let tombstone_gc = TombstoneGc {
+        base: base(),
+        features: features(),
+        hints: hints(),
+        pauses: Arc::clone(&pauses),
+        delays: Arc::default(),
+    };
+    let quarantine = Quarantine::new(base(), features(), registers(), saved, liveness);
+    let health = HealthChecks {
+        base: base(),
+        bootstrap: Arc::new(bootstrap),
+        quarantine: Arc::new(quarantine),
+        features: features(),
+        registers: registers(),
+        hints: hints(),
+        delays: Arc::clone(&tombstone_gc.delays),
+        guard: Default::default(),
+        probe: Default::default(),
+        growth: Default::default(),
+    };
+    let core = Arc::new(DataPath {
+        base: base(),
+        features: features(),
+        registers: registers(),
+        replica,
+        pauses,
+    });
+    Ok(Service {
+        core,
+        hints: hints(),
+        anti_entropy,
+        tombstone_gc,
+        health,
+        tokens,
+        tickets: Default::default(),
+        expired: 0.into(),
+        address,
+        streaming,
+        started: Instant::now(),
+        requests: Default::default(),
+        topology: Default::default(),
+    })
+}
