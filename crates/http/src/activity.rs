@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_rpc::ConnectionSlot;
+use dynamokv_serve::ConnectionSlot;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 /// The activity of one connection.
 pub(crate) struct Activity {
-    slot: ConnectionSlot,
+    slot: Arc<ConnectionSlot>,
     state: Mutex<State>,
 }
 
@@ -25,7 +25,7 @@ struct State {
 pub(crate) struct ActiveRequest(Arc<Activity>);
 
 impl Activity {
-    pub(crate) fn new(slot: ConnectionSlot) -> Self {
+    pub(crate) fn new(slot: Arc<ConnectionSlot>) -> Self {
         let state = State {
             requests: 0,
             head_since: Some(Instant::now()),
@@ -36,18 +36,12 @@ impl Activity {
         }
     }
 
-    /// Records received bytes.
-    pub(crate) fn received(&self, bytes: usize) {
-        self.slot.record_traffic(bytes);
+    /// Records that bytes were received.
+    pub(crate) fn received(&self) {
         let mut state = self.state.lock();
-        if bytes > 0 && state.requests == 0 {
+        if state.requests == 0 {
             state.head_since.get_or_insert_with(Instant::now);
         }
-    }
-
-    /// Records sent bytes.
-    pub(crate) fn sent(&self, bytes: usize) {
-        self.slot.record_traffic(bytes);
     }
 
     /// Returns whether a request head is incomplete and no response is in progress.

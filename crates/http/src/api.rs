@@ -8,10 +8,11 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Router, middleware};
 
-use dynamokv_rpc::RequestIds;
+use dynamokv_proto::RequestIds;
+use dynamokv_serve::Limit;
 
 use crate::KeyValue;
-use crate::admission::{self, Admission};
+use crate::codec::admit;
 use crate::items::range;
 use crate::key::{delete_key, get_key, put_key};
 use crate::keys::list_keys;
@@ -44,7 +45,7 @@ pub(crate) struct Shared {
 
 /// Returns the routes for keys, served by `store`, and `/openapi.json`, which describes them.
 pub fn routes(store: impl KeyValue, limits: Limits) -> Router {
-    let admission = Admission::new(limits.requests_max);
+    let admission = Limit::new(limits.requests_max, "requests are in progress");
     let shared = Arc::new(Shared {
         store: Box::new(store),
         limits,
@@ -58,7 +59,7 @@ pub fn routes(store: impl KeyValue, limits: Limits) -> Router {
         .route("/v1/keyspaces/{keyspace}/items/{*key}", get(range))
         .with_state(shared)
         .layer(middleware::from_fn(unsupported::refuse))
-        .layer(middleware::from_fn_with_state(admission, admission::admit))
+        .layer(middleware::from_fn_with_state(admission, admit))
         .route(
             "/openapi.json",
             get(|| async { ([(CONTENT_TYPE, "application/json")], DESCRIPTION) }),

@@ -3,9 +3,8 @@
 mod accept;
 mod activity;
 mod admin;
-mod admission;
 mod api;
-mod authorize;
+mod codec;
 mod condition;
 mod context;
 mod deprecated;

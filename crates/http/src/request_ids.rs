@@ -4,7 +4,7 @@ use axum::extract::{Request, State};
 use axum::http::HeaderValue;
 use axum::middleware::Next;
 use axum::response::Response;
-use dynamokv_rpc::{REQUEST_ID_HEADER, RequestIds, request_id};
+use dynamokv_proto::{REQUEST_ID_HEADER, RequestIds, request_id};
 use tracing::Instrument;
 
 /// Serves a request under its id, or a new one, and adds the id to the response.

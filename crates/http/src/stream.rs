@@ -1,5 +1,5 @@
-//! The byte stream of a connection. Records its activity, and adds a description to errors that
-//! hyper returns itself.
+//! The byte stream of a connection. Notes when a request begins, and adds a description to
+//! errors that hyper returns itself.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -50,9 +50,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        let bytes = buffer.filled().len() - before;
-        if bytes > 0 {
-            self.activity.received(bytes);
+        if buffer.filled().len() > before {
+            self.activity.received();
         }
         read
     }
@@ -81,9 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
             self.refusal = Some(refusal);
             return Poll::Ready(Ok(bare.len()));
         }
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices))?;
-        self.activity.sent(written);
-        Poll::Ready(Ok(written))
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {

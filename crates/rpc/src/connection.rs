@@ -1,53 +1,14 @@
-//! Traits for the network below gRPC: TCP by default, another transport if one is given.
+//! The network below a gRPC client: TCP by default, another transport if one is given.
 
 use std::future::Future;
 use std::io;
 use std::task::{Context, Poll};
 
-use dynamokv_security::Caller;
+use dynamokv_serve::Connection;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::transport::{Channel, Endpoint};
-use tracing::debug;
-
-/// A byte stream to the other side.
-pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-
-impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for C {}
-
-/// Accepts the connections of a server.
-pub trait Listener: Send + 'static {
-    /// The type of an accepted connection.
-    type Connection: Connection;
-
-    /// Waits for the next connection. After an error the server pauses, then calls it again.
-    fn accept(&mut self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
-
-    /// The client of a connection: its address, and its identity if the transport is secure by
-    /// itself.
-    fn caller(_connection: &Self::Connection) -> Caller {
-        Caller::default()
-    }
-}
-
-impl Listener for TcpListener {
-    type Connection = TcpStream;
-
-    async fn accept(&mut self) -> io::Result<TcpStream> {
-        let (stream, _) = TcpListener::accept(self).await?;
-        if let Err(error) = stream.set_nodelay(true) {
-            debug!(%error, "setting TCP_NODELAY failed");
-        }
-        Ok(stream)
-    }
-
-    fn caller(connection: &TcpStream) -> Caller {
-        Caller::at(connection.peer_addr().ok())
-    }
-}
 
 /// Connects to servers.
 pub trait Connector: Clone + Send + Sync + 'static {

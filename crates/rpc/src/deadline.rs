@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use dynamokv_coordinator::Error;
 use tonic::Request;
-use tonic::metadata::MetadataMap;
+use tonic::codegen::http::HeaderMap;
 
 use crate::pb;
 
 /// Returns the timeout of a call. The format is gRPC's: at most eight digits and a unit. Returns
 /// `None` for any other text.
-fn of_call(metadata: &MetadataMap) -> Option<Duration> {
-    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
+pub(crate) fn of_call(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (unit_at, unit) = text.char_indices().next_back()?;
     let digits = text.get(..unit_at)?;
     if !(1..=8).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -31,7 +31,7 @@ fn of_call(metadata: &MetadataMap) -> Option<Duration> {
 
 /// Returns the time that the work of a request may take, if its call has a timeout.
 pub(crate) fn of_request<M>(request: &Request<M>) -> Option<Duration> {
-    of_call(request.metadata()).map(less_response_time)
+    of_call(request.metadata().as_ref()).map(less_response_time)
 }
 
 /// Returns the time that the work may take when the caller waits for `timeout`: a tenth less, at
@@ -80,7 +80,7 @@ mod tests {
         ] {
             let mut request = Request::new(());
             request.set_timeout(time);
-            assert_eq!(of_call(request.metadata()), Some(time));
+            assert_eq!(of_call(request.metadata().as_ref()), Some(time));
         }
     }
 
@@ -110,9 +110,9 @@ mod tests {
     #[test]
     fn malformed_timeouts_are_ignored() {
         for text in ["", "5", "S", "-1S", "+1S", "123456789S", "1X", "1.5S"] {
-            let mut metadata = MetadataMap::new();
-            metadata.insert("grpc-timeout", text.parse().unwrap());
-            assert_eq!(of_call(&metadata), None, "{text:?}");
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", text.parse().unwrap());
+            assert_eq!(of_call(&headers), None, "{text:?}");
         }
     }
 

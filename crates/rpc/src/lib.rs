@@ -19,7 +19,7 @@ mod visible;
 
 pub use clock::machine_clock;
 pub use condition::{Condition, version_dot};
-pub use connection::{Connection, Connector, Listener, channel_over};
+pub use connection::{Connector, channel_over};
 pub use convert::{decode_facts, encode_facts};
 pub use deadline::time_left;
 pub use deprecated::*;
@@ -27,10 +27,7 @@ pub use envelope::{Envelope, WrongNode};
 pub use items::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 pub use keys::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
 pub use peers::{AddressBook, Peers, PeersConfig};
-pub use server::{
-    ConnectionSlot, ConnectionSlots, FreshStream, Freshness, Health, KvHandler, Load,
-    RunningServer, ServerBuilder, ServerConfig, Usage,
-};
+pub use server::{Health, KvHandler, Load, RunningServer, ServerBuilder, ServerConfig};
 pub use service::{AdminError, AdminService, KvService, PeerService};
 pub use visible::{local_copy, values};
 
@@ -38,4 +35,7 @@ pub use dynamokv_coordinator::{PauseDetector, RequestId, present_version};
 pub use dynamokv_proto::{
     AddressError, Error, KeyValue, Proxy, REQUEST_ID_HEADER, RequestIds, Result, Topology,
     attach_request_id, endpoint, failure_in, host_port, request_id, status_of, topology_version,
+};
+pub use dynamokv_serve::{
+    Connection, ConnectionSlot, ConnectionSlots, FreshStream, Freshness, Listener, Usage,
 };

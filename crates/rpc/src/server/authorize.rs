@@ -1,18 +1,18 @@
 //! Checks who may send which request, and records the requests of operators.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use dynamokv_security::{Access, Caller, Denied, Guard, Need, Role, audit};
+use dynamokv_security::{Access, Caller, Denied, Need, Role, audit};
+use dynamokv_serve::{Session, TOKEN_HEADER};
 use futures_util::future::{BoxFuture as Boxed, Either, FutureExt};
 use http_body::{Frame, SizeHint};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
-use tonic::codegen::{BoxFuture, Service};
 use tonic::{Code, Status};
 
+use super::codec::Answer;
 use super::traced::serves;
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
@@ -55,94 +55,55 @@ fn need(path: &str) -> Need {
     }
 }
 
-/// Wraps all services of a server in [`Authorized`].
-#[derive(Clone)]
-pub(super) struct Layer {
-    pub(super) guard: Arc<Guard>,
-}
-
-impl<S> tower_layer::Layer<S> for Layer {
-    type Service = Authorized<S>;
-
-    fn layer(&self, inner: S) -> Authorized<S> {
-        Authorized {
-            guard: Arc::clone(&self.guard),
-            inner,
-        }
-    }
-}
-
-/// A service behind a [`Guard`]. Each request has its [`Access`] in its extensions.
-#[derive(Clone)]
-pub(super) struct Authorized<S> {
-    guard: Arc<Guard>,
-    inner: S,
-}
-
-impl<S, B> Service<Request<B>> for Authorized<S>
-where
-    S: Service<Request<B>, Response = Response<Body>>,
-    S::Future: Send + 'static,
-    S::Error: 'static,
-{
-    type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Either<S::Future, BoxFuture<Response<Body>, S::Error>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let path = request.uri().path();
-        let need = need(path);
-        let is_change = need == Need::Role(Role::Operate);
-        if self.guard.is_open() && !is_change {
-            request.extensions_mut().insert(Access::default());
-            return Either::Left(self.inner.call(request));
-        }
-        let caller = request.extensions().get::<Caller>().cloned();
-        let caller = caller.unwrap_or_default();
-        let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
-        let checked = self.guard.check(&caller, header, need);
-        let method = path.to_owned();
-        let access = match checked {
-            Ok(access) => access,
-            Err(denied) => {
-                let attempts = self.guard.attempts.clone();
-                let refuse = async move {
-                    attempts.wait(&caller).await;
-                    record(&caller, None, &method, &denied.reason);
-                    Ok(refusal(denied).into_http())
-                };
-                return Either::Right(refuse.boxed());
-            }
-        };
-        let token =
-            header(TOKEN_HEADER).filter(|_| STREAMS.iter().any(|name| path.ends_with(name)));
-        let ended = token.and_then(|token| self.guard.ended(token));
-        request.extensions_mut().insert(access.clone());
-        let work = access.clone().scope(self.inner.call(request));
-        let work = async move {
-            let response = work.await?;
-            if is_change {
-                let failure = Status::from_header_map(response.headers());
-                let failure = failure.filter(|status| status.code() != Code::Ok);
-                let outcome =
-                    failure.map_or_else(|| "done".to_owned(), |status| status.message().to_owned());
-                let identity = access.identity().map(|identity| identity.name());
-                record(&caller, identity, &method, &outcome);
-            }
-            let (head, body) = response.into_parts();
-            let body = AuthorizedBody {
-                body,
-                access,
-                ended,
+/// Runs `call`, or refuses the caller. The request has its [`Access`] in its extensions.
+pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
+    session: &Session,
+    mut request: Request<Body>,
+    call: impl FnOnce(Request<Body>) -> F,
+) -> Either<F, Boxed<'static, Answer>> {
+    let path = request.uri().path();
+    let need = need(path);
+    let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
+    let access = match session.authorize(need, header) {
+        Ok(access) => access,
+        Err(refused) => {
+            let method = path.to_owned();
+            let refuse = async move {
+                let denied = refused.report(&method, RequestId::current()).await;
+                Ok(refusal(denied).into_http())
             };
-            Ok(Response::from_parts(head, Body::new(body)))
-        };
-        Either::Right(work.boxed())
+            return Either::Right(refuse.boxed());
+        }
+    };
+    let is_change = need == Need::Role(Role::Operate);
+    if session.guard().is_open() && !is_change {
+        request.extensions_mut().insert(access);
+        return Either::Left(call(request));
     }
+    let change = is_change.then(|| (session.caller().clone(), path.to_owned()));
+    let token = header(TOKEN_HEADER).filter(|_| STREAMS.iter().any(|name| path.ends_with(name)));
+    let ended = token.and_then(|token| session.guard().ended(token));
+    request.extensions_mut().insert(access.clone());
+    let work = access.clone().scope(call(request));
+    let work = async move {
+        let response = work.await?;
+        if let Some((caller, method)) = change {
+            let failure = Status::from_header_map(response.headers());
+            let failure = failure.filter(|status| status.code() != Code::Ok);
+            let outcome =
+                failure.map_or_else(|| "done".to_owned(), |status| status.message().to_owned());
+            let identity = access.identity().map(|identity| identity.name());
+            record(&caller, identity, &method, &outcome);
+        }
+        let (head, body) = response.into_parts();
+        let body = AuthorizedBody {
+            body,
+            access,
+            ended,
+        };
+        Ok(Response::from_parts(head, Body::new(body)))
+    };
+    Either::Right(work.boxed())
 }
 
 /// Checks that the current caller has a role for a key, or for all keys with the prefix `key`.
@@ -213,7 +174,6 @@ impl http_body::Body for AuthorizedBody {
 
 /// Requests that may last as long as a client wants.
 const STREAMS: [&str; 2] = ["/Pipeline", "/ListKeys"];
-const TOKEN_HEADER: &str = "authorization";
 
 #[cfg(test)]
 mod tests {

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Permit;
 use super::authorize::check_key;
-use super::freshness::stop_if_cancelled;
+use super::codec::stop_if_cancelled;
 use super::pipeline::Pipeline;
 use super::{ServerConfig, Stopping, batch, keys, never};
 use crate::condition::{Condition, read_version, written_version};

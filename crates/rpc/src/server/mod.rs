@@ -4,9 +4,8 @@ mod admin;
 mod admission;
 mod authorize;
 mod batch;
-mod freshness;
+mod codec;
 mod health;
-mod incoming;
 mod keys;
 mod kv;
 mod load;
@@ -16,7 +15,6 @@ mod raw;
 mod relay;
 mod replication;
 mod running;
-mod slots;
 mod traced;
 
 use std::future::{Future, pending};
@@ -25,28 +23,23 @@ use std::time::Duration;
 
 use dynamokv_coordinator::PauseDetector;
 use dynamokv_security::Guard;
+use dynamokv_serve::{Limit, Listener, Server};
 use dynamokv_storage::{KEY_BYTES_MAX, RawStore};
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tonic::service::RoutesBuilder;
-use tonic::transport::Server as Transport;
 
-use self::admission::AdmissionControl;
-use self::incoming::incoming;
-use self::load::ConcurrencyLimit;
-use crate::connection::Listener;
+use self::codec::Grpc;
 use crate::pb::{
     self, admin_server::AdminServer, dynamo_rpc_server::DynamoRpcServer, kv_server::KvServer,
     raw_kv_server::RawKvServer,
 };
 use crate::{AdminService, Error, KvService, PeerService, Proxy, Result};
 
-pub use self::freshness::{FreshStream, Freshness};
 pub use self::health::Health;
 pub use self::kv::KvHandler;
-pub use self::load::{Load, Usage};
+pub use self::load::Load;
 pub use self::running::RunningServer;
-pub use self::slots::{ConnectionSlot, ConnectionSlots};
 
 /// Limits of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,12 +102,9 @@ pub struct ServerBuilder {
     config: ServerConfig,
     routes: RoutesBuilder,
     services: Vec<&'static str>,
-    clients: AdmissionControl,
-    peers: AdmissionControl,
     load: Load,
     health: Health,
-    pauses: Option<Arc<PauseDetector>>,
-    guard: Arc<Guard>,
+    server: Server,
     /// Completes [`Stopping`].
     stop: oneshot::Sender<()>,
     stopping: Stopping,
@@ -131,10 +121,17 @@ fn never() -> Stopping {
 impl ServerBuilder {
     /// Creates a server without services.
     pub fn new(config: ServerConfig) -> Self {
+        let server = Server::new(config.connections_max);
         let load = Load {
-            clients: ConcurrencyLimit::new(config.client_requests_max),
-            peers: ConcurrencyLimit::new(config.peer_requests_max),
-            connections: ConcurrencyLimit::new(config.connections_max),
+            clients: Limit::new(
+                config.client_requests_max,
+                "client requests are in progress on this node",
+            ),
+            peers: Limit::new(
+                config.peer_requests_max,
+                "peer requests are in progress on this node",
+            ),
+            connections: server.connections(),
         };
         let (stop, stopping) = oneshot::channel();
         Self {
@@ -142,13 +139,9 @@ impl ServerBuilder {
             stopping: stopping.map(|_| ()).boxed().shared(),
             routes: RoutesBuilder::default(),
             services: Vec::new(),
-            clients: AdmissionControl::new("client", load.clients.clone()),
-            peers: AdmissionControl::new("peer", load.peers.clone())
-                .exempting(&["/PushGossip", "/Replicate"]),
             load,
             health: Health::default(),
-            pauses: None,
-            guard: Arc::default(),
+            server,
             config,
         }
     }
@@ -159,8 +152,7 @@ impl ServerBuilder {
         let handler = KvHandler::new(service, &self.config);
         let server = KvServer::new(handler.until(self.stopping.clone()))
             .max_decoding_message_size(self.config.client_message_bytes_max());
-        self.routes
-            .add_service(self.clients.limit(server).with_permit());
+        self.routes.add_service(server);
         self.services.push(pb::kv_server::SERVICE_NAME);
         self
     }
@@ -170,8 +162,7 @@ impl ServerBuilder {
     pub fn relay(mut self, store: Arc<impl Proxy>) -> Self {
         let server = KvServer::new(relay::Relay::new(store, self.stopping.clone()))
             .max_decoding_message_size(self.config.client_message_bytes_max());
-        self.routes
-            .add_service(self.clients.limit(server).with_permit());
+        self.routes.add_service(server);
         self.services.push(pb::kv_server::SERVICE_NAME);
         self
     }
@@ -181,8 +172,7 @@ impl ServerBuilder {
     pub fn raw(mut self, store: Arc<RawStore>) -> Self {
         let server = RawKvServer::new(raw::Handler::new(store))
             .max_decoding_message_size(self.config.client_message_bytes_max());
-        self.routes
-            .add_service(self.clients.limit(server).with_permit());
+        self.routes.add_service(server);
         self.services.push(pb::raw_kv_server::SERVICE_NAME);
         self
     }
@@ -192,11 +182,11 @@ impl ServerBuilder {
     pub fn peer(mut self, service: Arc<impl PeerService>) -> Self {
         let server = DynamoRpcServer::new(peer::Handler::new(
             service,
-            self.peers.clone(),
+            self.load.peers.clone(),
             self.stopping.clone(),
         ))
         .max_decoding_message_size(self.config.peer_message_bytes_max);
-        self.routes.add_service(self.peers.limit(server));
+        self.routes.add_service(server);
         self.services.push(pb::dynamo_rpc_server::SERVICE_NAME);
         self
     }
@@ -215,14 +205,15 @@ impl ServerBuilder {
     /// in them. The detector must [run](PauseDetector::run).
     #[must_use]
     pub fn close_after_pauses(self, pauses: Arc<PauseDetector>) -> Self {
-        let pauses = Some(pauses);
-        Self { pauses, ..self }
+        let server = self.server.close_after_pauses(Some(pauses));
+        Self { server, ..self }
     }
 
     /// Uses TLS and checks callers by these rules. By default everything is allowed.
     #[must_use]
     pub fn guard(self, guard: Arc<Guard>) -> Self {
-        Self { guard, ..self }
+        let server = self.server.guard(guard);
+        Self { server, ..self }
     }
 
     /// Sets and reads the health of the server.
@@ -241,11 +232,21 @@ impl ServerBuilder {
     /// Dropping the future closes every connection at once, as a crash would.
     ///
     /// # Errors
-    /// [`Error::Serve`] if the transport fails or the descriptors are invalid.
+    /// [`Error::Serve`] if the descriptors are invalid.
     pub async fn serve(
-        mut self,
+        self,
         listener: impl Listener,
         shutdown: impl Future<Output = ()> + Send,
+    ) -> Result<()> {
+        let grace = self.config.stop_grace;
+        self.serve_until(listener, shutdown.map(|()| grace)).await
+    }
+
+    /// Like [`serve`](Self::serve), with the grace time that `stop` returns.
+    async fn serve_until(
+        mut self,
+        listener: impl Listener,
+        stop: impl Future<Output = Duration>,
     ) -> Result<()> {
         add_reflection(&mut self.routes).map_err(|error| Error::Serve {
             reason: error.to_string(),
@@ -254,58 +255,18 @@ impl ServerBuilder {
         health.report().await;
         self.routes.add_service(health_service);
 
-        let (uncut, cut) = watch::channel(());
-        let limit = self.load.connections.clone();
-        let incoming = incoming(
-            listener,
-            limit,
-            self.pauses.clone(),
-            cut,
-            Arc::clone(&self.guard),
-        );
-        let (stop, stopping) = oneshot::channel();
-        let signal = async {
-            shutdown.await;
+        let grpc = Grpc::new(self.routes.routes(), self.load, self.config.streams_max);
+        let stop = stop.inspect(|_| {
             self.health.stop();
-            // A receiver is gone only if the server has already ended.
-            let _ = (stop.send(()), self.stop.send(()));
-        };
-        let grace = async {
-            match stopping.await {
-                Ok(()) => tokio::time::sleep(self.config.stop_grace).await,
-                Err(_) => pending().await,
-            }
-        };
-        let close_older = async {
-            if let Some(pauses) = &self.pauses {
-                let mut noticed = pauses.subscribe();
-                while noticed.changed().await.is_ok() {
-                    uncut.send_replace(());
-                }
-            }
-            pending().await
-        };
-        let serving = Transport::builder()
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .max_concurrent_streams(self.config.streams_max)
-            // After a network outage, all streams may arrive cancelled.
-            .http2_max_pending_accept_reset_streams(Some(self.config.streams_max as usize))
-            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-            .layer(traced::Layer::default())
-            .layer(authorize::Layer { guard: self.guard })
-            .add_routes(self.routes.routes())
-            .serve_with_incoming_shutdown(incoming, signal);
-        let served = tokio::select! {
+            // The receiver is gone if no service has streams.
+            let _ = self.stop.send(());
+        });
+        tokio::select! {
             biased;
-            served = serving => served.map_err(|error| Error::Serve { reason: error.to_string() }),
-            () = grace => Ok(()),
-            () = health.follow() => Ok(()),
-            () = close_older => Ok(()),
-        };
-        drop(uncut);
-        served
+            () = self.server.serve(listener, grpc, stop) => {}
+            () = health.follow() => {}
+        }
+        Ok(())
     }
 }
 
@@ -330,9 +291,3 @@ fn add_reflection(routes: &mut RoutesBuilder) -> Result<(), tonic_reflection::se
         .add_service(builder().build_v1alpha()?);
     Ok(())
 }
-
-/// Room for one large value beside many small ones.
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use dynamokv_gossip::{Error as GossipError, Message};
 use dynamokv_ring::NodeId;
+use dynamokv_serve::Limit;
 use futures_util::stream::{BoxStream, StreamExt};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Stopping;
-use super::admission::AdmissionControl;
-use super::freshness::stop_if_cancelled;
+use super::codec::stop_if_cancelled;
 use super::replication::Replication;
 use crate::convert::forwarded_outcome;
 use crate::convert::required;
@@ -20,12 +20,12 @@ use crate::{Envelope, Error, PeerService, pb, status};
 pub(super) struct Handler<S> {
     service: Arc<S>,
     /// Counts the requests within streams.
-    admission: AdmissionControl,
+    admission: Limit,
     stopping: Stopping,
 }
 
 impl<S> Handler<S> {
-    pub(super) fn new(service: Arc<S>, admission: AdmissionControl, stopping: Stopping) -> Self {
+    pub(super) fn new(service: Arc<S>, admission: Limit, stopping: Stopping) -> Self {
         Self {
             service,
             admission,

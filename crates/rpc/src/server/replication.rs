@@ -6,13 +6,13 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaWrite};
+use dynamokv_serve::Limit;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use super::admission::AdmissionControl;
 use crate::convert::{Replicated, WantedPart, fence_from, replicated_from};
 use crate::pb::replica_result::Outcome;
 use crate::{PeerService, pb, status};
@@ -23,7 +23,7 @@ pub(super) struct Replication<S, I> {
     service: Arc<S>,
     /// `None` after its end.
     requests: Option<I>,
-    admission: AdmissionControl,
+    admission: Limit,
     writes: FuturesUnordered<BoxFuture<'static, Vec<pb::ReplicaResult>>>,
     /// Each read starts when its result fits into the next message, so that large values do not
     /// fill the memory.
@@ -33,7 +33,7 @@ pub(super) struct Replication<S, I> {
 }
 
 impl<S: PeerService, I> Replication<S, I> {
-    pub(super) fn new(service: Arc<S>, requests: I, admission: AdmissionControl) -> Self {
+    pub(super) fn new(service: Arc<S>, requests: I, admission: Limit) -> Self {
         Self {
             service,
             requests: Some(requests),
@@ -48,10 +48,10 @@ impl<S: PeerService, I> Replication<S, I> {
         let fence = fence_from(message.fence)?;
         let permit = match self.admission.admit(message.requests.len()) {
             Ok(permit) => Arc::new(permit),
-            Err(message_text) => {
+            Err(error) => {
                 let refused = message.requests.iter();
                 let refused = refused
-                    .map(|request| failure(request.id, ReplicaError::Failed(message_text.clone())));
+                    .map(|request| failure(request.id, ReplicaError::Failed(error.to_string())));
                 self.refused.extend(refused);
                 return Ok(());
             }

@@ -1,15 +1,15 @@
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use std::time::Duration;
+
+use dynamokv_serve::{Listener, Running};
 
 use super::{Health, Load, ServerBuilder};
-use crate::Listener;
 
 /// A server that runs in its own task. Dropping it closes all connections.
 pub struct RunningServer {
     load: Load,
     health: Health,
-    stop: Option<oneshot::Sender<()>>,
-    task: JoinHandle<()>,
+    grace: Duration,
+    running: Running,
 }
 
 impl RunningServer {
@@ -20,19 +20,15 @@ impl RunningServer {
         readiness: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
         let (load, health) = (builder.load(), builder.health());
-        let (stop, stopped) = oneshot::channel();
-        let serving = builder.serve(listener, async {
-            // A dropped sender means that the server is being aborted.
-            let _ = stopped.await;
-        });
-        let task = tokio::spawn(async move {
+        let grace = builder.config.stop_grace;
+        let running = Running::spawn(|stop| async move {
             let readiness = async {
                 readiness.await;
                 std::future::pending::<()>().await;
             };
             tokio::select! {
                 biased;
-                served = serving => {
+                served = builder.serve_until(listener, stop) => {
                     if let Err(error) = served {
                         tracing::error!(%error, "gRPC server failed");
                     }
@@ -43,8 +39,8 @@ impl RunningServer {
         Self {
             load,
             health,
-            stop: Some(stop),
-            task,
+            grace,
+            running,
         }
     }
 
@@ -60,17 +56,6 @@ impl RunningServer {
 
     /// Refuses new requests and waits for those in progress.
     pub async fn stop(&mut self) {
-        if let Some(stop) = self.stop.take() {
-            // Fails only if the server has already ended.
-            let _ = stop.send(());
-        }
-        // An aborted task has ended as well.
-        let _ = (&mut self.task).await;
-    }
-}
-
-impl Drop for RunningServer {
-    fn drop(&mut self) {
-        self.task.abort();
+        self.running.stop(self.grace).await;
     }
 }

@@ -1,79 +1,43 @@
 //! Request ids: each client request gets one, which stays with its work on all nodes.
 
-use std::task::{Context, Poll};
-
-use tonic::codegen::http::{HeaderValue, Request, Response};
-use tonic::codegen::{BoxFuture, Service};
-use tonic::server::NamedService;
+use futures_util::future::BoxFuture;
+use tonic::codegen::http::{HeaderValue, Request};
 use tracing::Instrument;
 
+use super::codec::Answer;
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::{REQUEST_ID_HEADER, RequestId, RequestIds, request_id};
 
-/// Wraps all services of a server in [`Traced`].
-#[derive(Clone, Default)]
-pub(super) struct Layer {
-    ids: RequestIds,
-}
-
-impl<S> tower_layer::Layer<S> for Layer {
-    type Service = Traced<S>;
-
-    fn layer(&self, inner: S) -> Traced<S> {
-        Traced {
-            ids: self.ids.clone(),
-            inner,
+/// Runs `call` under the id of the request, if it has or needs one. Responses to clients include
+/// it.
+pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(
+    ids: &RequestIds,
+    request: Request<B>,
+    call: impl FnOnce(Request<B>) -> F,
+) -> BoxFuture<'static, Answer> {
+    let path = request.uri().path();
+    let of_client = serves(path, CLIENTS) || serves(path, OPERATORS);
+    let id = match request_id(request.headers()) {
+        Some(id) if of_client || serves(path, PEERS) => id,
+        None if of_client => ids.draw(),
+        _ => return Box::pin(call(request)),
+    };
+    let span = span_of(&id);
+    tracing::debug!(parent: &span, path, "taken");
+    let header = of_client
+        .then(|| HeaderValue::from_str(id.as_str()).ok())
+        .flatten();
+    let work = call(request);
+    let with_id = async {
+        let mut response = work.await?;
+        if let Some(header) = header {
+            response.headers_mut().insert(REQUEST_ID_HEADER, header);
         }
-    }
-}
-
-/// A service whose requests have ids. Responses to clients include them.
-#[derive(Clone)]
-pub(super) struct Traced<S> {
-    ids: RequestIds,
-    inner: S,
-}
-
-impl<S, B, A> Service<Request<B>> for Traced<S>
-where
-    S: Service<Request<B>, Response = Response<A>>,
-    S::Future: Send + 'static,
-    S::Error: 'static,
-    A: 'static,
-{
-    type Response = Response<A>;
-    type Error = S::Error;
-    type Future = BoxFuture<Response<A>, S::Error>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let path = request.uri().path();
-        let of_client = serves(path, CLIENTS) || serves(path, OPERATORS);
-        let id = match request_id(request.headers()) {
-            Some(id) if of_client || serves(path, PEERS) => id,
-            None if of_client => self.ids.draw(),
-            _ => return Box::pin(self.inner.call(request)),
-        };
-        let span = span_of(&id);
-        tracing::debug!(parent: &span, path, "taken");
-        let header = of_client
-            .then(|| HeaderValue::from_str(id.as_str()).ok())
-            .flatten();
-        let work = self.inner.call(request);
-        let with_id = async {
-            let mut response = work.await?;
-            if let Some(header) = header {
-                response.headers_mut().insert(REQUEST_ID_HEADER, header);
-            }
-            Ok(response)
-        };
-        Box::pin(id.scope(with_id).instrument(span))
-    }
+        Ok(response)
+    };
+    Box::pin(id.scope(with_id).instrument(span))
 }
 
 /// Runs one of the operations of a stream as a request of its own.
@@ -88,10 +52,6 @@ pub(super) fn run_traced<F: Future>(
 /// An error span, because it is enabled at every log level: a warning needs its request id.
 fn span_of(id: &RequestId) -> tracing::Span {
     tracing::error_span!("request", %id)
-}
-
-impl<S: NamedService> NamedService for Traced<S> {
-    const NAME: &'static str = S::NAME;
 }
 
 /// Returns whether `path`, `/service/method`, belongs to `service`.

@@ -3,7 +3,11 @@ use std::time::{Duration, Instant};
 
 use dynamokv_rpc::pb::{self, kv_client::KvClient};
 use dynamokv_rpc::{ServerBuilder, ServerConfig};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tonic::Code;
+use tonic::body::Body;
+use tonic::codec::EncodeBody;
+use tonic::codegen::http::Request;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus};
 use tonic_reflection::pb::v1::ServerReflectionRequest;
@@ -136,6 +140,36 @@ async fn requests_above_the_limit_are_refused_at_once() {
     in_time(client.get(get()))
         .await
         .expect("there is room again");
+}
+
+/// A channel of tonic would end the call by a timer of its own.
+#[tokio::test]
+async fn a_call_is_cancelled_at_its_deadline() {
+    let builder = ServerBuilder::new(ServerConfig::default()).kv(stuck());
+    let load = builder.load();
+    let server = Running::start(builder).await;
+    let stream = tokio::net::TcpStream::connect(server.address)
+        .await
+        .unwrap();
+    let handshake =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    // A body that never arrives, so that no handler can answer first.
+    let body = futures_util::stream::pending::<Result<pb::GetRequest, tonic::Status>>();
+    let encoder = tonic_prost::ProstEncoder::new(Default::default());
+    let request = Request::post(format!("http://{}/dynamokv.v1.Kv/Get", server.address))
+        .header("grpc-timeout", "20m")
+        .body(Body::new(EncodeBody::new_client(encoder, body, None, None)));
+    let response = in_time(sender.send_request(request.unwrap()))
+        .await
+        .unwrap();
+    let status = tonic::Status::from_header_map(response.headers()).unwrap();
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::Cancelled, "Timeout expired")
+    );
+    assert_eq!(load.client_requests().in_use, 0);
 }
 
 #[tokio::test]

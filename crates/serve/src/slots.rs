@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use super::load::ConcurrencyLimit;
+use crate::Limit;
 
 /// Limits the number of open connections.
 pub struct ConnectionSlots {
-    limit: ConcurrencyLimit,
+    pub(crate) limit: Limit,
     start: Instant,
     open: Arc<Mutex<OpenConnections>>,
 }
@@ -51,12 +50,8 @@ pub struct ConnectionSlot {
 impl ConnectionSlots {
     /// Creates `connections_max` slots.
     pub fn new(connections_max: usize) -> Self {
-        Self::within(ConcurrencyLimit::new(connections_max))
-    }
-
-    pub(super) fn within(limit: ConcurrencyLimit) -> Self {
         Self {
-            limit,
+            limit: Limit::new(connections_max, "connections are open"),
             start: Instant::now(),
             open: Arc::default(),
         }
@@ -65,9 +60,14 @@ impl ConnectionSlots {
     /// Waits for a slot. Returns it with a future that completes when the connection must be closed
     /// to make room.
     pub async fn acquire(&self) -> (ConnectionSlot, impl Future<Output = ()> + Send + use<>) {
+        let (slot, closed) = self.wait().await;
+        (slot, async { closed.await.unwrap_or(()) })
+    }
+
+    pub(crate) async fn wait(&self) -> (ConnectionSlot, oneshot::Receiver<()>) {
         loop {
-            if let Some((slot, closed)) = self.try_acquire().await {
-                return (slot, closed.map(|_| ()));
+            if let Some(acquired) = self.try_acquire().await {
+                return acquired;
             }
             // Check again after a second: a busy connection may have become idle.
             let _ = tokio::time::timeout(CLOSE_MAX, self.limit.wait_for_free()).await;
@@ -76,12 +76,12 @@ impl ConnectionSlots {
 
     /// Like [`acquire`](Self::acquire), but returns `None` if all slots are in use and no
     /// connection is idle.
-    pub(super) async fn try_acquire(&self) -> Option<(ConnectionSlot, oneshot::Receiver<()>)> {
+    pub(crate) async fn try_acquire(&self) -> Option<(ConnectionSlot, oneshot::Receiver<()>)> {
         if self.limit.is_full() && self.close_idlest() {
             // A connection that takes longer to close leaves no slot for the new one yet.
             let _ = tokio::time::timeout(CLOSE_MAX, self.limit.wait_for_free()).await;
         }
-        let permit = self.limit.try_acquire(1)?;
+        let permit = self.limit.admit(1).ok()?;
         let (keep, closed) = oneshot::channel();
         let mut open = self.open.lock();
         let number = open.next;

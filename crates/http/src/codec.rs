@@ -1,0 +1,119 @@
+//! HTTP/1.1 as a protocol of the server.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::CACHE_CONTROL;
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use dynamokv_proto::request_id;
+use dynamokv_security::Need;
+use dynamokv_serve::{Codec, Connection, Limit, Session};
+use futures_util::future::{BoxFuture, FutureExt};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+
+use crate::activity::Activity;
+use crate::problem::Problem;
+use crate::stream::Stream;
+use crate::unread_body::UnreadBody;
+
+pub(crate) struct Http {
+    pub(crate) routes: Router,
+}
+
+impl Codec for Http {
+    const WAITS_FOR_SLOT: bool = true;
+
+    async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
+        let activity = Arc::new(Activity::new(Arc::clone(session.slot())));
+        let routes = TowerToHyperService::new(self.routes.clone());
+        let requests = service_fn(|request: Request<Incoming>| {
+            let under_way = activity.begin();
+            let request = request.map(UnreadBody::of);
+            let rest = request.body().clone();
+            authorized(&session, &routes, request).map(|answer| {
+                rest.discard(under_way);
+                answer.map(without_caching)
+            })
+        });
+        let stream = TokioIo::new(Stream::new(stream, Arc::clone(&activity)));
+        // `Activity` limits the time for a head; hyper's timeout would also close idle connections.
+        let connection = http1::Builder::new()
+            .header_read_timeout(None)
+            .serve_connection(stream, requests);
+        tokio::select! {
+            biased;
+            ended = session.drive(connection, http1::Connection::graceful_shutdown) => {
+                ended.map_err(io::Error::other)
+            }
+            () = activity.overdue() => Ok(()),
+        }
+    }
+}
+
+/// Probes and the description of the interface are open to everyone.
+const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
+
+/// Calls the routes, or refuses the caller. The request has its `Caller` and its `Access` in its
+/// extensions; keys are checked where they are served.
+fn authorized(
+    session: &Session,
+    routes: &TowerToHyperService<Router>,
+    mut request: Request<UnreadBody>,
+) -> BoxFuture<'static, Result<Response, Infallible>> {
+    let path = request.uri().path();
+    let need = if OPEN.contains(&path) {
+        Need::Nothing
+    } else {
+        Need::Identity
+    };
+    let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
+    let access = match session.authorize(need, header) {
+        Ok(access) => access,
+        Err(refusal) => {
+            let method = format!("{} {path}", request.method());
+            let id = request_id(request.headers());
+            return Box::pin(async move {
+                let denied = refusal.report(&method, id).await;
+                let status = if denied.is_known {
+                    StatusCode::FORBIDDEN
+                } else {
+                    StatusCode::UNAUTHORIZED
+                };
+                Ok(Problem::new(status, denied.reason).into_response())
+            });
+        }
+    };
+    request.extensions_mut().insert(session.caller().clone());
+    request.extensions_mut().insert(access.clone());
+    if session.guard().is_open() {
+        routes.call(request).boxed()
+    } else {
+        access.scope(routes.call(request)).boxed()
+    }
+}
+
+/// Serves a request within `limit`, or refuses it before its body is read.
+pub(crate) async fn admit(State(limit): State<Limit>, request: Request, next: Next) -> Response {
+    match limit.admit(1) {
+        Ok(_permit) => next.run(request).await,
+        Err(error) => {
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()).into_response()
+        }
+    }
+}
+
+/// Prevents caching, which is otherwise allowed for some responses.
+fn without_caching(mut answer: Response) -> Response {
+    let headers = answer.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
+}

@@ -1,0 +1,101 @@
+//! gRPC as a protocol of the server: each stream of HTTP/2 is a call.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_security::Protocol;
+use dynamokv_serve::{Codec, Connection, Session};
+use futures_util::future::{Either, FutureExt};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tonic::service::Routes;
+use tonic::{Status, TimeoutExpired};
+
+use super::Load;
+use super::admission::admitted;
+use super::authorize::authorized;
+use super::traced::traced;
+use crate::{RequestIds, deadline};
+
+/// The result of a call. A failure is a response too.
+pub(super) type Answer = Result<Response<Body>, Infallible>;
+
+pub(super) struct Grpc {
+    http2: http2::Builder<TokioExecutor>,
+    routes: Routes,
+    load: Arc<Load>,
+    ids: RequestIds,
+}
+
+impl Grpc {
+    pub(super) fn new(routes: Routes, load: Load, streams_max: u32) -> Self {
+        let mut http2 = http2::Builder::new(TokioExecutor::new());
+        http2
+            .timer(TokioTimer::new())
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .max_concurrent_streams(streams_max)
+            // After a network outage, all streams may arrive cancelled.
+            .max_pending_accept_reset_streams(streams_max as usize)
+            // This count never falls, and a connection between nodes may last for months.
+            .max_local_error_reset_streams(None)
+            .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+        Self {
+            http2,
+            routes: routes.prepare(),
+            load: Arc::new(load),
+            ids: RequestIds::default(),
+        }
+    }
+
+    /// Answers a call, or cancels it at its deadline.
+    fn call(
+        &self,
+        session: &Session,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Answer> + Send + use<> {
+        let timeout = deadline::of_call(request.headers());
+        let call = |request| admitted(Arc::clone(&self.load), self.routes.clone(), request);
+        let work = traced(&self.ids, request.map(Body::new), |request| {
+            authorized(session, request, call)
+        });
+        let Some(timeout) = timeout else {
+            return Either::Left(work);
+        };
+        let expired = |_| Ok(Status::cancelled(TimeoutExpired(()).to_string()).into_http());
+        Either::Right(
+            tokio::time::timeout(timeout, work).map(move |ended| ended.unwrap_or_else(expired)),
+        )
+    }
+}
+
+impl Codec for Grpc {
+    const ALPN: Protocol = Protocol::Http2;
+
+    async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
+        let calls = service_fn(|request| self.call(&session, request));
+        let connection = self.http2.serve_connection(TokioIo::new(stream), calls);
+        let ended = session.drive(connection, http2::Connection::graceful_shutdown);
+        ended.await.map_err(io::Error::other)
+    }
+}
+
+/// Ends the call if its caller has cancelled it. After a network outage the request and its
+/// cancellation arrive together, and the server only looks for the cancellation when the handler
+/// waits.
+pub(super) async fn stop_if_cancelled() {
+    tokio::task::yield_now().await;
+}
+
+/// Room for one large value beside many small ones.
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,0 +1,29 @@
+//! What a protocol adds to a server.
+
+use std::io;
+
+use dynamokv_security::Protocol;
+
+use crate::{Connection, Session};
+
+/// A protocol: it reads the requests of one connection, and writes their responses.
+pub trait Codec: Send + Sync + 'static {
+    /// The protocol that the TLS handshake offers. A client that asks for none is always accepted,
+    /// so the default also suits a protocol that is not HTTP.
+    const ALPN: Protocol = Protocol::Http1;
+
+    /// Whether a new connection waits if the limit is reached and none is idle. By default it is
+    /// closed, so that its client can turn to another server.
+    const WAITS_FOR_SLOT: bool = false;
+
+    /// Serves a connection until it ends. `stream` is decrypted. The server drops the future to
+    /// close the connection: for a new one, after a pause, or at the end of the grace time.
+    ///
+    /// # Errors
+    /// The reason why the connection broke, for the debug log.
+    fn serve(
+        &self,
+        stream: impl Connection,
+        session: Session,
+    ) -> impl Future<Output = io::Result<()>> + Send;
+}

@@ -1,0 +1,23 @@
+#![doc = include_str!("../README.md")]
+
+mod codec;
+mod freshness;
+mod limit;
+mod listener;
+mod running;
+mod server;
+mod session;
+mod slots;
+mod stream;
+
+pub use codec::Codec;
+pub use freshness::Freshness;
+pub use limit::{Error, Limit, Usage};
+pub use listener::{Connection, Listener};
+pub use running::Running;
+pub use server::Server;
+pub use session::{Refusal, Session, TOKEN_HEADER};
+pub use slots::{ConnectionSlot, ConnectionSlots};
+pub use stream::FreshStream;
+
+pub use dynamokv_coordinator::PauseDetector;

@@ -1,0 +1,124 @@
+//! The accept loop, and the life of a connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_security::Guard;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{debug, warn};
+
+use crate::{
+    Codec, ConnectionSlots, FreshStream, Freshness, Limit, Listener, PauseDetector, Session,
+};
+
+/// Accepts connections up to a limit, and serves each by a [`Codec`] in a task of its own.
+pub struct Server {
+    slots: ConnectionSlots,
+    guard: Arc<Guard>,
+    pauses: Option<Arc<PauseDetector>>,
+}
+
+impl Server {
+    /// Creates a server without TLS that allows everything. If `connections_max` is reached, the
+    /// connection that was idle for the longest time is closed for a new one.
+    pub fn new(connections_max: usize) -> Self {
+        Self {
+            slots: ConnectionSlots::new(connections_max),
+            guard: Arc::default(),
+            pauses: None,
+        }
+    }
+
+    /// Uses TLS and checks callers by these rules.
+    #[must_use]
+    pub fn guard(self, guard: Arc<Guard>) -> Self {
+        Self { guard, ..self }
+    }
+
+    /// Closes all connections after a pause of this process, without reading the data that waited
+    /// in them. The detector, if there is one, must [run](PauseDetector::run).
+    #[must_use]
+    pub fn close_after_pauses(self, pauses: Option<Arc<PauseDetector>>) -> Self {
+        Self { pauses, ..self }
+    }
+
+    /// The limit of open connections, to read its use.
+    pub fn connections(&self) -> Limit {
+        self.slots.limit.clone()
+    }
+
+    /// Serves until `stop` returns a grace time. Then the listener is closed, each [`Session`] is
+    /// told, and the connections that have not ended within that time are closed.
+    ///
+    /// Dropping the future closes every connection at once, as a crash would.
+    pub async fn serve(
+        self,
+        listener: impl Listener,
+        codec: impl Codec,
+        stop: impl Future<Output = Duration>,
+    ) {
+        let (announce, stopping) = watch::channel(());
+        let mut open = JoinSet::new();
+        let grace = tokio::select! {
+            biased;
+            grace = stop => grace,
+            never = self.accept(listener, Arc::new(codec), stopping, &mut open) => match never {},
+        };
+        drop(announce);
+        let ended = async { while open.join_next().await.is_some() {} };
+        if tokio::time::timeout(grace, ended).await.is_err() {
+            open.shutdown().await;
+        }
+    }
+
+    async fn accept<L: Listener, C: Codec>(
+        &self,
+        mut listener: L,
+        codec: Arc<C>,
+        stopping: watch::Receiver<()>,
+        open: &mut JoinSet<()>,
+    ) -> std::convert::Infallible {
+        loop {
+            let stream = match listener.accept().await {
+                Ok(stream) => stream,
+                // Usually a lack of file descriptors, so an immediate retry would only use CPU time.
+                Err(error) => {
+                    warn!(%error, "accepting a connection failed");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let accepted = Freshness::now(self.pauses.clone());
+            let slot = if C::WAITS_FOR_SLOT {
+                Some(self.slots.wait().await)
+            } else {
+                self.slots.try_acquire().await
+            };
+            let Some((slot, evicted)) = slot else {
+                warn!("connection refused: the limit is reached and none is idle");
+                continue;
+            };
+            let (slot, caller) = (Arc::new(slot), L::caller(&stream));
+            let stream = self.guard.accept(stream, C::ALPN, caller.clone());
+            let stream = FreshStream::new(stream, accepted.clone()).in_slot(Arc::clone(&slot));
+            let session = Session::new(caller, Arc::clone(&self.guard), slot, stopping.clone());
+            let codec = Arc::clone(&codec);
+            // A task that has ended keeps its memory until it is joined.
+            while open.try_join_next().is_some() {}
+            open.spawn(async move {
+                let served = tokio::select! {
+                    biased;
+                    () = accepted.outdated() => return,
+                    _ = evicted => return,
+                    served = codec.serve(stream, session) => served,
+                };
+                if let Err(error) = served {
+                    debug!(%error, "connection ended");
+                }
+            });
+        }
+    }
+}
+
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -1,0 +1,120 @@
+//! What the server knows about a connection: its caller, what that may do, and when it must end.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+
+use dynamokv_coordinator::RequestId;
+use dynamokv_security::{Access, Attempts, Caller, Denied, Guard, Need, audit};
+use tokio::sync::watch;
+
+use crate::ConnectionSlot;
+
+/// The name under which [`Session::authorize`] asks for `Bearer ` and a token.
+pub const TOKEN_HEADER: &str = "authorization";
+
+/// The server's side of one connection, for its [`Codec`](crate::Codec).
+pub struct Session {
+    caller: Caller,
+    guard: Arc<Guard>,
+    /// Made once, so that a request to an open server allocates none.
+    unchecked: Access,
+    slot: Arc<ConnectionSlot>,
+    /// Its sender is dropped when the server stops.
+    stopping: watch::Receiver<()>,
+}
+
+impl Session {
+    pub(crate) fn new(
+        caller: Caller,
+        guard: Arc<Guard>,
+        slot: Arc<ConnectionSlot>,
+        stopping: watch::Receiver<()>,
+    ) -> Self {
+        Self {
+            caller,
+            guard,
+            unchecked: Access::default(),
+            slot,
+            stopping,
+        }
+    }
+
+    /// The client. Its certificate is known after the first read.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// The rules of the server.
+    pub fn guard(&self) -> &Guard {
+        &self.guard
+    }
+
+    /// The slot of the connection. The server records the traffic in it; a codec may mark it as
+    /// busy.
+    pub fn slot(&self) -> &Arc<ConnectionSlot> {
+        &self.slot
+    }
+
+    /// Checks that the caller has what a request needs. `header` returns a header of the request; a
+    /// protocol without headers answers only for [`TOKEN_HEADER`].
+    ///
+    /// # Errors
+    /// [`Refusal::report`] returns what is missing.
+    pub fn authorize<'a>(
+        &self,
+        need: Need,
+        header: impl Fn(&'static str) -> Option<&'a str> + Copy,
+    ) -> Result<Access, Refusal> {
+        if self.guard.is_open() {
+            return Ok(self.unchecked.clone());
+        }
+        let checked = self.guard.check(&self.caller, header, need);
+        checked.map_err(|denied| Refusal {
+            denied,
+            caller: self.caller.clone(),
+            attempts: self.guard.attempts.clone(),
+        })
+    }
+
+    /// Completes when the server stops. The codec then finishes the requests in progress, and takes
+    /// no new one.
+    pub async fn stopping(&self) {
+        // Nothing is ever sent, so the only result is the error of a dropped sender.
+        let _ = self.stopping.clone().changed().await;
+    }
+
+    /// Runs `connection` to its end, and calls `finish` on it when the server stops.
+    pub async fn drive<F: Future>(
+        &self,
+        connection: F,
+        finish: impl FnOnce(Pin<&mut F>),
+    ) -> F::Output {
+        let mut connection = pin!(connection);
+        tokio::select! {
+            biased;
+            () = self.stopping() => finish(connection.as_mut()),
+            ended = &mut connection => return ended,
+        }
+        connection.await
+    }
+}
+
+/// A request that its caller may not send. Only [`report`](Self::report) gives the reason, so no
+/// protocol can answer without the audit record and the delay.
+#[derive(Debug)]
+pub struct Refusal {
+    denied: Denied,
+    caller: Caller,
+    attempts: Attempts,
+}
+
+impl Refusal {
+    /// Writes the audit record, waits if the caller's address has failed too often, and returns the
+    /// reason for the response.
+    pub async fn report(self, method: &str, request: Option<RequestId>) -> Denied {
+        let request = request.as_ref().map(RequestId::as_str);
+        audit(&self.caller, None, request, method, &self.denied.reason);
+        self.attempts.wait(&self.caller).await;
+        self.denied
+    }
+}
