@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
 """Checks that the published crates keep the public items that programs use.
 
-    scripts/public_api.py           fails if an item was removed or changed, and lists it; new items pass
-    scripts/public_api.py accept    accepts the current items, for a commit that removes something on purpose
+    scripts/public_api.py           fails if an item of a release was removed or changed, or a new one is not listed
+    scripts/public_api.py accept    lists the new items in tests/compatibility/unreleased/api; all else still fails
 
-The accepted items are in tests/compatibility/api, one file per crate. The current ones come from
-rustdoc's JSON. A type or trait may be renamed if the old name stays, as a deprecated alias.
+Each folder of tests/compatibility has what one release added, one file per crate. The current items
+come from rustdoc's JSON. A type or trait may be renamed or move to another crate if the old path
+stays, as a deprecated alias or a re-export. No C++ is compiled, but libclang is needed.
 """
 
+import difflib
 import json
 import os
 import re
@@ -16,7 +18,8 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-ACCEPTED = ROOT / "tests/compatibility/api"
+LISTS = ROOT / "tests/compatibility"
+UNRELEASED = LISTS / "unreleased/api"
 # The version of rustdoc's JSON for which this was written. Others work as long as they are similar.
 FORMAT = 57
 # Programs rely on these of the traits that the compiler implements automatically.
@@ -24,12 +27,18 @@ AUTO_TRAITS = {"Send", "Sync"}
 STANDARD = {"std", "core", "alloc"}
 # Prefix of a required item of a trait. A new one breaks existing implementations.
 DEMAND = "demands "
+# The line of an exhaustive type. A new field or variant breaks literals and matches.
+WHOLE = "can be written and matched in full"
+# In the path of all that is generated from protobuf files.
+GENERATED = "::pb::"
+# Public for the simulator only. Each new mechanism adds a variant to its enum of bugs.
+UNPROMISED = "dynamokv_storage::planted"
 
 
 class Crate:
     """The public items of a crate, each with one line per feature."""
 
-    def __init__(self, document, documents, items):
+    def __init__(self, document, documents, items, foreign=False):
         self.index = document["index"]
         self.paths = document["paths"]
         self.documents = documents
@@ -39,6 +48,12 @@ class Crate:
         self.renamed = {}
         self.root = document["root"]
         self.name = self.index[str(self.root)]["name"]
+        # Crates whose types are named without the crate. Items read for another crate name this one.
+        self.unnamed = STANDARD | {"$crate"} | (set() if foreign else {self.name})
+        # Crate and id of the definition of each struct and enum, re-exported ones too.
+        self.definitions = {}
+        # Types whose authors chose to make them exhaustive.
+        self.closed = set()
 
     def read(self):
         self.module(self.index[str(self.root)], self.name, {self.root})
@@ -57,7 +72,7 @@ class Crate:
         if kind == "use":
             self.use(inner, path, lines, within)
         elif kind == "module":
-            if item["id"] not in within:
+            if item["id"] not in within and here != UNPROMISED:
                 self.module(item, here, within | {item["id"]})
         elif kind in ("struct", "union", "enum", "trait"):
             getattr(self, "trait" if kind == "trait" else "data")(item, kind, inner, here)
@@ -79,7 +94,8 @@ class Crate:
         if target is None:  # From another crate, which has its own file.
             source = self.paths.get(str(use["id"]), {}).get("path", [use["source"]])
             self.reexport(use, source, path)
-            lines.add(f"use {source[0]}::{source[-1]} as {use['name']}" if source[1:] else f"use {source[0]} as {use['name']}")
+            name = f"{source[0]}::{source[-1]}" if source[1:] else source[0]
+            lines.add(f"use {name}::*" if use["is_glob"] else f"use {name} as {use['name']}")
         elif not use["is_glob"]:
             if use["name"] != target["name"] and next(iter(target["inner"])) in ("struct", "enum", "trait"):
                 self.rename(use["name"], use["id"], path)
@@ -92,7 +108,7 @@ class Crate:
 
     def reexport(self, use, source, path):
         """Reads an item of another published crate: it may have been one of this crate before."""
-        document = self.documents.get(source[0]) if source[1:] else None
+        document = self.documents.get(source[0]) if source[1:] or use["is_glob"] else None
         own = document["paths"].items() if document else []
         places = {tuple(item["path"]): each for each, item in own if item["crate_id"] == 0}
         # The path through private modules, or the public one.
@@ -101,16 +117,17 @@ class Crate:
         if target is None:
             return
         items = {}
-        other = Crate(document, self.documents, items)
+        other = Crate(document, self.documents, items, foreign=True)
         lines = items.setdefault(f"mod {path}", set())
-        if use["is_glob"]:
+        if use["is_glob"] and "module" in target["inner"]:
             for child in target["inner"]["module"]["items"]:
                 other.item(other.index[str(child)], path, lines, set())
         else:
             other.item({**target, "name": use["name"]}, path, lines, set())
+        self.definitions.update(other.definitions)
         for item, lines in items.items():
             self.reexported.setdefault(item, set()).update(lines)
-            kind, name = item.split("<")[0].split(" ")
+            kind, name = item.split("<")[0].split(" ")[:2]
             aliases = [name_of(line).removeprefix("type ") for line in lines if line.startswith("type ")]
             for name in aliases if kind == "mod" else [name.split("::")[-1]]:
                 self.renamed[name] = f"{source[0]}::{target['name'] if name == use['name'] else name}"
@@ -129,6 +146,9 @@ class Crate:
 
     def data(self, item, kind, inner, path):
         lines = self.items.setdefault(f"{kind} {path}{self.generics(inner['generics'])}", set())
+        self.definitions[path] = (self.name, item["id"])
+        if "clippy::exhaustive_" in str(item["attrs"]):
+            self.closed.add(path)
         whole = "non_exhaustive" not in item["attrs"]
         if kind == "enum":
             for each in inner["variants"]:
@@ -136,12 +156,36 @@ class Crate:
                 shape = variant["inner"]["variant"]["kind"]
                 lines.add(f"variant {variant['name']}")
                 self.fields(shape, f"{variant['name']}.", lines)
+                if "non_exhaustive" in variant["attrs"]:
+                    lines.add(f"open {variant['name']}")
         else:
             whole &= self.fields(inner["kind"] if kind == "struct" else {"plain": inner}, "", lines)
         if whole:
-            lines.add("can be written and matched in full")
+            lines.add(WHOLE)
         for each in inner["impls"]:
             self.implementation(self.index[str(each)]["inner"]["impl"], lines)
+        if self.name not in self.unnamed:
+            self.implementations_elsewhere(f"{self.name}::{self.index[str(item['id'])]['name']}", lines)
+
+    def implementations_elsewhere(self, name, lines):
+        """Adds what other crates implement for the type `name`, or from it: that may stay behind when it moves."""
+        for crate, document in self.documents.items():
+            if crate != self.name:
+                if "mentions" not in document:
+                    document["mentions"] = Crate(document, self.documents, {}, foreign=True).mentions()
+                lines.update(document["mentions"].get(name, ()))
+
+    def mentions(self):
+        """Returns the implementations of traits in this crate, by each type that they name."""
+        found = {}
+        for item in self.index.values():
+            impl = item["inner"].get("impl")
+            if impl and impl["trait"] and item["crate_id"] == 0 and not impl["is_synthetic"] and not impl["blanket_impl"]:
+                lines = set()
+                self.implementation(impl, lines)
+                for name in re.findall(r"\w+::\w+", f"{self.type(impl['for'])} {self.arguments(impl['trait']['args'])}"):
+                    found.setdefault(name, set()).update(lines)
+        return found
 
     def fields(self, shape, prefix, lines):
         """Adds the public fields. Returns whether all are public."""
@@ -175,7 +219,7 @@ class Crate:
                 lines.add(f"const {name}: {self.type(member['type'])}")
                 provided = member["value"] is not None
             # Only servers implement the generated gRPC traits, so a new method breaks no client.
-            if not provided and "::pb::" not in path:
+            if not provided and GENERATED not in path:
                 lines.add(f"{DEMAND}{name}")
 
     def implementation(self, impl, lines):
@@ -268,7 +312,7 @@ class Crate:
     def named(self, path):
         """Returns crate and name of a type or trait, which do not change when it moves to another module."""
         *modules, name = self.paths.get(str(path["id"]), {}).get("path") or path["path"].split("::")
-        if modules and modules[0] not in STANDARD | {self.name, "$crate"}:
+        if modules and modules[0] not in self.unnamed:
             name = f"{modules[0]}::{name}"
         elif name == "Error" and modules and modules[0] in STANDARD:
             name = f"{modules[1]}::{name}"  # Ambiguous without its module.
@@ -350,14 +394,12 @@ def read(text):
     return items
 
 
-def with_new_names(items, crate, renamed):
-    """Returns the items of `crate` with all former names of types and traits replaced."""
+def new_names(crate, renamed):
+    """Returns a function that replaces all former names of types and traits in a line of `crate`."""
     names = {
         f"{of}::{old}": new if "::" in new else f"{of}::{new}" for of, types in renamed.items() for old, new in types.items()
     }
     names.update(renamed[crate])
-    if not names:
-        return items
     longest_first = sorted(names, key=len, reverse=True)
     pattern = re.compile(rf"(?<![\w:])({'|'.join(longest_first)})\b(?!::)")
 
@@ -367,6 +409,10 @@ def with_new_names(items, crate, renamed):
         own = 0 if line.startswith("impl") else own
         return line[:own] + pattern.sub(lambda found: names[found[0]], line[own:])
 
+    return current
+
+
+def with_new_names(items, current):
     result = {}
     for item, lines in items.items():
         result.setdefault(current(item), set()).update(map(current, lines))
@@ -391,6 +437,68 @@ def losses(accepted, items, reexported):
             yield f"{item}: implementations now need `{line.removeprefix(DEMAND)}`"
 
 
+def path_of(item):
+    """Returns `a::B` for `struct a::B<T>`."""
+    return item.split("<")[0].split(" ")[1]
+
+
+def members(lines):
+    return {name_of(line) for line in lines if line.startswith(("field ", "variant ", "open ")) or line == WHOLE}
+
+
+def released_members(crate, known, current):
+    """Returns the released fields and variants of each type that `crate` has or re-exports, by its definition."""
+    for item in [*crate.items, *crate.reexported]:
+        if item.startswith(("struct ", "enum ")) and current(item) in known:
+            yield crate.definitions[path_of(item)], members(known[current(item)])
+
+
+def exhaustive_types(crates, before):
+    """Finds the handwritten exhaustive types that are new or have grown, wherever they were released."""
+    for crate in crates:
+        for item, lines in crate.items.items():
+            path, now = path_of(item), members(lines)
+            if GENERATED in path or not item.startswith(("struct ", "enum ")):
+                continue
+            known = before.get(crate.definitions[path])
+            if known is None:
+                if WHOLE in now and len(now) > 1 and path not in crate.closed:
+                    yield f"{item} is new and could never grow: make it #[non_exhaustive]"
+                continue
+            for member in sorted(now - known - {WHOLE}):
+                kind, name = member.split(" ")
+                variant = name.split(".")[0]
+                if kind == "open":
+                    breaks = f"variant {variant}" in known
+                elif "." in name:
+                    breaks = f"variant {variant}" in known and f"open {variant}" not in known
+                else:
+                    breaks = WHOLE in known
+                if breaks:
+                    yield f"{item}: `{member}` is new, and breaks literals and matches"
+
+
+def additions(items, released, current):
+    """Returns what no release lists. A new name of an old type is new, its members are not."""
+    added, known = {}, with_new_names(released, current)
+    for item, lines in items.items():
+        same = {line for line in lines if not line.startswith("use ") and current(line) in known.get(current(item), ())}
+        new = lines - same - released.get(item, set())
+        if new or item not in released:
+            added[item] = new
+    return added
+
+
+def releases():
+    """Returns the items of all releases together, by crate."""
+    released = {}
+    for path in LISTS.glob("*/api/*.txt"):
+        if path.parent != UNRELEASED:
+            for item, lines in read(path.read_text()).items():
+                released.setdefault(path.stem, {}).setdefault(item, set()).update(lines)
+    return released
+
+
 def documents():
     """Returns rustdoc's JSON for each published library."""
     asked = ["cargo", "metadata", "--no-deps", "--format-version", "1"]
@@ -403,10 +511,14 @@ def documents():
         if "lib" in target["kind"]
     )
     # JSON output is unstable. The option is for rustdoc only, because a global one would rebuild all dependencies.
-    flags = "-Zunstable-options --output-format json --cap-lints allow"
+    flags = f"-Zunstable-options --output-format json {os.environ.get('RUSTDOCFLAGS', '--cap-lints allow')}"
     env = {**os.environ, "RUSTDOC": str(ROOT / "scripts/unstable_rustdoc.sh"), "RUSTDOCFLAGS": flags}
+    # Nothing is linked, so RocksDB's build script is told that the library exists. The setting of the
+    # profile gives that run a folder of its own, so that it does not replace a real build.
+    env["ROCKSDB_LIB_DIR"] = metadata["target_directory"]
+    apart = ["--config", "profile.dev.package.librocksdb-sys.opt-level=0"]
     # The example selects the features of the tests, for which the dependencies are already compiled.
-    subprocess.run(["cargo", "doc", "--quiet", "--workspace", "--no-deps", "--lib", "--example", "node"], cwd=ROOT, check=True, env=env)
+    subprocess.run(["cargo", "doc", *apart, "--quiet", "--workspace", "--no-deps", "--lib", "--example", "node"], cwd=ROOT, check=True, env=env)
     for library in libraries:
         yield json.loads((Path(metadata["target_directory"]) / "doc" / f"{library}.json").read_text())
 
@@ -424,18 +536,34 @@ def main():
         print(f"rustdoc's JSON has version {version}, not {FORMAT}; this may cause false reports")
     crates = [Crate(document, published, {}).read() for document in published.values()]
     renamed = {crate.name: crate.renamed for crate in crates}
-    lost = []
+    released = releases()
+    broken = [f"crate {name} was removed" for name in sorted(released.keys() - published.keys())]
+    lists, before = {}, {}
     for crate in crates:
-        path = ACCEPTED / f"{crate.name}.txt"
-        if accept:
+        current = new_names(crate.name, renamed)
+        compared = [with_new_names(each, current) for each in (released.get(crate.name, {}), crate.items, crate.reexported)]
+        broken += losses(*compared)
+        lists[crate.name] = write(additions(crate.items, released.get(crate.name, {}), current))
+        for definition, known in released_members(crate, compared[0], current):
+            before.setdefault(definition, set()).update(known)
+    broken += exhaustive_types(crates, before)
+    listed = {path.stem: path.read_text() for path in UNRELEASED.glob("*.txt")}
+    for name in sorted(lists.keys() | listed.keys()):
+        path, old, new = UNRELEASED / f"{name}.txt", listed.get(name, ""), lists.get(name, "")
+        if old == new:
+            continue
+        if not accept:
+            changes = difflib.unified_diff(old.splitlines(), new.splitlines(), n=0, lineterm="")
+            changes = [line for line in list(changes)[2:] if not line.startswith("@@")]
+            broken.append("\n    ".join([f"{path.relative_to(ROOT)} is out of date, run `make accept`:", *changes]))
+        elif new:
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(write(crate.items))
-        elif path.exists():  # A new crate has no accepted items.
-            compared = (read(path.read_text()), crate.items, crate.reexported)
-            lost += losses(*(with_new_names(each, crate.name, renamed) for each in compared))
-    if lost:
-        print("Programs that use these items would no longer compile:", *lost, sep="\n  ")
-        sys.exit("Keep them, or see CONTRIBUTING.md on how to remove an item.")
+            path.write_text(new)
+        else:
+            path.unlink()
+    if broken:
+        print(*broken, sep="\n")
+        sys.exit("See \"What do programs rely on?\" in CONTRIBUTING.md.")
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ kubernetes=deploy/kubernetes/dynamokv.yaml
 
 # What the files set are settings. Compose itself reads the names that stand in ${...}.
 sed 's/\${[^}]*}//g' "$compose" "$kubernetes" | grep -o 'DYNAMOKV_[A-Z_]*' | sort -u | while read -r variable; do
-    grep -q ": $variable is " tests/compatibility/settings.txt || fail "$variable is no setting"
+    grep -q ": $variable is " tests/compatibility/*/settings.txt || fail "$variable is no setting"
 done
 echo "variables: all are settings"
 

@@ -1,8 +1,8 @@
 //! Checks that everything that programs, dashboards and scripts use stays: gRPC, settings, flags,
 //! routes, metrics and JSON.
 //!
-//! The accepted lists are in tests/compatibility. New items pass; removed and changed ones fail.
-//! CONTRIBUTING.md describes how to accept a list again.
+//! Each folder of tests/compatibility lists what one release added, and `unreleased` what came
+//! since. A loss from a release fails, and so does an addition until `make accept` has listed it.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -23,22 +23,58 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Fails if an accepted line is missing.
-fn keeps(list: &str, lines: &Lines) {
-    let path = root().join("tests/compatibility").join(list);
-    if std::env::var_os("ACCEPT_LOSSES").is_some() {
-        let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-        std::fs::write(&path, text).unwrap();
+fn unreleased() -> PathBuf {
+    root().join("tests/compatibility/unreleased")
+}
+
+/// Returns the lines of a list. A release that added nothing has no file.
+fn read(path: &Path) -> Lines {
+    if !path.exists() {
+        return Lines::new();
     }
-    let accepted = std::fs::read_to_string(&path).unwrap();
-    let lost: Vec<_> = accepted
-        .lines()
-        .filter(|line| !lines.contains(*line))
-        .collect();
+    let text = std::fs::read_to_string(path).unwrap();
+    text.lines().map(str::to_owned).collect()
+}
+
+/// Returns the lines of all releases together.
+fn released(list: &str) -> Lines {
+    let folders = std::fs::read_dir(root().join("tests/compatibility")).unwrap();
+    folders
+        .map(|folder| folder.unwrap().path())
+        .filter(|folder| *folder != unreleased())
+        .flat_map(|folder| read(&folder.join(list)))
+        .collect()
+}
+
+fn text(lines: &Lines) -> String {
+    lines.iter().map(|line| format!("{line}\n")).collect()
+}
+
+/// Fails if a line of a release is missing, or if the other lines are not the unreleased ones.
+fn keeps(list: &str, lines: &Lines) {
+    let released = released(list);
+    assert!(!released.is_empty(), "no release has a list {list}");
+    let lost = text(&(&released - lines));
     assert!(
         lost.is_empty(),
-        "programs may rely on what is gone or has changed (see CONTRIBUTING.md):\n{}",
-        lost.join("\n")
+        "programs may rely on what is gone or has changed (see CONTRIBUTING.md):\n{lost}"
+    );
+
+    let (path, added) = (unreleased().join(list), lines - &released);
+    if std::env::var_os("ACCEPT_ADDITIONS").is_some() {
+        if !added.is_empty() {
+            std::fs::create_dir_all(unreleased()).unwrap();
+            std::fs::write(&path, text(&added)).unwrap();
+        } else if path.exists() {
+            std::fs::remove_file(&path).unwrap();
+        }
+    }
+    let listed = read(&path);
+    assert!(
+        listed == added,
+        "unreleased/{list} is out of date, run `make accept`.\nNot listed:\n{}Gone:\n{}",
+        text(&(&added - &listed)),
+        text(&(&listed - &added)),
     );
 }
 
@@ -117,6 +153,17 @@ fn grpc_methods_and_fields_stay() {
         file.enum_type
             .iter()
             .for_each(|each| add_enum(&mut lines, each));
+    }
+    // Programs implement the generated trait of a service, which a new method would break.
+    let released = released("grpc.txt");
+    let methods = released.iter().filter_map(|line| line.split_once('/'));
+    let services: BTreeSet<_> = methods.map(|(service, _)| service).collect();
+    for line in lines.difference(&released) {
+        let service = line.split_once('/').map(|(service, _)| service);
+        assert!(
+            service.is_none_or(|service| !services.contains(service)),
+            "a new method belongs in a new service: {line}"
+        );
     }
     keeps("grpc.txt", &lines);
 }
