@@ -1,17 +1,15 @@
-.PHONY: demo test setup verify fix
+.PHONY: demo test setup verify verify-all accept fix
+
+# A C++ compiler that compiles RocksDB in less than half of the time.
+unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
 
 # Builds what is needed and plays the five scenes. No C++ is compiled.
 demo:
 	cargo run --profile demo --example demo
 
-# The tests that say that they need RocksDB.
-with_rocksdb = $(shell grep -rl 'feature = "rocksdb"' tests crates/*/tests | sed -E 's,(crates/[^/]*/)?tests/([^/.]*).*,\2,' | sort -u)
-
-# Every test of every crate, those across processes too. Those that need no RocksDB come first and do not wait for it.
+# Every test of every crate, those across processes too. Goes on after a failure, and lists all at the end.
 test: setup
-	cargo test --workspace --no-default-features
-	cargo build --workspace --example node
-	cargo test --workspace --lib $(with_rocksdb:%=--test %)
+	$(unity) scripts/run_tests.py
 
 # What RocksDB's build needs, installed only where it is missing.
 setup:
@@ -21,7 +19,16 @@ setup:
 verify:
 	.ci/run
 
+# That, and what takes too long for each run of CI: soaks, containers, the release.
+verify-all: verify
+	$(unity) scripts/verify_long.sh
+
+# Lists what has become public since the last release, in tests/compatibility/unreleased.
+accept: setup
+	ACCEPT_ADDITIONS=1 cargo test --workspace --no-default-features --test compatibility
+	scripts/public_api.py accept
+
 # Formats, and applies what clippy can mend by itself.
 fix: setup
 	cargo fmt --all
-	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	$(unity) cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged

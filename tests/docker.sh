@@ -4,7 +4,7 @@
 #
 #   tests/docker.sh [BINARY]
 #
-# With a binary of `dynamokv` (as CI has) nothing is compiled and no image is pulled: the base is made of this system's own libraries.
+# With a binary of `dynamokv` (as `make verify-all` has) nothing is compiled and no image is pulled: the base is made of this system's own libraries.
 # Without one the image is built as its users build it, which pulls two images. A Docker engine that runs is used; else Debian's
 # is installed and started for the test alone. Exits with 77 where neither can be had.
 set -euo pipefail

@@ -1,5 +1,4 @@
 //! Commands on data directories and snapshots that no node uses.
-#![cfg(feature = "rocksdb")]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;

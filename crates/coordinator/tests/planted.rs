@@ -1,5 +1,4 @@
 //! Each planted bug of the coordinator breaks a promise that holds without it.
-#![cfg(feature = "planted-bugs")]
 #![allow(clippy::unwrap_used)]
 
 mod support;

@@ -1,6 +1,5 @@
 //! Deliberate bugs that the simulator finds too rarely. Each breaks a promise that holds without
 //! it. The nodes run in virtual time.
-#![cfg(feature = "planted-bugs")]
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};

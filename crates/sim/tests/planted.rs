@@ -1,5 +1,4 @@
 //! The checkers can fail: each planted bug is caught by the seed that a search has found first.
-#![cfg(feature = "planted-bugs")]
 
 use clap::ValueEnum;
 use dynamokv::storage::planted::{self, Bug};

@@ -1,5 +1,4 @@
 //! Each planted bug of the store breaks a promise that holds without it.
-#![cfg(feature = "planted-bugs")]
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

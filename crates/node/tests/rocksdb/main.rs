@@ -1,6 +1,5 @@
 //! Processes on RocksDB: under faults and load, and on disks that are full, read-only, damaged, or
 //! written by another node.
-#![cfg(feature = "rocksdb")]
 #![allow(unreachable_pub)] // The modules of one test.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

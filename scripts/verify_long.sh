@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# What takes too long for each run of CI. `make verify-all` runs it after .ci/run, whose builds it reuses.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# As in .ci/run, or the workspace would be compiled again.
+export CARGO_INCREMENTAL=0
+
+step() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
+full=(--workspace --features dynamokv-sim/planted-bugs)
+
+step "unit tests without RocksDB"
+cargo test --workspace --no-default-features --no-fail-fast --lib --bins
+
+step "benches, each once"
+cargo test "${full[@]}" --bench '*'
+
+step "documentation as HTML"
+RUSTDOCFLAGS="-D warnings" cargo doc "${full[@]}" --no-deps --lib --example node
+
+step "simulator"
+cargo sim --seeds 1000
+cargo sim --fresh --seconds 180
+cargo sim --wire --fresh --seconds 60
+
+step "kills, pauses and partitions of processes"
+cargo build "${full[@]}" --example node --example chaos
+cargo test "${full[@]}" --test crash -- --ignored
+target/debug/examples/chaos --minutes 10
+
+step "the install line of the README"
+cargo install --locked --path crates/cli --no-default-features --profile quick --root target/installed
+target/installed/bin/dynamokv --version
+
+step "the release, with RocksDB"
+cargo build --release --locked -p dynamokv-cli
+
+# Not where no Docker engine can be had (77); it says so itself.
+step "containers"
+tests/docker.sh target/release/dynamokv || [ $? -eq 77 ]
+
+step "done"
