@@ -1,12 +1,14 @@
 //! Runs the operations on tokio: connects the state machines with the transport, the store and the
 //! clock.
 
+mod attempts;
 mod calls;
 mod detach;
 mod quorums;
 mod read;
 mod repairs;
 mod run;
+mod scan;
 mod write;
 
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use self::repairs::Repairs;
+pub use self::scan::Scan;
 use crate::config::Config;
 use crate::{
     Answer, AnswerKind, Drain, DrainGuard, Error, Fence, HintSink, Membership, PauseDetector,

@@ -13,7 +13,7 @@ mod transport;
 
 pub use config::Config;
 pub use drain::{Drain, DrainGuard};
-pub use driver::{Coordinator, WallClock};
+pub use driver::{Coordinator, Scan, WallClock};
 pub use pause::{Clock, PauseDetector, RunPeriod};
 pub use replica::Replica;
 pub use request::{
@@ -25,5 +25,6 @@ pub use deprecated::*;
 pub use dynamokv_quorum::{
     Answer, AnswerKind, Error, ErrorKind, Fallbacks, Fence, GetAction, GetOp, GetVerdict,
     LocalRole, PutAction, PutOp, PutVerdict, QuorumMode, RECOVERING, ReadPlan, Refusal,
-    ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, View, WritePlan, present_version,
+    ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, ScanAsk, ScanOp, Scanned, View,
+    WritePlan, present_version,
 };

@@ -28,6 +28,11 @@ pub trait Membership: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether `node` is being refilled, and so refuses some reads. Scans ask it last.
+    fn is_recovering(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// Reports to the failure detector whether a request reached `node`.
     fn report(&self, node: NodeId, reached: bool);
 

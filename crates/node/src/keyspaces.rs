@@ -106,8 +106,14 @@ pub(crate) fn complete_read(
     request: &mut GetRequest,
 ) -> Result<(), Error> {
     check(settings, request.key.keyspace())?;
-    complete(&mut request.options, settings.read_quorum, settings.strict);
+    request.options = read_options(settings, request.options);
     Ok(())
+}
+
+/// Completes the options of a read by the settings of its keyspace.
+pub(crate) fn read_options(settings: &KeyspaceSettings, mut options: Options) -> Options {
+    complete(&mut options, settings.read_quorum, settings.strict);
+    options
 }
 
 /// Returns the state as readers of the keyspace get it.

@@ -2,235 +2,25 @@
 //! it. The nodes run in virtual time.
 #![allow(clippy::unwrap_used)]
 
-use std::collections::{BTreeMap, BTreeSet};
+#[path = "virtual_time/network.rs"]
+mod network;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
-use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv::coordinator::{
-    Error, Fence, Forwarded, GetRequest, Options, PutReply, PutRequest, ReplicaAnswer,
-    ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite,
-};
-use dynamokv::gossip::{GossipTransport, KeyspaceSettings, Message, TransportError};
-use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
+use dynamokv::coordinator::{GetRequest, Options};
 use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
-use dynamokv::rpc::pb::{ChangeSettingsRequest, RemoveRequest, SettingChange};
-use dynamokv::rpc::{AdminService, KeyScan, KeyStates, KvService, PeerService};
+use dynamokv::rpc::pb::RemoveRequest;
+use dynamokv::rpc::{AdminService, KvService, PeerService};
 use dynamokv::storage::planted::{self, Bug};
 use dynamokv::storage::{
     Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode, visible_values,
 };
 use dynamokv::vclock::CausalContext;
-use dynamokv::{
-    EngineKind, ExchangeTransport, HandoverTransport, ListingTransport, NodeConfig, Parts, Service,
-    Surroundings,
-};
-use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
-
-/// The transport to the other nodes. While it is broken everything but gossip fails; while it keeps
-/// hints, these are not delivered.
-#[derive(Clone, Default)]
-struct Network {
-    sender: Option<NodeId>,
-    /// Nodes that reach only each other.
-    apart: Arc<Mutex<BTreeSet<NodeId>>>,
-    services: Arc<Mutex<BTreeMap<NodeId, Arc<Service<Network>>>>>,
-    broken: Arc<AtomicBool>,
-    keeps_hints: Arc<AtomicBool>,
-}
-
-impl Network {
-    fn on_this_side(&self, to: NodeId) -> Option<Arc<Service<Self>>> {
-        let apart = self.apart.lock();
-        let is_together = apart.contains(&self.sender?) == apart.contains(&to);
-        self.services
-            .lock()
-            .get(&to)
-            .filter(|_| is_together)
-            .cloned()
-    }
-
-    fn reach(&self, to: NodeId) -> Result<Arc<Service<Self>>, ReplicaError> {
-        self.on_this_side(to)
-            .filter(|_| !self.broken.load(Ordering::Relaxed))
-            .ok_or_else(|| ReplicaError::Unreachable("broken".to_owned()))
-    }
-}
-
-macro_rules! reached {
-    ($($call:ident($request:ty) -> $answer:ty;)*) => {
-        $(async fn $call(
-            &self,
-            to: NodeId,
-            fence: Fence,
-            request: $request,
-            _: Duration,
-        ) -> Result<$answer, ReplicaError> {
-            self.reach(to)?.$call(fence, request.clone()).await
-        })*
-    };
-}
-
-impl ReplicaTransport for Network {
-    async fn write(
-        &self,
-        to: NodeId,
-        request: ReplicaWrite,
-        _: Duration,
-    ) -> Result<(), ReplicaError> {
-        self.reach(to)?.internal_put(request).await
-    }
-
-    async fn read(
-        &self,
-        to: NodeId,
-        request: ReplicaRead,
-        _: Duration,
-    ) -> Result<ReplicaAnswer, ReplicaError> {
-        self.reach(to)?.internal_get(request).await
-    }
-
-    async fn forward(
-        &self,
-        to: NodeId,
-        request: Forwarded,
-        _: Duration,
-    ) -> Result<Result<PutReply, Error>, ReplicaError> {
-        Ok(self.reach(to)?.forward_put(request).await)
-    }
-
-    reached! { ask_acceptor(Bytes) -> Bytes; }
-}
-
-impl GossipTransport for Network {
-    async fn exchange(
-        &self,
-        to_address: &str,
-        message: Message,
-    ) -> Result<Option<Message>, TransportError> {
-        let unreachable = |reason: String| TransportError::Unreachable { reason };
-        let to = NodeId(to_address.trim_start_matches("node:").parse().unwrap());
-        let service = self.on_this_side(to);
-        let service = service.ok_or_else(|| unreachable("not reached".to_owned()))?;
-        let answer = service.push_gossip(message).await;
-        answer.map_err(|error| unreachable(error.to_string()))
-    }
-}
-
-impl HandoverTransport for Network {
-    async fn send_hints(
-        &self,
-        to: NodeId,
-        fence: Fence,
-        entries: &[Entry],
-        _: Duration,
-    ) -> Result<Vec<bool>, ReplicaError> {
-        let service = self.reach(to)?;
-        if self.keeps_hints.load(Ordering::Relaxed) {
-            return Err(ReplicaError::Failed("not now".to_owned()));
-        }
-        service.send_hints(fence, entries.to_vec()).await
-    }
-
-    reached! {
-        collect_tombstones(&CollectRequest) -> Vec<bool>;
-        fetch_range(&RangeRequest) -> Page;
-    }
-}
-
-impl ListingTransport for Network {
-    reached! { fetch_keys(&KeyScan) -> KeyStates; }
-}
-
-impl ExchangeTransport for Network {
-    reached! { exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry>; }
-}
-
-/// Starts node `id`. The first one creates a cluster with this number of replicas, the others
-/// join it.
-fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
-    let mut config = NodeConfig::default();
-    config.id = Some(NodeId(id).to_string());
-    config.engine = EngineKind::Memory;
-    config.partitions = 8;
-    config.replicas = replicas;
-    (config.read_quorum, config.write_quorum) = (1, 1);
-    // Tombstones can be deleted within the test.
-    (config.tombstone_grace_s, config.hint_age_max_s) = (12, 6);
-    config.tombstone_interval_ms = 500;
-    // The test checks whether hints arrive before the owners compare their replicas.
-    config.exchange_interval_ms = 60_000;
-    config.bootstrap = id == 1;
-    config.seeds = (id > 1).then(|| "node:1".to_owned()).into_iter().collect();
-    let began = Instant::now();
-    let around = Surroundings {
-        engine: Arc::new(MemoryEngine::new(Family::CLUSTER)),
-        sync_mode: SyncMode::Manual,
-        random_seed: id,
-        wall_clock: Arc::new(move || 1_000 + began.elapsed().as_millis() as u64),
-        address: format!("node:{id}"),
-    };
-    let transport = Network {
-        sender: Some(NodeId(id)),
-        ..network.clone()
-    };
-    let parts = Parts::start(&config, around, |_| transport.clone()).unwrap();
-    network.services.lock().insert(NodeId(id), parts.service());
-    let store = Arc::clone(parts.store());
-    tokio::spawn(async move {
-        loop {
-            store.run_pending_syncs();
-            sleep(Duration::from_millis(1)).await;
-        }
-    });
-    parts
-}
-
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let held = timeout(Duration::from_secs(120), async {
-        while !holds().await {
-            sleep(Duration::from_millis(100)).await;
-        }
-    });
-    held.await.unwrap();
-}
-
-/// Starts the members of a cluster with this number of replicas.
-async fn members<const COUNT: usize>(
-    replicas: usize,
-    network: &Network,
-) -> [Parts<Network>; COUNT] {
-    let nodes = std::array::from_fn(|index| start(index as u64 + 1, replicas, network));
-    let has_all = |parts: &Parts<Network>| {
-        let view = parts.view();
-        view.current.members().len() == COUNT && view.next.is_none()
-    };
-    until(async || nodes.iter().all(has_all)).await;
-    nodes
-}
-
-/// Writes through a node. A delete has no value.
-async fn put(
-    through: &Parts<Network>,
-    key: &ObjectKey,
-    value: Option<&str>,
-    context: CausalContext,
-) -> PutReply {
-    let request = PutRequest {
-        key: key.clone(),
-        value: value.map(|value| value.to_owned().into()),
-        content_type: None,
-        context,
-        return_values: false,
-        idempotency_key: None,
-        options: Options::default(),
-    };
-    through.service().put(request).await.unwrap()
-}
+use network::{Network, members, put, set_keyspace, until};
+use tokio::time::sleep;
 
 /// Returns whether a value stays deleted while another member keeps a hint with it for the only
 /// owner, for longer than tombstones are kept.
@@ -274,20 +64,7 @@ async fn a_ticket_is_redeemed_once() -> bool {
 async fn a_register_outlasts_removals() -> bool {
     let network = Network::default();
     let nodes: [_; 5] = members(3, &network).await;
-    let setting = SettingChange {
-        name: KeyspaceSettings::name_of("locks"),
-        value: Some("linearizable".to_owned()),
-    };
-    let order = ChangeSettingsRequest {
-        changes: vec![setting],
-    };
-    let service = nodes[0].service();
-    until(async || service.change_settings(order.clone()).await.is_ok()).await;
-    let is_open = |parts: &Parts<Network>| {
-        let keyspaces = parts.gossip().with(|gossip| gossip.settings().keyspaces());
-        keyspaces.get("locks").is_some_and(|locks| !locks.pending)
-    };
-    until(async || nodes.iter().all(is_open)).await;
+    set_keyspace(&nodes, "locks", "linearizable").await;
 
     let key = ObjectKey::new("locks", "key").unwrap();
     let owners = nodes[0].view().current.owners(key.token()).to_vec();

@@ -10,6 +10,7 @@ mod plan;
 mod put;
 mod request_id;
 mod retry;
+mod scan;
 mod version;
 mod view;
 
@@ -22,5 +23,6 @@ pub use plan::{Fallbacks, LocalRole, ReadPlan, WritePlan};
 pub use put::{PutAction, PutOp, PutVerdict};
 pub use request_id::RequestId;
 pub use retry::Retry;
+pub use scan::{ScanAsk, ScanOp, Scanned};
 pub use version::present_version;
 pub use view::{Fence, RECOVERING, Refusal, View};

@@ -8,7 +8,7 @@ use crate::{Error, HintSink, Membership, Options, ReplicaTransport, View};
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// Returns R. If the request does not name it, that of the ring that is read.
-    pub(super) fn read_quorum(&self, view: &View, options: &Options) -> usize {
+    fn read_quorum(&self, view: &View, options: &Options) -> usize {
         let usual = self.shared.config.read_quorum;
         options.quorum.unwrap_or_else(|| {
             let of_ring = self
@@ -17,6 +17,12 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 .read_quorum(view.read_ring().replicas_wanted());
             of_ring.unwrap_or(usual).get()
         })
+    }
+
+    /// Returns R for one attempt. N may have fallen since the request was checked.
+    pub(super) fn attempt_quorum(&self, view: &View, options: &Options) -> usize {
+        let copies = view.read_ring().replicas_wanted();
+        self.read_quorum(view, options).min(copies)
     }
 
     /// Returns W for each ring to which writes go. If the request does not name it, that of the ring.

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::Instant;
 
+use super::Coordinator;
+use super::attempts::Attempts;
 use super::detach::until_answered;
 use super::run::{GetRun, run_get};
-use super::{Coordinator, RETRY_WAITS_MS, sleep_before_retry};
-use crate::{Error, GetReply, GetRequest, HintSink, Membership, ReadPlan, ReplicaTransport};
+use crate::{
+    Error, GetReply, GetRequest, HintSink, Membership, Options, ReadPlan, ReplicaTransport,
+};
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// Reads a key. Answers with the join of R replicas, and repairs stale replicas in the
@@ -16,17 +20,12 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// # Errors
     /// [`Error::Unreadable`] has the answers of the nodes.
     pub async fn get(&self, request: GetRequest) -> Result<GetReply, Error> {
-        let view = self.member_view()?;
-        self.check_read_quorum(&view, &request.options)?;
-        self.check_timeout(request.options.timeout)?;
-        let mut permit = Some(self.admit()?);
-        let deadline = self.deadline(request.options.timeout);
-        let mut waits = RETRY_WAITS_MS.iter();
+        let (deadline, permit) = self.admit_read(&request.options)?;
+        let mut permit = Some(permit);
+        let mut attempts = Attempts::new(request.key.token(), deadline);
         loop {
             let (guard, view) = self.shared.begin();
-            // N may have fallen since the request was checked.
-            let copies = view.read_ring().replicas_wanted();
-            let quorum = self.read_quorum(&view, &request.options).min(copies);
+            let quorum = self.attempt_quorum(&view, &request.options);
             let plan = ReadPlan::new(&view, request.key.token(), quorum, request.options.mode);
             let (respond, response) = oneshot::channel();
             let shared = Arc::clone(&self.shared);
@@ -42,27 +41,26 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 needed: quorum,
                 answers: Vec::new(),
             })?;
-            match (verdict.state, refused_by) {
-                (Some(state), _) => {
-                    let (answers, coordinator) = (verdict.answers, view.me);
-                    return Ok(GetReply {
-                        state,
-                        answers,
-                        coordinator,
-                    });
-                }
-                (None, Some(peer))
-                    if Box::pin(self.catch_up_with(peer, view.fence, deadline)).await => {}
-                (None, None)
-                    if self.may_recover(request.key.token(), &verdict.answers)
-                        && sleep_before_retry(waits.next(), deadline).await => {}
-                (None, _) => {
-                    return Err(Error::Unreadable {
-                        needed: quorum,
-                        answers: verdict.answers,
-                    });
-                }
+            let answers = verdict.answers;
+            if let Some(state) = verdict.state {
+                return Ok(GetReply {
+                    state,
+                    answers,
+                    coordinator: view.me,
+                });
             }
+            // Rare work is boxed, so that the future of a normal read stays small.
+            Box::pin(attempts.failed(self, &view, quorum, answers, refused_by)).await?;
         }
+    }
+
+    /// Checks a read. Returns its deadline, and a guard to hold until it is answered.
+    pub(super) fn admit_read(
+        &self,
+        options: &Options,
+    ) -> Result<(Instant, OwnedSemaphorePermit), Error> {
+        self.check_read_quorum(&*self.member_view()?, options)?;
+        self.check_timeout(options.timeout)?;
+        Ok((self.deadline(options.timeout), self.admit()?))
     }
 }

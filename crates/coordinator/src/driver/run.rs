@@ -222,7 +222,7 @@ pub(super) async fn run_get<M: Membership, T: ReplicaTransport, H: HintSink>(
 
 /// Remembers the node that refused because this node's view is stale, and reports to the failure
 /// detector.
-fn note<M: Membership, T: ReplicaTransport, H: HintSink, R>(
+pub(super) fn note<M: Membership, T: ReplicaTransport, H: HintSink, R>(
     shared: &Shared<M, T, H>,
     me: NodeId,
     node: NodeId,

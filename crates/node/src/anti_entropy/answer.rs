@@ -4,7 +4,7 @@ use dynamokv_antientropy::{
     Difference, ExchangeRequest, ExchangeResponse, Listing, ListingDiff, Prefix, SubtreeHash, Sums,
     leads,
 };
-use dynamokv_coordinator::{Refusal, ReplicaError, View};
+use dynamokv_coordinator::{Membership, Refusal, ReplicaError, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 

@@ -3,17 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{
-    Answer, AnswerKind, Error, GetRequest, Options, Refusal, ReplicaError, View,
+    Error, GetRequest, Options, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_ring::NodeId;
+use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 use dynamokv_storage::{ItemRange, ObjectKey, State, StateHash, visible_values};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::data_path::DataPath;
@@ -32,33 +33,20 @@ pub(super) fn admit<T>(core: &DataPath<T>, key: &ObjectKey) -> Result<(), Error>
 }
 
 /// Returns a page of the items that have a value. It ends early if many items were deleted, so that
-/// it is sent in time.
+/// it is sent in time. `options` take the place of those in the request.
 ///
 /// # Errors
-/// [`Error::Unreadable`] if too few owners answer, or as for a read.
-pub(super) async fn range<T: Transport>(
+/// As for a read.
+pub(crate) async fn range<T: Transport>(
     core: &DataPath<T>,
     request: ItemsRequest,
+    settings: &KeyspaceSettings,
+    options: Options,
 ) -> Result<ItemPage, Error> {
-    if !core.features.is_on(Feature::Items) {
-        return Err(Error::ItemsOff);
-    }
-    let settings = core.features.keyspaces.get(request.key.keyspace());
-    keyspaces::check(&settings, request.key.keyspace())?;
-    if settings.linearizable {
-        return Err(Error::Linearizable { field: "range" });
-    }
-    core.features
-        .quotas
-        .admit(&settings, request.key.keyspace())?;
-    let began = Instant::now();
-    let timeout = Duration::from_millis(core.config.timeout_ms);
-    let reading = Reading {
-        core,
-        key: &request.key,
-        settings,
-        options: &request.options,
-        deadline: began + request.options.timeout.unwrap_or(timeout),
+    let (began, token) = (Instant::now(), request.key.token());
+    let tokens = TokenRange {
+        first: token,
+        last: token,
     };
     let mut page = ItemPage {
         items: Vec::new(),
@@ -67,12 +55,30 @@ pub(super) async fn range<T: Transport>(
     let mut bytes = 0;
     while let Some(range) = page.rest.take() {
         let missing = request.limit.saturating_sub(page.items.len());
-        let merged = reading.part(&range, missing.max(SCAN_ITEMS_MIN)).await?;
+        let reading = Reading {
+            core,
+            key: &request.key,
+            range: &range,
+            limit: missing.max(SCAN_ITEMS_MIN),
+        };
+        let scanned = core.coordinator.scan(tokens, &options, &reading).await?;
+        let answers = scanned.answers.into_iter().map(|(_, states)| states);
+        let merged = Merged::of(&range, answers.collect());
         page.rest = merged.rest;
         let mut items = merged.items.into_iter();
         while let Some((sort, state)) = items.next() {
             let key = request.key.with_sort(sort.clone())?;
-            let state = reading.visible(&key, state).await?;
+            let state = match state {
+                Some(state) => state,
+                None => {
+                    let key = key.clone();
+                    core.coordinator
+                        .get(GetRequest { key, options })
+                        .await?
+                        .state
+                }
+            };
+            let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
             if visible_values(&state).is_empty() {
                 continue;
             }
@@ -142,136 +148,44 @@ pub(super) fn scan<T: Transport>(
     Ok(found)
 }
 
-/// A range that is read for a client.
+/// The beginning of a range, which is read for a client.
 struct Reading<'a, T> {
     core: &'a DataPath<T>,
     key: &'a ObjectKey,
-    settings: KeyspaceSettings,
-    options: &'a Options,
-    deadline: Instant,
+    range: &'a ItemRange,
+    limit: usize,
 }
 
-impl<T: Transport> Reading<'_, T> {
-    /// Reads the beginning of a range. Repeats that if too few owners answer: they may have just
-    /// started, or the ring may have changed.
-    async fn part(&self, range: &ItemRange, limit: usize) -> Result<Merged, Error> {
-        loop {
-            let answers = self.ask(range, limit).await;
-            let retry_at = Instant::now() + RETRY;
-            match answers {
-                Err(Error::Unreadable { .. }) if retry_at < self.deadline => {
-                    tokio::time::sleep_until(retry_at).await;
-                }
-                answers => return Ok(Merged::of(range, answers?)),
-            }
-        }
-    }
+impl<T: Transport> Scan for Reading<'_, T> {
+    type Answer = ItemStates;
 
-    /// Asks owners until R have answered; a failed or slow one is replaced by the next.
-    async fn ask(&self, range: &ItemRange, limit: usize) -> Result<Vec<ItemStates>, Error> {
-        let core = self.core;
-        let (_guard, view) = core.coordinator.begin();
-        if !view.has_member(core.me) {
-            return Err(Error::NotMember);
-        }
-        let needed = self.quorum(&view)?;
-        let mut scan = ItemScan {
+    const OWN_FIRST: bool = true;
+
+    fn ask<'a>(
+        &'a self,
+        view: &'a Arc<View>,
+        ScanAsk { node, .. }: ScanAsk,
+        own: Option<&ItemStates>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<ItemStates, ReplicaError>> {
+        let own = own.iter().flat_map(|own| &own.items);
+        let held = own.filter(|item| item.state.is_some());
+        let wanted = ItemScan {
             key: self.key.clone(),
-            range: range.clone(),
-            limit,
-            known: Vec::new(),
+            range: self.range.clone(),
+            limit: self.limit,
+            known: held.map(|item| item.hash).collect(),
             repair: false,
         };
-        let (mut answers, mut failures) = (Vec::new(), Vec::new());
-        let mut owners = self.owners(&view);
-        if let Some(at) = owners.iter().position(|owner| *owner == core.me) {
-            owners.remove(at);
-            match self::scan(core, &view, &scan) {
-                Ok(own) => {
-                    // The others need not send what this node has.
-                    let held = own.items.iter().filter(|item| item.state.is_some());
-                    scan.known = held.map(|item| item.hash).collect();
-                    answers.push(own);
-                }
-                Err(error) => failures.push(failed(core.me, &error)),
+        Box::pin(async move {
+            if node == view.me {
+                return scan(self.core, view, &wanted);
             }
-        }
-        let (scan, view) = (&scan, &view);
-        let ask = |owner: NodeId| async move {
-            let timeout = self.deadline.saturating_duration_since(Instant::now());
-            let transport = &core.transport;
-            let answer = transport.fetch_items(owner, view.fence, scan, timeout);
-            let answer = answer.await;
-            core.coordinator.report(owner, &answer);
-            (owner, answer)
-        };
-        let slow_after = Duration::from_millis(core.config.slow_ms);
-        let mut owners = owners.into_iter();
-        let mut asked = FuturesUnordered::new();
-        while answers.len() < needed {
-            let open = (needed - answers.len()).saturating_sub(asked.len());
-            asked.extend(owners.by_ref().take(open).map(ask));
-            tokio::select! {
-                biased;
-                answer = asked.next() => match answer {
-                    Some((_, Ok(states))) => answers.push(states),
-                    Some((owner, Err(error))) => failures.push(failed(owner, &error)),
-                    None => return Err(Error::Unreadable { needed, answers: failures }),
-                },
-                () = tokio::time::sleep(slow_after) => asked.extend(owners.next().map(ask)),
-            }
-        }
-        Ok(answers)
-    }
-
-    /// Returns R under this view.
-    fn quorum(&self, view: &View) -> Result<usize, Error> {
-        let of_keyspace = self
-            .settings
-            .read_quorum
-            .map(|quorum| quorum.get() as usize);
-        let value = self.options.quorum.or(of_keyspace);
-        let value = value.unwrap_or_else(|| self.core.read_quorum(view).get());
-        let limit = view.read_ring().replicas_wanted();
-        if (1..=limit).contains(&value) {
-            return Ok(value);
-        }
-        let field = "r";
-        Err(Error::Quorum {
-            field,
-            value,
-            limit,
+            self.core
+                .transport
+                .fetch_items(node, view.fence, &wanted, timeout)
+                .await
         })
-    }
-
-    /// Returns the owners of the partition key: live ones that are not being refilled come first.
-    fn owners(&self, view: &View) -> Vec<NodeId> {
-        let mut owners = view.read_ring().owners(self.key.token()).to_vec();
-        let is_able = |id: &NodeId| view.live.contains(id) && !self.core.cluster.is_recovering(*id);
-        owners.sort_by_key(|owner| !is_able(owner));
-        owners
-    }
-
-    /// Returns the state of an item as a client gets it. One that no owner has sent is read.
-    async fn visible(&self, key: &ObjectKey, state: Option<State>) -> Result<State, Error> {
-        let state = match state {
-            Some(state) => state,
-            None => {
-                let request = GetRequest {
-                    key: key.clone(),
-                    options: *self.options,
-                };
-                self.core.coordinator.get(request).await?.state
-            }
-        };
-        expiry::visible(&self.core.clock, keyspaces::resolve(&self.settings, state))
-    }
-}
-
-fn failed(node: NodeId, error: &ReplicaError) -> Answer {
-    Answer {
-        node,
-        kind: AnswerKind::Failed(error.to_string()),
     }
 }
 
@@ -332,7 +246,6 @@ const SCAN_ITEMS_MIN: usize = 16;
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// A page is sent after this time even if it has few items, before its client gives up.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
-const RETRY: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {

@@ -1,19 +1,19 @@
 //! Lists the keys of a keyspace. Each partition is listed by as many owners as a read asks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_antientropy::Ranges;
 use dynamokv_coordinator::{
-    Answer, AnswerKind, Error, GetRequest, Membership, Options, Refusal, ReplicaError, View,
+    Error, GetRequest, Membership, Options, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
-use dynamokv_ring::{NodeId, PartitionId, Token};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
 use dynamokv_rpc::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
-use dynamokv_storage::{Keyspace, ObjectKey, StateHash, visible_values};
-use futures_util::future::join_all;
+use dynamokv_storage::{ObjectKey, StateHash, visible_values};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::ranges;
@@ -22,49 +22,40 @@ use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
 
 /// Returns a page of the existing keys, in the order of their tokens. A key whose state is the same
-/// on `quorum` owners is taken from them; any other key is read.
+/// on R owners is taken from them; any other key is read. The timeout holds for each of these reads.
 ///
 /// # Errors
-/// [`Error::Unreadable`] if too few owners of a partition answer.
-pub(super) async fn list<T: Transport>(
+/// As for a read, if too few owners of a partition answer.
+pub(crate) async fn list<T: Transport>(
     core: &DataPath<T>,
     request: KeysRequest,
+    settings: &KeyspaceSettings,
+    mut options: Options,
 ) -> Result<KeyPage, Error> {
     let view = core.cluster.view();
-    if !view.has_member(core.me) {
-        return Err(Error::NotMember);
+    let ring = view.read_ring();
+    // A client cannot lower R for a listing, so in a cluster of fewer members all of them suffice.
+    let quorum = options
+        .quorum
+        .unwrap_or_else(|| core.read_quorum(&view).get());
+    if quorum <= ring.replicas_wanted() && !ring.members().is_empty() {
+        options.quorum = Some(quorum.min(ring.members().len()));
     }
-    let KeysRequest {
-        keyspace,
-        after,
-        limit,
-    } = request;
-    let limit = limit.max(1);
-    let (mut partition, partitions) = (0, view.read_ring().partitions());
-    if let Some(key) = &after {
-        partition = view.read_ring().partition_of(key.token()).0;
-    }
+    let limit = request.limit.max(1);
+    let first = request.after.as_ref().map_or(Token::MIN, ObjectKey::token);
+    let (mut partition, partitions) = (ring.partition_of(first).0, ring.partitions());
     let listing = Listing {
         core,
-        view: &view,
-        quorum: core.read_quorum(&view),
-        keyspace,
+        request,
+        settings,
+        options,
     };
     let mut page = KeyPage::default();
-    let mut after = after;
     // Doubled from step to step while the partitions hold few keys.
     let mut width = 1;
     while partition < partitions {
         let end = partitions.min(partition.saturating_add(width));
-        let part = listing.part(partition..end, after.as_ref(), limit).await;
-        let part = match part {
-            // Too few owners can list all of these partitions, but enough may list each single one.
-            Err(Error::Unreadable { .. }) if end - partition > 1 => {
-                width = 1;
-                continue;
-            }
-            part => part?,
-        };
+        let part = listing.part(ring, partition..end).await?;
         page.keys.extend(part.keys);
         let fitting = fitting(&page.keys);
         if fitting < page.keys.len() {
@@ -81,7 +72,7 @@ pub(super) async fn list<T: Transport>(
             until if until == end => (width * 2).min(WIDTH_MAX),
             until => until - partition,
         };
-        (partition, after) = (part.until.partition.0, None);
+        partition = part.until.partition.0;
         if page.keys.len() >= limit && partition < partitions {
             page.next = page.keys.last().cloned();
             return Ok(page);
@@ -171,9 +162,9 @@ pub(super) fn scan<T: Transport>(
 
 struct Listing<'a, T> {
     core: &'a DataPath<T>,
-    view: &'a Arc<View>,
-    quorum: NonZeroUsize,
-    keyspace: Keyspace,
+    request: KeysRequest,
+    settings: &'a KeyspaceSettings,
+    options: Options,
 }
 
 /// Keys of consecutive partitions.
@@ -189,20 +180,59 @@ struct Reached {
     after: Option<ObjectKey>,
 }
 
+impl<T: Transport> Scan for Listing<'_, T> {
+    type Answer = KeyStates;
+
+    fn ask<'a>(
+        &'a self,
+        view: &'a Arc<View>,
+        ScanAsk {
+            node,
+            mut partitions,
+            ..
+        }: ScanAsk,
+        _own: Option<&KeyStates>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<KeyStates, ReplicaError>> {
+        let wanted = KeyScan {
+            keyspace: self.request.keyspace.clone(),
+            partition: partitions.remove(0),
+            after: self.request.after.clone(),
+            limit: self.request.limit,
+            further: partitions,
+        };
+        Box::pin(async move {
+            if node == view.me {
+                return scan(self.core, view, &wanted);
+            }
+            self.core
+                .transport
+                .fetch_keys(node, view.fence, &wanted, timeout)
+                .await
+        })
+    }
+}
+
 impl<T: Transport> Listing<'_, T> {
-    async fn part(
-        &self,
-        partitions: Range<u32>,
-        after: Option<&ObjectKey>,
-        limit: usize,
-    ) -> Result<Part, Error> {
-        let ring = self.view.read_ring();
-        let told = self.ask(partitions.clone(), after, limit).await?;
-        let quorum = self.needed(PartitionId(partitions.start));
-        let merged = Merged::of(told, PartitionId(partitions.end), |key| {
-            ring.partition_of(key.token())
+    /// Lists these partitions, or their beginning.
+    async fn part(&self, ring: &dyn Placement, partitions: Range<u32>) -> Result<Part, Error> {
+        let tokens = TokenRange {
+            first: ring.range_of(PartitionId(partitions.start)).first,
+            last: ring.range_of(PartitionId(partitions.end - 1)).last,
+        };
+        let scanned = self
+            .core
+            .coordinator
+            .scan(tokens, &self.options, self)
+            .await?;
+        let end = PartitionId(partitions.start + scanned.partitions as u32);
+        let told = scanned.answers.into_iter().map(|(ask, states)| Told {
+            partitions: ask.partitions,
+            states,
         });
-        let conflicting: BTreeSet<ObjectKey> = merged.conflicting(quorum).cloned().collect();
+        let merged = Merged::of(told.collect(), end, |key| ring.partition_of(key.token()));
+        let conflicting: BTreeSet<ObjectKey> =
+            merged.conflicting(scanned.quorum).cloned().collect();
         let read = conflicting.into_iter().map(|key| self.read(key));
         let read: BTreeMap<ObjectKey, bool> = stream::iter(read)
             .buffered(AT_ONCE_MAX)
@@ -218,115 +248,19 @@ impl<T: Transport> Listing<'_, T> {
         })
     }
 
-    /// Returns how many owners must list a partition.
-    fn needed(&self, partition: PartitionId) -> usize {
-        let owners = self.view.read_ring().owners_of(partition).len();
-        self.quorum.get().min(owners)
-    }
-
-    /// Lists the partitions on a quorum of their owners each. Each node is asked once, for all of
-    /// its partitions.
-    async fn ask(
-        &self,
-        partitions: Range<u32>,
-        after: Option<&ObjectKey>,
-        limit: usize,
-    ) -> Result<Vec<Told>, Error> {
-        let mut failures: Vec<Answer> = Vec::new();
-        loop {
-            let asked = self.choose(partitions.clone(), &failures)?;
-            let scans = asked.into_iter().map(|(owner, asked)| async move {
-                let (partition, further) = asked;
-                let scan = KeyScan {
-                    keyspace: self.keyspace.clone(),
-                    partition,
-                    after: after.cloned(),
-                    limit,
-                    further,
-                };
-                let answer = self.ask_one(owner, &scan).await;
-                (owner, scan.further, answer)
-            });
-            let mut told = Vec::new();
-            let failed_before = failures.len();
-            for (node, further, answer) in join_all(scans).await {
-                match answer {
-                    Ok(states) => told.push(Told { further, states }),
-                    Err(error) => failures.push(Answer {
-                        node,
-                        kind: AnswerKind::Failed(error.to_string()),
-                    }),
-                }
-            }
-            if failures.len() == failed_before {
-                return Ok(told);
-            }
-        }
-    }
-
-    /// Chooses the nodes that list each partition: the first one and further ones for each node.
-    /// Live nodes that are not being refilled come first, among them this node. Nodes that have
-    /// failed are left out.
-    fn choose(
-        &self,
-        partitions: Range<u32>,
-        failures: &[Answer],
-    ) -> Result<BTreeMap<NodeId, (PartitionId, Vec<PartitionId>)>, Error> {
-        let (core, live) = (self.core, Arc::clone(&self.core.cluster.view().live));
-        let mut ranks: BTreeMap<NodeId, (bool, u64)> = BTreeMap::new();
-        let mut rank = |owner: NodeId| {
-            *ranks.entry(owner).or_insert_with(|| {
-                let is_able = live.contains(&owner) && !core.cluster.is_recovering(owner);
-                // A node prefers the same owner for many partitions, and different nodes prefer
-                // different owners.
-                (!is_able, owner.0.wrapping_sub(core.me.0))
-            })
-        };
-        let mut asked: BTreeMap<NodeId, (PartitionId, Vec<PartitionId>)> = BTreeMap::new();
-        for partition in partitions.map(PartitionId) {
-            let mut owners = self.view.read_ring().owners_of(partition).to_vec();
-            owners.retain(|owner| failures.iter().all(|failed| failed.node != *owner));
-            owners.sort_by_key(|owner| rank(*owner));
-            let needed = self.needed(partition);
-            if owners.len() < needed {
-                return Err(Error::Unreadable {
-                    needed,
-                    answers: failures.to_vec(),
-                });
-            }
-            for owner in owners.into_iter().take(needed) {
-                let known = asked.entry(owner);
-                known
-                    .and_modify(|(_, further)| further.push(partition))
-                    .or_insert((partition, Vec::new()));
-            }
-        }
-        Ok(asked)
-    }
-
-    async fn ask_one(&self, owner: NodeId, scan: &KeyScan) -> Result<KeyStates, ReplicaError> {
-        if owner == self.core.me {
-            return self::scan(self.core, self.view, scan);
-        }
-        let fence = self.view.fence;
-        let transport = &self.core.transport;
-        let answer = transport.fetch_keys(owner, fence, scan, ASK_TIMEOUT).await;
-        self.core.coordinator.report(owner, &answer);
-        answer
-    }
-
     async fn read(&self, key: ObjectKey) -> Result<(ObjectKey, bool), Error> {
-        let request = GetRequest {
+        let mut request = GetRequest {
             key: key.clone(),
-            options: Options::default(),
+            options: self.options,
         };
-        let settings = self.core.features.keyspaces.get(&self.keyspace);
-        let reply = if settings.linearizable {
+        let reply = if self.settings.linearizable {
+            // A majority decides a register, whatever R is.
+            request.options.quorum = None;
             registers::requests::get(&self.core.registers, request).await?
         } else {
             self.core.coordinator.get(request).await?
         };
-        let state = keyspaces::resolve(&settings, reply.state);
+        let state = keyspaces::resolve(self.settings, reply.state);
         let state = expiry::visible(&self.core.clock, state)?;
         Ok((key, !visible_values(&state).is_empty()))
     }
@@ -334,8 +268,8 @@ impl<T: Transport> Listing<'_, T> {
 
 /// The response of one owner.
 struct Told {
-    /// The partitions that it was asked for beside the first one.
-    further: Vec<PartitionId>,
+    /// The partitions that it was asked for.
+    partitions: Vec<PartitionId>,
     states: KeyStates,
 }
 
@@ -360,17 +294,18 @@ impl Merged {
         end: PartitionId,
         partition_of: impl Fn(&ObjectKey) -> PartitionId,
     ) -> Self {
-        let reached = |Told { further, states }: &Told| {
-            let untold = further.get(states.further).copied().unwrap_or(end);
+        let reached = |Told { partitions, states }: &Told| {
+            let untold = partitions[1..].get(states.further).copied().unwrap_or(end);
             Reached {
                 partition: states.next.as_ref().map_or(untold, &partition_of),
                 after: states.next.clone(),
             }
         };
-        let until = told.iter().map(reached).min().unwrap_or(Reached {
+        let all = Reached {
             partition: end,
             after: None,
-        });
+        };
+        let until = told.iter().map(reached).fold(all, Reached::min);
         let is_within = |key: &ObjectKey| {
             let partition = partition_of(key);
             partition < until.partition
@@ -393,7 +328,7 @@ impl Merged {
         Self { keys, until }
     }
 
-    /// Returns the keys that not all `owners` have in the same state.
+    /// Returns the keys whose states differ, or that fewer than `owners` have.
     fn conflicting(&self, owners: usize) -> impl Iterator<Item = &ObjectKey> {
         let conflicting =
             move |(_, seen): &(&ObjectKey, &KeySummary)| seen.owners < owners || !seen.equal;
@@ -403,7 +338,6 @@ impl Merged {
 
 const AT_ONCE_MAX: usize = 16;
 const WIDTH_MAX: u32 = 4_096;
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits of what one request reads, including keys of other keyspaces. So many bytes take about 50
 /// ms. With fewer, owners of large values would often stop at different keys, and read some twice.
 const SCAN_ITEMS_MAX: usize = 4_096;
@@ -457,7 +391,7 @@ mod tests {
             .get(size.wrapping_sub(1))
             .filter(|_| beyond.len() > size)
             .map(|state| state.key.clone());
-        let further = partitions[1..].to_vec();
+        let further = &partitions[1..];
         let had = |id: &&PartitionId| next.as_ref().is_none_or(|next| **id <= partition_of(next));
         Told {
             states: KeyStates {
@@ -465,7 +399,7 @@ mod tests {
                 keys: beyond.into_iter().take(size).collect(),
                 next,
             },
-            further,
+            partitions: partitions.to_vec(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dynamokv_coordinator::{
     Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
 };
-use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, KvService, Topology};
 use dynamokv_storage::{Keyspace, State, Usage, Value};
 use tokio::time::Instant;
@@ -96,13 +96,14 @@ impl<T: Transport> KvService for Service<T> {
         if request.after.is_none() {
             self.count_request(&settings, &request.keyspace)?;
         }
-        keys::list(&self.core, request).await
+        let options = keyspaces::read_options(&settings, Options::default());
+        keys::list(&self.core, request, &settings, options).await
     }
 
     async fn range(&self, request: ItemsRequest) -> Result<ItemPage, Error> {
         self.await_start().await?;
         let began = Instant::now();
-        let answer = items::range(&self.core, request).await;
+        let answer = self.read_range(request).await;
         self.requests.ranged(&answer, began.elapsed());
         answer
     }
@@ -133,6 +134,22 @@ impl<T: Transport> Service<T> {
         } else {
             self.core.coordinator.get(request).await
         }
+    }
+
+    async fn read_range(&self, request: ItemsRequest) -> Result<ItemPage, Error> {
+        if !self.core.features.is_on(Feature::Items) {
+            return Err(Error::ItemsOff);
+        }
+        let settings = self.core.features.keyspaces.get(request.key.keyspace());
+        keyspaces::check(&settings, request.key.keyspace())?;
+        if settings.linearizable {
+            return Err(Error::Linearizable { field: "range" });
+        }
+        self.count_request(&settings, request.key.keyspace())?;
+        let mut options = keyspaces::read_options(&settings, request.options);
+        let limit = dynamokv_coordinator::Config::default().timeout_max;
+        options.timeout = options.timeout.map(|timeout| timeout.min(limit));
+        items::range(&self.core, request, &settings, options).await
     }
 
     fn count_request(&self, settings: &KeyspaceSettings, name: &Keyspace) -> Result<(), Error> {

@@ -225,13 +225,6 @@ impl ViewPublisher {
         }
     }
 
-    /// Returns whether a node has gossiped that it is being refilled, and so may lack writes that
-    /// it has acknowledged.
-    pub(crate) fn is_recovering(&self, node: NodeId) -> bool {
-        self.gossip
-            .with(|gossip| gossip.kv(node, KEY_RECOVERING).is_some())
-    }
-
     /// Excludes this node's copies of all partitions from reads until they are refilled.
     pub(crate) fn begin_full_refill(&self) {
         let mut inputs = self.inputs.lock();
@@ -322,6 +315,11 @@ impl Membership for ViewPublisher {
 
     fn write_quorum(&self, copies: usize) -> Option<NonZeroUsize> {
         Some(self.quorums.write_of(copies))
+    }
+
+    fn is_recovering(&self, node: NodeId) -> bool {
+        self.gossip
+            .with(|gossip| gossip.kv(node, KEY_RECOVERING).is_some())
     }
 
     fn report(&self, node: NodeId, reached: bool) {

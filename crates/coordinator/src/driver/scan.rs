@@ -1,0 +1,126 @@
+//! Scans: asks the owners of partitions until R have answered for each.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_ring::{NodeId, PartitionId, TokenRange};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, timeout_at};
+
+use super::Coordinator;
+use super::attempts::Attempts;
+use super::calls::Calls;
+use super::run::note;
+use crate::{
+    Answer, Error, HintSink, Membership, Options, ReplicaError, ReplicaTransport, ScanAsk, ScanOp,
+    Scanned, View,
+};
+
+/// What a [scan](Coordinator::scan) reads from each owner.
+pub trait Scan: Sync {
+    /// The answer of one owner.
+    type Answer: Send;
+
+    /// Whether this node reads its own copy first, so that the others need not send what it has.
+    const OWN_FIRST: bool = false;
+
+    /// Sends a request to an owner, which may be this node. `own` is the answer of this node, if it
+    /// has come.
+    fn ask<'a>(
+        &'a self,
+        view: &'a Arc<View>,
+        ask: ScanAsk,
+        own: Option<&Self::Answer>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Self::Answer, ReplicaError>>;
+}
+
+impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+    /// Reads the partitions of some tokens from R owners each, with the limits, hedges and retries
+    /// of a [`get`](Self::get). Stand-ins do not count, and nothing is repaired.
+    ///
+    /// # Errors
+    /// As for a `get` in the first partition.
+    pub async fn scan<S: Scan>(
+        &self,
+        tokens: TokenRange,
+        options: &Options,
+        scan: &S,
+    ) -> Result<Scanned<S::Answer>, Error> {
+        let (deadline, _permit) = self.admit_read(options)?;
+        let mut attempts = Attempts::new(tokens.first, deadline);
+        loop {
+            let (guard, view) = self.shared.begin();
+            let quorum = self.attempt_quorum(&view, options);
+            let leader = S::OWN_FIRST.then_some(view.me);
+            let op = ScanOp::new(self.owners(&view, tokens), quorum, leader);
+            let (scanned, refused_by) = self.run_scan(&view, op, scan, deadline).await;
+            drop(guard);
+            match scanned {
+                Ok(scanned) => return Ok(scanned),
+                Err(answers) => {
+                    attempts
+                        .failed(self, &view, quorum, answers, refused_by)
+                        .await?
+                }
+            }
+        }
+    }
+
+    /// Returns the owners of each partition. Live ones that are not being refilled come first, among
+    /// them this node.
+    fn owners(&self, view: &View, tokens: TokenRange) -> Vec<(PartitionId, Vec<NodeId>)> {
+        let (ring, mut ranks) = (view.read_ring(), BTreeMap::new());
+        let mut rank = |owner: &NodeId| {
+            *ranks.entry(*owner).or_insert_with(|| {
+                let is_able =
+                    view.live.contains(owner) && !self.shared.membership.is_recovering(*owner);
+                // A node prefers the same owner for many partitions, and different nodes prefer
+                // different owners.
+                (!is_able, owner.0.wrapping_sub(view.me.0))
+            })
+        };
+        let ids = ring.partition_of(tokens.first).0..=ring.partition_of(tokens.last).0;
+        let ranked = ids.map(PartitionId).map(|id| {
+            let mut owners = ring.owners_of(id).to_vec();
+            owners.sort_by_key(&mut rank);
+            (id, owners)
+        });
+        ranked.collect()
+    }
+
+    /// Runs one attempt. Also returns the peer that refused because this node's view is stale.
+    async fn run_scan<S: Scan>(
+        &self,
+        view: &Arc<View>,
+        mut op: ScanOp<S::Answer>,
+        scan: &S,
+        deadline: Instant,
+    ) -> (Result<Scanned<S::Answer>, Vec<Answer>>, Option<NodeId>) {
+        let (mut calls, mut refused_by) = (Calls::new(), None);
+        let slow_after = self.shared.config.slow_after;
+        let mut slow = Instant::now() + slow_after;
+        while !op.is_finished() {
+            while let Some(ask) = op.poll_ask() {
+                let (number, node) = (ask.number, ask.node);
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                let answer = scan.ask(view, ask, op.answer_of(view.me), timeout);
+                calls.push(answer.map(move |answer| (number, node, answer)));
+            }
+            match timeout_at(slow.min(deadline), calls.next()).await {
+                Ok(Some((number, node, answer))) => {
+                    note(&self.shared, view.me, node, &answer, &mut refused_by);
+                    op.on_reply(number, answer.map_err(|error| error.to_string()));
+                }
+                Err(_) if slow < deadline => {
+                    slow += slow_after;
+                    op.on_slow();
+                }
+                _ => break,
+            }
+        }
+        (op.finish(), refused_by)
+    }
+}

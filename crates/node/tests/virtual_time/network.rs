@@ -1,0 +1,293 @@
+//! Nodes on one thread, whose transport is a function call.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv::coordinator::{
+    Error, Fence, Forwarded, Options, PutReply, PutRequest, ReplicaAnswer, ReplicaError,
+    ReplicaRead, ReplicaTransport, ReplicaWrite,
+};
+use dynamokv::gossip::{GossipTransport, KeyspaceSettings, Message, TransportError};
+use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
+use dynamokv::register::{Action, Request};
+use dynamokv::ring::NodeId;
+use dynamokv::rpc::pb::{ChangeSettingsRequest, SettingChange};
+use dynamokv::rpc::{
+    AdminService, ItemScan, ItemStates, KeyScan, KeyStates, KvService, PeerService,
+};
+use dynamokv::storage::{Family, MemoryEngine, ObjectKey, SyncMode};
+use dynamokv::vclock::CausalContext;
+use dynamokv::{
+    EngineKind, ExchangeTransport, HandoverTransport, ListingTransport, NodeConfig, Parts, Service,
+    Surroundings,
+};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The transport to the other nodes. While it is broken everything but gossip fails; while it keeps
+/// hints, these are not delivered.
+#[derive(Clone, Default)]
+pub(crate) struct Network {
+    sender: Option<NodeId>,
+    /// Nodes that reach only each other.
+    pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
+    services: Arc<Mutex<BTreeMap<NodeId, Arc<Service<Network>>>>>,
+    pub(crate) broken: Arc<AtomicBool>,
+    pub(crate) keeps_hints: Arc<AtomicBool>,
+    /// How long the answers of a node to scans and to prepares take.
+    pub(crate) delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+}
+
+impl Network {
+    fn on_this_side(&self, to: NodeId) -> Option<Arc<Service<Self>>> {
+        let apart = self.apart.lock();
+        let is_together = apart.contains(&self.sender?) == apart.contains(&to);
+        self.services
+            .lock()
+            .get(&to)
+            .filter(|_| is_together)
+            .cloned()
+    }
+
+    async fn delay(&self, of: NodeId) {
+        let delay = self.delays.lock().get(&of).copied();
+        if let Some(delay) = delay {
+            sleep(delay).await;
+        }
+    }
+
+    fn reach(&self, to: NodeId) -> Result<Arc<Service<Self>>, ReplicaError> {
+        self.on_this_side(to)
+            .filter(|_| !self.broken.load(Ordering::Relaxed))
+            .ok_or_else(|| ReplicaError::Unreachable("broken".to_owned()))
+    }
+}
+
+macro_rules! reached {
+    ($($call:ident($request:ty) -> $answer:ty;)*) => {
+        $(async fn $call(
+            &self,
+            to: NodeId,
+            fence: Fence,
+            request: $request,
+            _: Duration,
+        ) -> Result<$answer, ReplicaError> {
+            self.reach(to)?.$call(fence, request.clone()).await
+        })*
+    };
+}
+
+impl ReplicaTransport for Network {
+    async fn write(
+        &self,
+        to: NodeId,
+        request: ReplicaWrite,
+        _: Duration,
+    ) -> Result<(), ReplicaError> {
+        self.reach(to)?.internal_put(request).await
+    }
+
+    async fn read(
+        &self,
+        to: NodeId,
+        request: ReplicaRead,
+        _: Duration,
+    ) -> Result<ReplicaAnswer, ReplicaError> {
+        self.reach(to)?.internal_get(request).await
+    }
+
+    async fn forward(
+        &self,
+        to: NodeId,
+        request: Forwarded,
+        _: Duration,
+    ) -> Result<Result<PutReply, Error>, ReplicaError> {
+        Ok(self.reach(to)?.forward_put(request).await)
+    }
+
+    async fn ask_acceptor(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        _: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        let action = Request::decode(request.clone()).unwrap().action;
+        let answer = self.reach(to)?.ask_acceptor(fence, request).await;
+        if let Some(Action::Prepare(_)) = action {
+            self.delay(to).await;
+        }
+        answer
+    }
+}
+
+impl GossipTransport for Network {
+    async fn exchange(
+        &self,
+        to_address: &str,
+        message: Message,
+    ) -> Result<Option<Message>, TransportError> {
+        let unreachable = |reason: String| TransportError::Unreachable { reason };
+        let to = NodeId(to_address.trim_start_matches("node:").parse().unwrap());
+        let service = self.on_this_side(to);
+        let service = service.ok_or_else(|| unreachable("not reached".to_owned()))?;
+        let answer = service.push_gossip(message).await;
+        answer.map_err(|error| unreachable(error.to_string()))
+    }
+}
+
+impl HandoverTransport for Network {
+    async fn send_hints(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        entries: &[Entry],
+        _: Duration,
+    ) -> Result<Vec<bool>, ReplicaError> {
+        let service = self.reach(to)?;
+        if self.keeps_hints.load(Ordering::Relaxed) {
+            return Err(ReplicaError::Failed("not now".to_owned()));
+        }
+        service.send_hints(fence, entries.to_vec()).await
+    }
+
+    reached! {
+        collect_tombstones(&CollectRequest) -> Vec<bool>;
+        fetch_range(&RangeRequest) -> Page;
+    }
+}
+
+impl ListingTransport for Network {
+    async fn fetch_keys(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        scan: &KeyScan,
+        _: Duration,
+    ) -> Result<KeyStates, ReplicaError> {
+        self.delay(to).await;
+        self.reach(to)?.fetch_keys(fence, scan.clone()).await
+    }
+
+    async fn fetch_items(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        scan: &ItemScan,
+        _: Duration,
+    ) -> Result<ItemStates, ReplicaError> {
+        self.delay(to).await;
+        self.reach(to)?.fetch_items(fence, scan.clone()).await
+    }
+}
+
+impl ExchangeTransport for Network {
+    reached! { exchange_trees(&ExchangeRequest<Entry>) -> ExchangeResponse<Entry>; }
+}
+
+/// Starts node `id`. The first one creates a cluster with this number of replicas, the others
+/// join it.
+fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
+    let mut config = NodeConfig::default();
+    config.id = Some(NodeId(id).to_string());
+    config.engine = EngineKind::Memory;
+    config.partitions = 8;
+    config.replicas = replicas;
+    (config.read_quorum, config.write_quorum) = (1, 1);
+    // Tombstones can be deleted within the test.
+    (config.tombstone_grace_s, config.hint_age_max_s) = (12, 6);
+    config.tombstone_interval_ms = 500;
+    // The test checks whether hints arrive before the owners compare their replicas.
+    config.exchange_interval_ms = 60_000;
+    config.bootstrap = id == 1;
+    config.seeds = (id > 1).then(|| "node:1".to_owned()).into_iter().collect();
+    let began = Instant::now();
+    let around = Surroundings {
+        engine: Arc::new(MemoryEngine::new(Family::CLUSTER)),
+        sync_mode: SyncMode::Manual,
+        random_seed: id,
+        wall_clock: Arc::new(move || 1_000 + began.elapsed().as_millis() as u64),
+        address: format!("node:{id}"),
+    };
+    let transport = Network {
+        sender: Some(NodeId(id)),
+        ..network.clone()
+    };
+    let parts = Parts::start(&config, around, |_| transport.clone()).unwrap();
+    network.services.lock().insert(NodeId(id), parts.service());
+    let store = Arc::clone(parts.store());
+    tokio::spawn(async move {
+        loop {
+            store.run_pending_syncs();
+            sleep(Duration::from_millis(1)).await;
+        }
+    });
+    parts
+}
+
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let held = timeout(Duration::from_secs(120), async {
+        while !holds().await {
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    held.await.unwrap();
+}
+
+/// Starts the members of a cluster with this number of replicas.
+pub(crate) async fn members<const COUNT: usize>(
+    replicas: usize,
+    network: &Network,
+) -> [Parts<Network>; COUNT] {
+    let nodes = std::array::from_fn(|index| start(index as u64 + 1, replicas, network));
+    let has_all = |parts: &Parts<Network>| {
+        let view = parts.view();
+        view.current.members().len() == COUNT && view.next.is_none()
+    };
+    until(async || nodes.iter().all(has_all)).await;
+    nodes
+}
+
+/// Writes through a node. A delete has no value.
+pub(crate) async fn put(
+    through: &Parts<Network>,
+    key: &ObjectKey,
+    value: Option<&str>,
+    context: CausalContext,
+) -> PutReply {
+    let request = PutRequest {
+        key: key.clone(),
+        value: value.map(|value| value.to_owned().into()),
+        content_type: None,
+        context,
+        return_values: false,
+        idempotency_key: None,
+        options: Options::default(),
+    };
+    through.service().put(request).await.unwrap()
+}
+
+/// Gives a keyspace its settings, and waits until all nodes serve it.
+pub(crate) async fn set_keyspace(nodes: &[Parts<Network>], name: &str, value: &str) {
+    let setting = SettingChange {
+        name: KeyspaceSettings::name_of(name),
+        value: Some(value.to_owned()),
+    };
+    let order = ChangeSettingsRequest {
+        changes: vec![setting],
+    };
+    let service = nodes[0].service();
+    until(async || service.change_settings(order.clone()).await.is_ok()).await;
+    let is_open = |parts: &Parts<Network>| {
+        let keyspaces = parts.gossip().with(|gossip| gossip.settings().keyspaces());
+        keyspaces
+            .get(name)
+            .is_some_and(|settings| !settings.pending)
+    };
+    until(async || nodes.iter().all(is_open)).await;
+}

@@ -1,0 +1,131 @@
+//! Listings and ranges ask their owners as a get does.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dynamokv::Parts;
+use dynamokv::coordinator::{AnswerKind, Error, Options};
+use dynamokv::rpc::{ItemPage, ItemsRequest, KeysRequest, KvService};
+use dynamokv::storage::{ItemRange, Keyspace, ObjectKey};
+use dynamokv::vclock::CausalContext;
+use tokio::time::Instant;
+
+use crate::network::{Network, members, put, set_keyspace, until};
+
+/// Starts three nodes whose own R is 1, with a keyspace that has another one.
+async fn cluster(network: &Network, read_quorum: usize) -> [Parts<Network>; 3] {
+    let nodes = members(3, network).await;
+    set_keyspace(&nodes, "shop", &format!("read-quorum={read_quorum}")).await;
+    until(async || range(&nodes[0], Options::default()).await.is_ok()).await;
+    nodes
+}
+
+/// Writes some keys, and returns them in the order of a listing.
+async fn fill(through: &Parts<Network>) -> Vec<ObjectKey> {
+    let keys = (0..40).map(|number| ObjectKey::new("shop", number.to_string()).unwrap());
+    let mut keys: Vec<ObjectKey> = keys.collect();
+    for key in &keys {
+        put(through, key, Some("v"), CausalContext::new()).await;
+    }
+    keys.sort();
+    keys
+}
+
+async fn list(through: &Parts<Network>) -> Result<Vec<ObjectKey>, Error> {
+    let (mut keys, mut after) = (Vec::new(), None);
+    loop {
+        let request = KeysRequest {
+            keyspace: Keyspace::new("shop").unwrap(),
+            after,
+            limit: 7,
+        };
+        let page = through.service().list_keys(request).await?;
+        keys.extend(page.keys);
+        after = page.next;
+        if after.is_none() {
+            return Ok(keys);
+        }
+    }
+}
+
+async fn range(through: &Parts<Network>, options: Options) -> Result<ItemPage, Error> {
+    let request = ItemsRequest {
+        key: ObjectKey::new("shop", "room").unwrap(),
+        range: ItemRange::default(),
+        limit: 10,
+        options,
+    };
+    through.service().range(request).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_needs_the_read_quorum_of_its_keyspace() {
+    let network = Network::default();
+    let nodes = cluster(&network, 3).await;
+    network.apart.lock().insert(nodes[2].id());
+    let error = list(&nodes[0]).await.unwrap_err();
+    assert!(
+        matches!(error, Error::Unreadable { needed: 3, .. }),
+        "{error}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_the_coordinator_lacks_are_read_with_the_same_quorum() {
+    let network = Network::default();
+    let nodes = cluster(&network, 2).await;
+    network.keeps_hints.store(true, Ordering::Relaxed);
+    network.apart.lock().insert(nodes[0].id());
+    let keys = fill(&nodes[1]).await;
+    network.apart.lock().clear();
+    assert_eq!(list(&nodes[0]).await.unwrap(), keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_and_a_range_do_not_wait_for_a_slow_owner() {
+    let network = Network::default();
+    let nodes = cluster(&network, 2).await;
+    let keys = fill(&nodes[0]).await;
+    let (began, delay) = (Instant::now(), Duration::from_secs(600));
+    network.delays.lock().insert(nodes[1].id(), delay);
+    assert_eq!(list(&nodes[0]).await.unwrap(), keys);
+    range(&nodes[0], Options::default()).await.unwrap();
+    assert!(began.elapsed() < delay);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_range_names_the_node_that_failed_whenever_its_time_ends() {
+    let network = Network::default();
+    let nodes = cluster(&network, 3).await;
+    let delay = Duration::from_millis(10);
+    network.delays.lock().insert(nodes[1].id(), delay);
+    for timeout_ms in 15..150 {
+        network.apart.lock().insert(nodes[2].id());
+        let options = Options {
+            timeout: Some(Duration::from_millis(timeout_ms)),
+            ..Options::default()
+        };
+        let Err(Error::Unreadable { answers, .. }) = range(&nodes[0], options).await else {
+            panic!("two owners are no quorum");
+        };
+        let failed = answers
+            .iter()
+            .filter(|answer| answer.kind != AnswerKind::Replica);
+        let failed: Vec<_> = failed.map(|answer| answer.node).collect();
+        assert_eq!(failed, [nodes[2].id()], "{timeout_ms} ms");
+        // Only a read that lacks a live owner is repeated.
+        network.apart.lock().clear();
+        until(async || nodes[0].view().live.len() == 3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_refuses_a_quorum_above_n() {
+    let nodes = cluster(&Network::default(), 2).await;
+    let options = Options {
+        quorum: Some(4),
+        ..Options::default()
+    };
+    let error = range(&nodes[0], options).await.unwrap_err();
+    assert!(matches!(error, Error::Quorum { limit: 3, .. }), "{error}");
+}
