@@ -237,7 +237,8 @@ class Crate:
                     lines.add(f"const {item['name']}: {self.type(member['type'])}{where}")
             return
         name = self.named(of)
-        if impl["blanket_impl"] is not None or impl["is_negative"] or name == "StructuralPartialEq":
+        # No program can call `drop` of the trait, so it may move into a field.
+        if impl["blanket_impl"] is not None or impl["is_negative"] or name in ("StructuralPartialEq", "Drop"):
             return
         if impl["is_synthetic"]:
             lines.update({f"impl {name}"} & {f"impl {each}" for each in AUTO_TRAITS})
