@@ -1,5 +1,8 @@
 //! Log of a process. A slow reader must not delay the node, so lines that it does not take in time
 //! are dropped and counted.
+//!
+//! `tracing-appender` drops lines too, but does not report them in the log. If its queue is full at
+//! the end, it prints to standard output, which blocks if that is the same pipe.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
