@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::call::Started;
 use crate::prepare::{Prepared, versions, written};
 use crate::retry::Step;
-use crate::transport::{Answered, Cause, Failed, Reply, Request};
+use crate::transport::{Answered, AttemptError, Cause, Reply, Request};
 use crate::{Client, Context, NewValue, Result, Transport, Versions, Written};
 
 /// An operation of a batch or pipeline. Unlike [`Client::put`], it does not read the key first.
@@ -204,7 +204,7 @@ impl<T: Transport> Client<T> {
         full.into_iter().chain(open.into_values()).collect()
     }
 
-    async fn ask(&self, message: Message) -> (NodeId, Vec<(usize, Result<Reply, Failed>)>) {
+    async fn ask(&self, message: Message) -> (NodeId, Vec<(usize, Result<Reply, AttemptError>)>) {
         let Message {
             node,
             address,
@@ -225,7 +225,7 @@ impl<T: Transport> Client<T> {
             }
             Ok(_) => all_failed(
                 indexes,
-                &Failed::new(Cause::Lost, "the response does not match the request"),
+                &AttemptError::new(Cause::Lost, "the response does not match the request"),
             ),
             Err(failed) => all_failed(indexes, &failed),
         };
@@ -244,7 +244,10 @@ struct Message {
     bytes: usize,
 }
 
-fn all_failed(indexes: Vec<usize>, failed: &Failed) -> Vec<(usize, Result<Reply, Failed>)> {
+fn all_failed(
+    indexes: Vec<usize>,
+    failed: &AttemptError,
+) -> Vec<(usize, Result<Reply, AttemptError>)> {
     let indexes = indexes.into_iter();
     indexes.map(|index| (index, Err(failed.clone()))).collect()
 }

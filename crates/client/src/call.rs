@@ -12,7 +12,7 @@ use crate::prepare::Prepared;
 use crate::retry::{Attempt, Kind, RetryState, Step};
 use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
-use crate::transport::{Answered, Cause, Failed, Reply, Request, Transport};
+use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
 use crate::{Options, Result, Topology, route};
 
 /// A response, and how often the request was sent.
@@ -162,7 +162,7 @@ impl<T: Transport> Shared<T> {
         request: Request,
         timeout: Duration,
         is_first: bool,
-    ) -> Result<Answered, Failed> {
+    ) -> Result<Answered, AttemptError> {
         let sharing = &self.sharing;
         let shared = (is_first && sharing.suits(&request))
             .then(|| {
@@ -189,8 +189,8 @@ impl<T: Transport> Shared<T> {
         address: &str,
         request: Request,
         timeout: Duration,
-    ) -> Result<Answered, Failed> {
-        let result = self.transport.ask(address, request, timeout).await;
+    ) -> Result<Answered, AttemptError> {
+        let result = self.transport.attempt(address, request, timeout).await;
         let topology = match &result {
             Ok(answered) => answered.topology,
             Err(failed) => failed.topology,
@@ -209,7 +209,7 @@ impl<T: Transport> Shared<T> {
     }
 
     /// Records a failed attempt.
-    pub(crate) fn failed(&self, started: &mut Started, node: NodeId, failed: Failed) {
+    pub(crate) fn failed(&self, started: &mut Started, node: NodeId, failed: AttemptError) {
         let now = Instant::now().into();
         match failed.cause {
             Cause::Said(_) => self.state.lock().health.answered(node),

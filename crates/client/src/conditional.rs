@@ -89,7 +89,7 @@ impl Prepared {
 
 fn refusal(error: Error) -> Error {
     let present = match &error {
-        Error::Precondition(details) => dynamokv_quorum::present_version(&details.message),
+        Error::Precondition(details) => details.present_version,
         _ => None,
     };
     present.map_or(error, |present| Error::VersionDiffers { present })

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use dynamokv_api::{Failure, Reason};
 use dynamokv_quorum::{Answer, ErrorKind};
 
 /// Why a call failed. [`outcome`](Error::outcome) tells whether it had an effect.
@@ -76,6 +77,12 @@ pub struct Details {
     pub answers: Vec<Answer>,
     /// How often the request was sent.
     pub attempts: u32,
+    /// The cause that a node named.
+    pub reason: Reason,
+    /// The limit that was exceeded, in the unit of the reason.
+    pub limit: Option<u64>,
+    /// Becomes [`Error::VersionDiffers`] in the calls that have a condition.
+    pub(crate) present_version: Option<u64>,
 }
 
 /// The effect of a failed call.
@@ -146,6 +153,33 @@ impl Error {
             ErrorKind::Damaged => Self::Damaged(details),
             ErrorKind::Denied => Self::Denied(details),
             _ => Self::Internal(details),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let mut failure = Self::new(error.kind(), Reason::Other, error.to_string());
+        if let Some(details) = error.details() {
+            (failure.reason, failure.limit) = (details.reason, details.limit);
+            failure.present_version = details.present_version;
+            failure.answers.clone_from(&details.answers);
+        } else if let Error::VersionDiffers { present } = error {
+            (failure.reason, failure.present_version) = (Reason::VersionDiffers, Some(present));
+        }
+        failure
+    }
+}
+
+impl Details {
+    pub(crate) fn of(failure: Failure, attempts: u32) -> Self {
+        Self {
+            message: failure.message,
+            answers: failure.answers,
+            attempts,
+            reason: failure.reason,
+            limit: failure.limit,
+            present_version: failure.present_version,
         }
     }
 }

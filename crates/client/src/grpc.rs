@@ -15,7 +15,7 @@ use tonic::{Code, ConnectError, Response, Status};
 use crate::lock::Mutex;
 use crate::progress::{Progress, TrackedChannel};
 use crate::security::ClientSecurity;
-use crate::transport::{Answered, Cause, Failed, Reply, Request, Transport};
+use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
 
 /// One connection to each node, made at its first use and again after a failure.
 #[derive(Debug)]
@@ -57,13 +57,13 @@ impl Grpc {
     ///
     /// # Errors
     /// The address is not `host:port`.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, Failed> {
+    pub(crate) fn channel(&self, address: &str) -> Result<Channel, AttemptError> {
         let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let endpoint =
-            endpoint(address).map_err(|error| Failed::new(Cause::NotSent, error.to_string()))?;
+        let endpoint = endpoint(address)
+            .map_err(|error| AttemptError::new(Cause::NotSent, error.to_string()))?;
         let endpoint = endpoint
             .connect_timeout(self.connect_timeout)
             .tcp_nodelay(true)
@@ -88,6 +88,15 @@ impl Transport for Grpc {
         request: Request,
         timeout: Duration,
     ) -> Result<Answered, Failed> {
+        Ok(self.attempt(address, request, timeout).await?)
+    }
+
+    async fn attempt(
+        &self,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Answered, AttemptError> {
         let progress = Progress::new();
         let mut kv = KvClient::new(progress.watch(self.channel(address)?))
             .max_decoding_message_size(self.message_bytes_max);
@@ -119,7 +128,7 @@ impl Transport for Grpc {
         let answer = progress.unless_silent(timeout, asked).await;
         answer.unwrap_or_else(|| {
             let message = format!("no answer within {timeout:?}");
-            Err(Failed::new(Cause::Lost, message))
+            Err(AttemptError::new(Cause::Lost, message))
         })
     }
 
@@ -142,9 +151,9 @@ impl Transport for Grpc {
         });
         let responses = async move {
             let responses = opened?.await?.into_inner();
-            Ok::<_, Failed>(responses.map_err(|status| failed(&status)))
+            Ok::<_, AttemptError>(responses.map_err(|status| failed(&status)))
         };
-        stream::once(responses).try_flatten().boxed()
+        stream::once(responses).try_flatten().err_into().boxed()
     }
 
     fn keep_only(&self, addresses: &[&str]) {
@@ -157,7 +166,7 @@ impl Transport for Grpc {
 async fn list_keys(
     mut kv: KvClient<TrackedChannel>,
     request: tonic::Request<pb::ListKeysRequest>,
-) -> Result<Answered, Failed> {
+) -> Result<Answered, AttemptError> {
     let response = kv.list_keys(request).await;
     let (metadata, mut pages, _) = response.map_err(|status| failed(&status))?.into_parts();
     let page = pages.message().await.map_err(|status| failed(&status))?;
@@ -170,7 +179,7 @@ async fn list_keys(
 fn answered<M>(
     reply: Result<Response<M>, Status>,
     wrap: impl FnOnce(M) -> Reply,
-) -> Result<Answered, Failed> {
+) -> Result<Answered, AttemptError> {
     match reply {
         Ok(response) => Ok(Answered {
             topology: topology_version(response.metadata()),
@@ -181,10 +190,10 @@ fn answered<M>(
 }
 
 /// Distinguishes errors that a node reported from those made on the way.
-fn failed(status: &Status) -> Failed {
+fn failed(status: &Status) -> AttemptError {
     let topology = topology_version(status.metadata());
     if let Some(failure) = failure_in(status) {
-        return Failed::said(failure, topology);
+        return AttemptError::said(failure, topology);
     }
     let causes = || std::iter::successors(status.source(), |error| (*error).source());
     let cause = if causes().any(|error| error.is::<ConnectError>()) {
@@ -199,9 +208,9 @@ fn failed(status: &Status) -> Failed {
         Some(cause) if cause != status.message() => format!("{}: {cause}", status.message()),
         _ => status.message().to_owned(),
     };
-    Failed {
+    AttemptError {
         topology,
-        ..Failed::new(cause, message)
+        ..AttemptError::new(cause, message)
     }
 }
 
@@ -242,7 +251,7 @@ mod tests {
         let grpc = Grpc::new(Duration::from_secs(1), 1_000);
         let failed = grpc.channel("no address").unwrap_err();
         assert_eq!(failed.cause, Cause::NotSent);
-        assert!(failed.message.contains("no address"), "{}", failed.message);
+        assert!(failed.failure.message.contains("no address"), "{failed:?}");
     }
 
     #[tokio::test]

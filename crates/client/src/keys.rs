@@ -43,6 +43,8 @@ impl<T: Transport> Client<T> {
                 cursor: cursor.cloned().unwrap_or_default(),
                 limit: Some(limit),
                 prefix,
+                r: self.options.r,
+                timeout_ms: None,
             },
             &self.options,
         );

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dynamokv_proto::pb;
 use dynamokv_ring::NodeId;
 use futures_util::StreamExt;
+use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::oneshot;
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::lock::Mutex;
 use crate::shared::Shared;
-use crate::transport::{Cause, Failed, Reply, Request, Transport};
+use crate::transport::{AttemptError, Cause, Reply, Request, Transport};
 
 /// One stream to each node, opened when it is needed and closed when it is idle.
 #[derive(Default)]
@@ -38,23 +39,23 @@ struct Queued {
 }
 
 /// Sends the response to an operation.
-type ResponseSender = oneshot::Sender<Result<Reply, Failed>>;
+type ResponseSender = oneshot::Sender<Result<Reply, AttemptError>>;
 
 /// The response to an operation that was sent.
 pub(crate) struct Response {
-    answer: oneshot::Receiver<Result<Reply, Failed>>,
+    answer: oneshot::Receiver<Result<Reply, AttemptError>>,
     timeout: Duration,
 }
 
 impl Response {
     /// Waits for the response, at most for the timeout of the operation.
-    pub(crate) async fn receive(self) -> Result<Reply, Failed> {
+    pub(crate) async fn receive(self) -> Result<Reply, AttemptError> {
         match timeout(self.timeout, self.answer).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(Failed::new(Cause::Lost, "the stream was closed")),
+            Ok(Err(_)) => Err(AttemptError::new(Cause::Lost, "the stream was closed")),
             Err(_) => {
                 let message = format!("no answer within {:?}", self.timeout);
-                Err(Failed::new(Cause::Lost, message))
+                Err(AttemptError::new(Cause::Lost, message))
             }
         }
     }
@@ -97,6 +98,7 @@ impl Lanes {
         let (jobs, waiting) = mpsc::channel(QUEUE_MAX);
         let (messages, outgoing) = mpsc::channel(MESSAGES_MAX);
         let incoming = shared.transport.pipeline(address, outgoing);
+        let incoming = incoming.err_into().boxed();
         let lane = Lane {
             address: address.to_owned(),
             jobs,
@@ -115,7 +117,7 @@ impl Lanes {
 async fn run<T: Transport>(
     client: Weak<Shared<T>>,
     node: NodeId,
-    mut incoming: BoxStream<'static, Result<pb::PipelineResponse, Failed>>,
+    mut incoming: BoxStream<'static, Result<pb::PipelineResponse, AttemptError>>,
     messages: Sender<pb::PipelineRequest>,
     mut jobs: Receiver<Queued>,
     unanswered: Arc<AtomicUsize>,
@@ -138,7 +140,7 @@ async fn run<T: Transport>(
                 }
                 Some(Err(failed)) => break failed,
                 // A node that stops ends the stream after it has answered all that it has read.
-                None => break Failed::new(Cause::NotSent, "the node has ended the stream"),
+                None => break AttemptError::new(Cause::NotSent, "the node has ended the stream"),
             },
             message = collect(&mut jobs, &mut first, messages.as_ref(), &mut waiting, &mut next_id),
                 if messages.is_some() =>
@@ -153,7 +155,7 @@ async fn run<T: Transport>(
     drop(incoming);
     jobs.close();
     let refuse = |sent: Queued| {
-        let never = Failed::new(Cause::NotSent, reason.message.clone());
+        let never = AttemptError::new(Cause::NotSent, reason.failure.message.clone());
         let _ = sent.answer.send(Err(never));
     };
     first.map(refuse);

@@ -1,15 +1,14 @@
 //! Converts calls to requests, and responses to results.
 
 use bytes::Bytes;
+use dynamokv_api::{Failure, QuorumMode, Values};
 use dynamokv_proto::pb;
-use dynamokv_quorum::{Answer, QuorumMode};
-use dynamokv_ring::{NodeId, Token};
+use dynamokv_ring::Token;
 
 use crate::retry::Kind;
 use crate::transport::{Reply, Request};
 use crate::{
-    Client, Context, Details, Error, Idempotency, NewValue, Result, Transport, Value, Versions,
-    Written,
+    Client, Context, Details, Error, Idempotency, NewValue, Result, Transport, Versions, Written,
 };
 
 /// A request with the token of its key, and how it may be repeated.
@@ -124,65 +123,40 @@ impl<T: Transport> Client<T> {
 }
 
 pub(crate) fn versions(reply: Reply, attempts: u32) -> Result<Versions> {
-    match reply {
-        Reply::Get(reply) => Ok(Versions {
-            values: reply.values.into_iter().map(Value::from).collect(),
-            context: Context::from_bytes(reply.context),
-            more: reply.more,
-            version: reply.version,
-            siblings: reply.siblings,
-            answers: answers(reply.answers),
-            coordinator: node(&reply.coordinator),
-            attempts,
-        }),
-        _ => Err(mismatched_response(attempts)),
-    }
-}
-
-pub(crate) fn written(reply: Reply, attempts: u32) -> Result<Written> {
-    let (context, list, coordinator, version) = match reply {
-        Reply::Put(reply) => (
-            reply.context,
-            reply.answers,
-            reply.coordinator,
-            reply.version,
-        ),
-        Reply::Delete(reply) => (
-            reply.context,
-            reply.answers,
-            reply.coordinator,
-            reply.version,
-        ),
-        _ => return Err(mismatched_response(attempts)),
+    let Reply::Get(reply) = reply else {
+        return Err(mismatched_response(attempts));
     };
-    Ok(Written {
-        context: Context::from_bytes(context),
-        answers: answers(list),
-        coordinator: node(&coordinator),
-        version,
+    let read = Values::from(reply);
+    Ok(Versions {
+        values: read.values,
+        context: Context::from_bytes(read.context),
+        more: read.more,
+        version: read.version,
+        siblings: read.siblings,
+        answers: read.answers,
+        coordinator: read.coordinator,
         attempts,
     })
 }
 
-/// Ignores answers of a kind that only later releases know.
-pub(crate) fn answers(list: Vec<pb::Answer>) -> Vec<Answer> {
-    let list = list.into_iter();
-    list.filter_map(|answer| Answer::try_from(answer).ok())
-        .collect()
+pub(crate) fn written(reply: Reply, attempts: u32) -> Result<Written> {
+    let left = match reply {
+        Reply::Put(reply) => Values::from(reply),
+        Reply::Delete(reply) => Values::from(reply),
+        _ => return Err(mismatched_response(attempts)),
+    };
+    Ok(Written {
+        context: Context::from_bytes(left.context),
+        answers: left.answers,
+        coordinator: left.coordinator,
+        version: left.version,
+        attempts,
+    })
 }
 
 /// A response of another type than the request, which a correct transport never returns.
 pub(crate) fn mismatched_response(attempts: u32) -> Error {
-    Error::Internal(Details {
-        message: "the response does not match the request".to_owned(),
-        answers: Vec::new(),
-        attempts,
-    })
-}
-
-/// The coordinator is only informative, so an unreadable id becomes 0.
-fn node(text: &str) -> NodeId {
-    text.parse().unwrap_or(NodeId(0))
+    Error::Internal(Details::of(Failure::mismatch(), attempts))
 }
 
 fn mode(mode: QuorumMode) -> i32 {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use dynamokv_api::{Failure, Reason};
 use dynamokv_proto::pb;
 use dynamokv_quorum::ErrorKind;
 use futures_util::future::join_all;
@@ -10,7 +11,7 @@ use tokio::time::{Duration, Instant};
 use crate::error::Details;
 use crate::retry::Pauses;
 use crate::shared::{Shared, random};
-use crate::transport::{Cause, Failed, Reply, Request, Transport};
+use crate::transport::{AttemptError, Cause, Reply, Request, Transport};
 use crate::{ClientConfig, Error, Result, Topology};
 
 /// Returns the topology of the cluster behind the seeds. If the seeds belong to different clusters,
@@ -43,7 +44,7 @@ pub(crate) async fn fetch_first<T: Transport>(
                 Ok(None) => reasons.push((seed.clone(), "the response has no topology".to_owned())),
                 Err(failed) => {
                     denied += usize::from(failed.cause == Cause::Said(ErrorKind::Denied));
-                    reasons.push((seed.clone(), failed.message));
+                    reasons.push((seed.clone(), failed.failure.message));
                 }
             }
         }
@@ -54,11 +55,12 @@ pub(crate) async fn fetch_first<T: Transport>(
         if denied == seeds.len()
             && let Some((seed, reason)) = reasons.pop()
         {
-            return Err(Error::Denied(Details {
-                message: format!("{seed}: {reason}"),
-                answers: Vec::new(),
-                attempts: 1,
-            }));
+            let failure = Failure::new(
+                ErrorKind::Denied,
+                Reason::Denied,
+                format!("{seed}: {reason}"),
+            );
+            return Err(Error::Denied(Details::of(failure, 1)));
         }
         let again = Instant::now() + pauses.next();
         if again >= deadline || seeds.is_empty() {
@@ -105,7 +107,7 @@ impl<T: Transport> Shared<T> {
                 Ok(Some(received)) if received.replaces(&known) => return self.install(received),
                 Ok(_) => return,
                 Err(failed) => {
-                    tracing::debug!(%address, reason = failed.message, "refreshing the topology failed");
+                    tracing::debug!(%address, reason = failed.failure.message, "refreshing the topology failed");
                 }
             }
         }
@@ -159,16 +161,16 @@ async fn fetch<T: Transport>(
     known: Option<u64>,
     seeds: &[String],
     config: &ClientConfig,
-) -> Result<Option<Topology>, Failed> {
+) -> Result<Option<Topology>, AttemptError> {
     let request = Request::Topology(pb::TopologyRequest { known });
     let answered = transport
-        .ask(address, request, config.attempt_timeout)
+        .attempt(address, request, config.attempt_timeout)
         .await?;
     match answered.reply {
         Reply::Topology(received) => Ok(received
             .topology
             .map(|topology| Topology::received(received.version, topology, seeds))),
-        _ => Err(Failed::new(
+        _ => Err(AttemptError::new(
             Cause::Lost,
             "the response does not match the request",
         )),

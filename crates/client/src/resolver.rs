@@ -54,10 +54,9 @@ pub(crate) fn resolve_siblings(resolver: &dyn Resolver, values: Vec<Value>) -> V
         return values;
     };
     let latest = values.into_iter().max_by_key(|value| value.time);
-    let merged = latest.map(|latest| Value {
-        bytes: resolved.bytes,
-        content_type: resolved.content_type,
-        ..latest
+    let merged = latest.map(|mut latest| {
+        (latest.bytes, latest.content_type) = (resolved.bytes, resolved.content_type);
+        latest
     });
     merged.into_iter().collect()
 }
@@ -70,13 +69,7 @@ mod tests {
     use super::*;
 
     fn value(time: u64, bytes: Vec<u8>) -> Value {
-        Value {
-            bytes: bytes.into(),
-            content_type: None,
-            time: HybridTime(time),
-            clock: String::new(),
-            expires_ms: None,
-        }
+        Value::new(bytes.into(), HybridTime(time), String::new())
     }
 
     fn values() -> impl Strategy<Value = Vec<Value>> {

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use dynamokv_quorum::{Answer, ErrorKind, Retry};
+use dynamokv_quorum::{ErrorKind, Retry};
 use dynamokv_ring::NodeId;
 
 use crate::budget::Budget;
-use crate::transport::{Cause, Failed};
-use crate::{ClientConfig, Details, Error};
+use crate::transport::{AttemptError, Cause};
+use crate::{ClientConfig, Details, Error, Reason};
 
 /// Whether a request may be repeated when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub(crate) struct RetryState {
     /// Whether an attempt may have been applied.
     uncertain: bool,
     finished: bool,
-    last: Option<Failed>,
+    last: Option<AttemptError>,
 }
 
 impl RetryState {
@@ -169,7 +169,7 @@ impl RetryState {
     pub(crate) fn failed(
         &mut self,
         node: NodeId,
-        failed: Failed,
+        failed: AttemptError,
         now: Instant,
         retries: &mut Budget,
     ) {
@@ -177,7 +177,7 @@ impl RetryState {
         let cause = failed.cause;
         self.uncertain |= self.kind != Kind::Read && retry(cause) == Retry::IfIdempotent;
         // What a node has said tells more than that another one was not reached.
-        let has_answer = |last: &Failed| matches!(last.cause, Cause::Said(_));
+        let has_answer = |last: &AttemptError| matches!(last.cause, Cause::Said(_));
         if cause != Cause::NotSent || !self.last.as_ref().is_some_and(has_answer) {
             self.last = Some(failed.at(node));
         }
@@ -221,7 +221,7 @@ impl RetryState {
         let silent = self.in_flight > 0;
         let failed = self.last.take().unwrap_or_else(|| {
             let cause = if silent { Cause::Lost } else { Cause::NotSent };
-            Failed::new(cause, "no answer within the timeout")
+            AttemptError::new(cause, "no answer within the timeout")
         });
         let is_write = self.kind != Kind::Read;
         let kind = match failed.cause {
@@ -230,15 +230,11 @@ impl RetryState {
             Cause::NotSent | Cause::Lost | Cause::Said(ErrorKind::Unknown) => ErrorKind::NotApplied,
             Cause::Said(kind) => kind,
         };
-        let answers = failed.answers.into_iter();
-        let details = Details {
-            message: failed.message,
-            // Ignore answers of a kind that only later releases know.
-            answers: answers
-                .filter_map(|answer| Answer::try_from(answer).ok())
-                .collect(),
-            attempts: self.sent,
-        };
+        let mut details = Details::of(failed.failure, self.sent);
+        if kind == ErrorKind::Unknown && failed.cause != Cause::Said(kind) {
+            // The last attempt's cause would claim that nothing was done.
+            (details.reason, details.limit, details.present_version) = (Reason::Other, None, None);
+        }
         Error::of(kind, details)
     }
 }

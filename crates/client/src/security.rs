@@ -1,6 +1,7 @@
 //! How the client connects and identifies itself. Without the feature `tls` it does neither by more
 //! than an address.
 
+use dynamokv_api::{Caller, Outcome};
 #[cfg(feature = "tls")]
 pub use dynamokv_security::{ClientSecurity, ClientSettings, Credentials, Files, TlsMode, Token};
 
@@ -8,6 +9,28 @@ pub use dynamokv_security::{ClientSecurity, ClientSettings, Credentials, Files, 
 #[cfg(feature = "tls")]
 pub(crate) fn is_forwarded() -> bool {
     dynamokv_security::Access::is_forwarded()
+}
+
+/// Sends a request in the name of its caller. [`Transport`](crate::Transport) has no argument for
+/// that, so the credential goes with the task.
+pub(crate) async fn on_behalf_of(
+    caller: &dyn Caller,
+    send: impl Future<Output = Outcome>,
+) -> Outcome {
+    match caller.credential() {
+        None => send.await,
+        // Boxed, so that the future is not held twice.
+        #[cfg(feature = "tls")]
+        Some(credential) => {
+            Box::pin(dynamokv_security::Access::forwarding(credential).scope(send)).await
+        }
+        #[cfg(not(feature = "tls"))]
+        Some(_) => Err(dynamokv_api::Failure::new(
+            crate::ErrorKind::Denied,
+            crate::Reason::Denied,
+            "the client cannot name a caller without its feature `tls`",
+        )),
+    }
 }
 
 #[cfg(not(feature = "tls"))]

@@ -14,7 +14,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::Receiver;
 
 use crate::lock::Mutex;
-use crate::transport::{Answered, Cause, Failed, Reply, Request, Transport};
+use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
 use crate::{Client, ClientConfig, Topology};
 
 pub(crate) fn topology_message(members: u64) -> pb::Topology {
@@ -118,12 +118,12 @@ impl Transport for Arc<Fake> {
         };
         if after >= timeout {
             tokio::time::sleep(timeout).await;
-            return Err(Failed::new(Cause::Lost, "too slow"));
+            return Err(AttemptError::new(Cause::Lost, "too slow").into());
         }
         tokio::time::sleep(after).await;
         let (version, topology) = self.topology.lock().clone();
         if let Some(cause) = cause {
-            return Err(Failed::new(cause, "injected failure"));
+            return Err(AttemptError::new(cause, "injected failure").into());
         }
         let reply = match request {
             Request::Topology(asked) => Reply::Topology(pb::TopologyResponse {
@@ -163,7 +163,10 @@ impl Transport for Arc<Fake> {
                 let request = requests.recv().await.filter(|_| !broken)?;
                 let behavior = fake.behaviors.lock().get(&node).cloned();
                 if let Some(Behavior::Bad(_, cause)) = behavior {
-                    return Some((Err(Failed::new(cause, "broken")), (requests, true)));
+                    return Some((
+                        Err(AttemptError::new(cause, "broken").into()),
+                        (requests, true),
+                    ));
                 }
                 fake.messages.fetch_add(1, Ordering::Relaxed);
                 // In reverse, because clients must not rely on an order.

@@ -4,11 +4,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::{Failure, Reason};
 use dynamokv_proto::pb;
 use dynamokv_proto::pb::operation::Operation as Asked;
 use dynamokv_proto::pb::operation_result::Result as Told;
 use dynamokv_quorum::ErrorKind;
 use dynamokv_ring::NodeId;
+use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 
@@ -61,7 +63,19 @@ pub struct Answered {
     pub topology: Option<u64>,
 }
 
-/// A failed request.
+/// A failed attempt to send a request.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct AttemptError {
+    /// What is known of the effect.
+    pub cause: Cause,
+    /// What the node or the connection reported.
+    pub failure: Failure,
+    /// The version of the node's topology, if it returned one.
+    pub topology: Option<u64>,
+}
+
+/// An [`AttemptError`] without reason, limit and version.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failed {
     /// What is known of the effect.
@@ -97,6 +111,16 @@ pub trait Transport: Send + Sync + 'static {
         request: Request,
         timeout: Duration,
     ) -> impl Future<Output = Result<Answered, Failed>> + Send;
+
+    /// As [`ask`](Self::ask), with all fields of a failure. The client calls this one.
+    fn attempt(
+        &self,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Answered, AttemptError>> + Send {
+        self.ask(address, request, timeout).err_into()
+    }
 
     /// Opens a stream of operations to the node at `address`. It ends with its first error, or
     /// after the last response once `requests` has ended.
@@ -162,13 +186,13 @@ impl From<Request> for pb::Operation {
 
 impl Reply {
     /// Converts the result of one operation of a batch.
-    pub(crate) fn of(result: pb::OperationResult) -> Result<Self, Failed> {
+    pub(crate) fn of(result: pb::OperationResult) -> Result<Self, AttemptError> {
         match result.result {
             Some(Told::Get(get)) => Ok(Self::Get(get)),
             Some(Told::Put(put)) => Ok(Self::Put(put)),
             Some(Told::Delete(delete)) => Ok(Self::Delete(delete)),
-            Some(Told::Failure(failure)) => Err(Failed::said(failure, None)),
-            None => Err(Failed::new(
+            Some(Told::Failure(failure)) => Err(AttemptError::said(failure, None)),
+            None => Err(AttemptError::new(
                 Cause::Lost,
                 "the response is of an unknown kind",
             )),
@@ -176,28 +200,64 @@ impl Reply {
     }
 }
 
-impl Failed {
+impl AttemptError {
     /// An error that the node reported.
-    pub(crate) fn said(failure: pb::Failure, topology: Option<u64>) -> Self {
+    pub fn said(failure: impl Into<Failure>, topology: Option<u64>) -> Self {
+        let failure = failure.into();
         Self {
-            cause: Cause::Said(failure.kind().into()),
-            message: failure.message,
-            answers: failure.answers,
+            cause: Cause::Said(failure.kind),
+            failure,
             topology,
         }
     }
 
-    pub(crate) fn new(cause: Cause, message: impl Into<String>) -> Self {
+    /// An error that has only a message.
+    pub fn new(cause: Cause, message: impl Into<String>) -> Self {
         Self {
             cause,
-            message: message.into(),
-            answers: Vec::new(),
+            failure: Failure::new(cause.kind(), Reason::Other, message),
             topology: None,
         }
     }
 
-    pub(crate) fn at(self, node: NodeId) -> Self {
-        let message = format!("{node}: {}", self.message);
-        Self { message, ..self }
+    pub(crate) fn at(mut self, node: NodeId) -> Self {
+        self.failure.message = format!("{node}: {}", self.failure.message);
+        self
+    }
+}
+
+impl Cause {
+    fn kind(self) -> ErrorKind {
+        match self {
+            Self::NotSent => ErrorKind::NotApplied,
+            Self::Lost => ErrorKind::Unknown,
+            Self::Said(kind) => kind,
+        }
+    }
+}
+
+impl From<Failed> for AttemptError {
+    fn from(failed: Failed) -> Self {
+        let failure = pb::Failure {
+            kind: pb::ErrorKind::from(failed.cause.kind()).into(),
+            message: failed.message,
+            answers: failed.answers,
+            ..pb::Failure::default()
+        };
+        Self {
+            cause: failed.cause,
+            ..Self::said(failure, failed.topology)
+        }
+    }
+}
+
+impl From<AttemptError> for Failed {
+    fn from(error: AttemptError) -> Self {
+        Self {
+            cause: error.cause,
+            answers: error.failure.answers.iter().map(Into::into).collect(),
+            message: error.failure.message,
+            topology: error.topology,
+        }
     }
 }

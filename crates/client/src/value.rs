@@ -1,10 +1,9 @@
 //! Values, contexts and results.
 
 use bytes::Bytes;
-use dynamokv_proto::pb;
+use dynamokv_api::Value;
 use dynamokv_quorum::Answer;
 use dynamokv_ring::NodeId;
-use dynamokv_vclock::HybridTime;
 
 /// The causal context of a read or a write. Opaque, valid for its key only; it can be stored and
 /// sent as bytes.
@@ -34,34 +33,6 @@ impl Context {
     /// Returns whether the context covers nothing.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-}
-
-/// One of the concurrent values of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Value {
-    /// The bytes written.
-    pub bytes: Bytes,
-    /// Media type, if the writer gave one.
-    pub content_type: Option<String>,
-    /// When the write was coordinated. Used to order siblings, not to choose between them.
-    pub time: HybridTime,
-    /// The write's dot in the version vector, for display.
-    pub clock: String,
-    /// When the value expires, in milliseconds since the Unix epoch; `None` if it does not.
-    pub expires_ms: Option<u64>,
-}
-
-impl From<pb::Value> for Value {
-    fn from(message: pb::Value) -> Self {
-        Self {
-            bytes: message.value,
-            content_type: message.content_type,
-            time: HybridTime(message.hybrid_time),
-            clock: message.clock,
-            expires_ms: message.expires_ms,
-        }
     }
 }
 

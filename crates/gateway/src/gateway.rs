@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_http::{Router, Server as HttpServer};
-use dynamokv_rpc::{PauseDetector, RunningServer, ServerBuilder, machine_clock};
+use dynamokv_rpc::{KvFrontEnd, PauseDetector, RunningServer, ServerBuilder, machine_clock};
 use dynamokv_security::{Guard, Role};
 use dynamokv_settings::{Invalid, Schema};
 use tokio::net::TcpListener;
@@ -93,9 +93,10 @@ impl Gateway {
             }
             None => None,
         };
-        let routes = dynamokv_http::routes(upstream.clone(), config.http());
+        let routes = dynamokv_http::key_routes(Arc::new(upstream.clone()), config.http());
         let scrape = Scrape {
             upstream: upstream.clone(),
+            started: tokio::time::Instant::now(),
             guard: Arc::clone(&guard),
             open_ports: open_ports.len(),
         };
@@ -175,7 +176,8 @@ impl Grpc {
         let builder = ServerBuilder::new(config.grpc())
             .close_after_pauses(pauses)
             .guard(guard);
-        let builder = builder.relay(Arc::new(upstream.clone()));
+        let (store, known) = (Arc::new(upstream.clone()), upstream.clone());
+        let builder = builder.store(KvFrontEnd::new(store, move || known.topology()));
         let health = builder.health();
         let server = RunningServer::spawn(builder, listener, async move {
             upstream.connected().await;

@@ -5,63 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_client::Stats;
-use dynamokv_http::{AdminTarget, Metric, Page, Requests};
-use dynamokv_rpc::pb;
+use dynamokv_http::{AdminTarget, Metric, Page};
 use dynamokv_security::Guard;
 use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
 
 use crate::upstream::Upstream;
 
-/// Operations of clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
-    Get,
-    Put,
-    Delete,
-    ListKeys,
-    Range,
-}
-
-/// In the order of [`Operation`].
-const OPERATIONS: [&str; 5] = ["get", "put", "delete", "list_keys", "range"];
-
-/// The counters of a gateway.
-#[derive(Debug)]
-pub(crate) struct Counts {
-    started: Instant,
-    requests: Requests<{ OPERATIONS.len() }>,
-}
-
-impl Default for Counts {
-    fn default() -> Self {
-        Self {
-            started: Instant::now(),
-            requests: Requests::new(OPERATIONS),
-        }
-    }
-}
-
-impl Counts {
-    /// Waits for a response and counts it.
-    pub(crate) async fn measure<M>(
-        &self,
-        operation: Operation,
-        answer: impl Future<Output = Result<M, pb::Failure>>,
-    ) -> Result<M, pb::Failure> {
-        let started_at = Instant::now();
-        let answer = answer.await;
-        let failed = answer.as_ref().err().map(pb::Failure::kind);
-        self.requests
-            .note(operation as usize, failed, started_at.elapsed());
-        answer
-    }
-}
-
 /// A gateway as operators' tools see it.
 #[derive(Clone)]
 pub(crate) struct Scrape {
     pub(crate) upstream: Upstream,
+    pub(crate) started: Instant,
     pub(crate) guard: Arc<Guard>,
     /// Number of ports that are open to everyone.
     pub(crate) open_ports: usize,
@@ -76,8 +31,7 @@ impl AdminTarget for Scrape {
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
         let labels = [("version", env!("CARGO_PKG_VERSION"))];
         page.gauges(&BUILD, [(labels, 1.0)])?;
-        let counts = self.upstream.counts();
-        page.gauge(&UPTIME, counts.started.elapsed().as_secs_f64())?;
+        page.gauge(&UPTIME, self.started.elapsed().as_secs_f64())?;
         page.gauge(&OPEN_PORTS, self.open_ports)?;
         let credentials = self.guard.credentials.as_ref();
         let expires = credentials.and_then(|own| own.expires_in());
@@ -94,7 +48,9 @@ impl AdminTarget for Scrape {
         } = self.upstream.stats();
         page.gauge(&NODES, nodes)?;
         page.gauge(&NODES_AVOIDED, nodes_avoided)?;
-        counts.requests.write(page, &REQUESTS, &REQUEST_SECONDS)?;
+        self.upstream
+            .requests()
+            .write(page, &REQUESTS, &REQUEST_SECONDS)?;
         page.counter(&RETRIES, retries)?;
         page.counter(&HEDGES, hedges)
     }

@@ -3,22 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_api::{Caller, ErrorKind, Failure, Outcomes, Reason, Request, Store, concurrently};
 use dynamokv_client::{Client, ClientConfig, ClientSecurity, Stats};
-use dynamokv_rpc::{KeyValue, Proxy, pb};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use dynamokv_http::MethodRequests;
+use dynamokv_rpc::Topology;
 use tokio::sync::watch;
-
-use crate::metrics::{Counts, Operation};
+use tokio::time::Instant;
 
 /// Cheap to clone; all clones share one client.
 #[derive(Clone)]
 pub(crate) struct Upstream {
-    client: watch::Receiver<Option<Arc<Client>>>,
-    counts: Arc<Counts>,
+    client: watch::Receiver<Option<Arc<Connected>>>,
+    requests: Arc<MethodRequests>,
 }
 
-type Answer<'a, M> = BoxFuture<'a, Result<M, pb::Failure>>;
+struct Connected {
+    client: Client,
+    /// Names the gateway alone, because its clients may not reach the nodes.
+    topology: Arc<Topology>,
+}
 
 impl Upstream {
     /// Returns an unconnected upstream, and the future that connects it. The caller must run the
@@ -35,7 +38,8 @@ impl Upstream {
                 match Client::connect_secured(security, config, seeds.iter().cloned()).await {
                     Ok(client) => {
                         tracing::info!("connected to the cluster");
-                        sender.send_replace(Some(Arc::new(client)));
+                        let topology = Arc::new(Topology::of_proxy(client.topology().cluster_id()));
+                        sender.send_replace(Some(Arc::new(Connected { client, topology })));
                         break;
                     }
                     // Nodes and gateways may be started in any order.
@@ -48,8 +52,8 @@ impl Upstream {
             // The task ends when the gateway is dropped.
             std::future::pending().await
         };
-        let counts = Arc::default();
-        (Self { client, counts }, connecting)
+        let requests = Arc::default();
+        (Self { client, requests }, connecting)
     }
 
     /// Returns whether the client is connected.
@@ -66,61 +70,45 @@ impl Upstream {
 
     /// Checks that a node answers. Returns the reason if none does.
     pub(crate) async fn ping(&self) -> Result<(), String> {
-        let client = self.client().map_err(|failure| failure.message)?;
-        client.ping().await.map_err(|error| error.to_string())
+        let connected = self.client().map_err(|failure| failure.message)?;
+        connected
+            .client
+            .ping()
+            .await
+            .map_err(|error| error.to_string())
     }
 
     pub(crate) fn stats(&self) -> Stats {
         let client = self.client.borrow();
         client
             .as_ref()
-            .map(|client| client.stats())
+            .map(|connected| connected.client.stats())
             .unwrap_or_default()
     }
 
-    pub(crate) fn counts(&self) -> &Counts {
-        &self.counts
+    pub(crate) fn requests(&self) -> &MethodRequests {
+        &self.requests
     }
 
-    fn client(&self) -> Result<Arc<Client>, pb::Failure> {
-        self.client.borrow().clone().ok_or_else(|| pb::Failure {
-            kind: pb::ErrorKind::NotApplied.into(),
-            message: "the gateway has not connected to the cluster yet; retry later".to_owned(),
-            ..pb::Failure::default()
+    pub(crate) fn topology(&self) -> Result<Arc<Topology>, Failure> {
+        Ok(Arc::clone(&self.client()?.topology))
+    }
+
+    fn client(&self) -> Result<Arc<Connected>, Failure> {
+        let message = "the gateway has not connected to the cluster yet; retry later";
+        let early = || Failure::new(ErrorKind::NotApplied, Reason::Unavailable, message);
+        self.client.borrow().clone().ok_or_else(early)
+    }
+}
+
+impl Store for Upstream {
+    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        concurrently(requests, |request| async move {
+            let (method, began) = (request.method(), Instant::now());
+            let outcome = async { self.client()?.client.send(caller, request).await }.await;
+            self.requests.note(method, &outcome, began.elapsed());
+            outcome
         })
-    }
-}
-
-impl KeyValue for Upstream {
-    fn get(&self, request: pb::GetRequest) -> Answer<'_, pb::GetResponse> {
-        let answer = async move { KeyValue::get(&*self.client()?, request).await };
-        self.counts.measure(Operation::Get, answer).boxed()
-    }
-
-    fn put(&self, request: pb::PutRequest) -> Answer<'_, pb::PutResponse> {
-        let answer = async move { KeyValue::put(&*self.client()?, request).await };
-        self.counts.measure(Operation::Put, answer).boxed()
-    }
-
-    fn delete(&self, request: pb::DeleteRequest) -> Answer<'_, pb::DeleteResponse> {
-        let answer = async move { KeyValue::delete(&*self.client()?, request).await };
-        self.counts.measure(Operation::Delete, answer).boxed()
-    }
-
-    fn list_keys(&self, request: pb::ListKeysRequest) -> Answer<'_, pb::ListKeysResponse> {
-        let answer = async move { KeyValue::list_keys(&*self.client()?, request).await };
-        self.counts.measure(Operation::ListKeys, answer).boxed()
-    }
-
-    fn range(&self, request: pb::RangeRequest) -> Answer<'_, pb::RangeResponse> {
-        let answer = async move { KeyValue::range(&*self.client()?, request).await };
-        self.counts.measure(Operation::Range, answer).boxed()
-    }
-}
-
-impl Proxy for Upstream {
-    fn cluster_id(&self) -> Result<u64, pb::Failure> {
-        self.client()?.cluster_id()
     }
 }
 

@@ -8,10 +8,11 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Router, middleware};
 
+use dynamokv_api::Store;
 use dynamokv_proto::RequestIds;
 use dynamokv_serve::Limit;
 
-use crate::KeyValue;
+use crate::backend::Shared;
 use crate::codec::admit;
 use crate::items::range;
 use crate::key::{delete_key, get_key, put_key};
@@ -38,18 +39,13 @@ impl Default for Limits {
     }
 }
 
-pub(crate) struct Shared {
-    pub(crate) store: Box<dyn KeyValue>,
-    pub(crate) limits: Limits,
-}
-
 /// Returns the routes for keys, served by `store`, and `/openapi.json`, which describes them.
-pub fn routes(store: impl KeyValue, limits: Limits) -> Router {
+///
+/// Each request must have the [`Access`](dynamokv_security::Access) of its caller as an extension,
+/// as those of a [`Server`](crate::Server) do; any other is refused.
+pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
     let admission = Limit::new(limits.requests_max, "requests are in progress");
-    let shared = Arc::new(Shared {
-        store: Box::new(store),
-        limits,
-    });
+    let shared = Arc::new(Shared { store, limits });
     let key = get(get_key).put(put_key).delete(delete_key);
     Router::new()
         .route("/v1/keyspaces/{keyspace}/keys", get(list_keys))

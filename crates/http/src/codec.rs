@@ -10,6 +10,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_proto::request_id;
 use dynamokv_security::Need;
 use dynamokv_serve::{Codec, Connection, Limit, Session};
@@ -88,7 +89,8 @@ fn authorized(
                 } else {
                     StatusCode::UNAUTHORIZED
                 };
-                Ok(Problem::new(status, denied.reason).into_response())
+                let failure = Failure::new(ErrorKind::Denied, Reason::Denied, denied.reason);
+                Ok(Problem::of(status, failure).into_response())
             });
         }
     };
@@ -105,9 +107,7 @@ fn authorized(
 pub(crate) async fn admit(State(limit): State<Limit>, request: Request, next: Next) -> Response {
     match limit.admit(1) {
         Ok(_permit) => next.run(request).await,
-        Err(error) => {
-            Problem::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()).into_response()
-        }
+        Err(error) => Problem::from(Failure::from(error)).into_response(),
     }
 }
 

@@ -2,8 +2,7 @@
 
 use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
-use dynamokv_rpc::{pb, present_version};
+use axum::response::Response;
 
 use crate::problem::Problem;
 
@@ -31,17 +30,6 @@ pub(crate) fn tagged(mut response: Response, version: Option<u64>) -> Response {
         response.headers_mut().insert(ETAG, tag);
     }
     response
-}
-
-/// Returns the response to a failed write: 412 with the present tag if its condition does not hold.
-pub(crate) fn failed(failure: pb::Failure, condition: Option<u64>) -> Response {
-    let is_refused = condition.is_some() && failure.kind() == pb::ErrorKind::Precondition;
-    let present = present_version(&failure.message).filter(|_| is_refused);
-    let problem = match present {
-        Some(_) => Problem::new(StatusCode::PRECONDITION_FAILED, failure.message),
-        None => failure.into(),
-    };
-    tagged(problem.into_response(), present)
 }
 
 fn version_in(tag: &HeaderValue) -> Option<u64> {

@@ -1,18 +1,16 @@
 //! Reads ranges of items.
 
-use std::sync::Arc;
-
 use axum::Json;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::http::Uri;
-use dynamokv_rpc::pb;
+use dynamokv_api::{Items, Range};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::api::Shared;
+use crate::backend::Backend;
 use crate::context;
-use crate::key::{query, timeout_ms};
+use crate::key::query;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::siblings::Sibling;
@@ -66,24 +64,18 @@ pub(crate) struct Item {
 
 /// Read the items of a partition key in the order of their sort keys.
 pub(crate) async fn range(
-    State(shared): State<Arc<Shared>>,
+    backend: Backend,
     uri: Uri,
     options: Result<Query<RangeOptions>, QueryRejection>,
 ) -> Result<Json<ItemPage>, Problem> {
     let options = query(options)?;
-    let KeyPath { keyspace, key, .. } = KeyPath::of(&uri)?;
-    let request = pb::RangeRequest {
-        keyspace,
-        key,
-        from: path::query_bytes(&uri, "from"),
-        to: path::query_bytes(&uri, "to"),
-        reverse: options.reverse,
-        limit: options.limit,
-        r: options.r,
-        timeout_ms: timeout_ms(options.timeout_ms)?,
-    };
-    let page = shared.store.range(request).await?;
-    let item = |item: pb::Item| Item {
+    let mut range = Range::default();
+    range.from = path::query_bytes(&uri, "from");
+    range.to = path::query_bytes(&uri, "to");
+    (range.reverse, range.limit) = (options.reverse, options.limit);
+    let request = KeyPath::of(&uri)?.request(range, options.r, options.timeout_ms);
+    let page: Items = backend.send(request).await?;
+    let item = |item: dynamokv_api::Item| Item {
         sort: path::percent_encoded(&item.sort),
         values: item.values.into_iter().map(Sibling::from).collect(),
         context: context::text(&item.context),
@@ -91,6 +83,6 @@ pub(crate) async fn range(
     };
     Ok(Json(ItemPage {
         items: page.items.into_iter().map(item).collect(),
-        next: (!page.next.is_empty()).then(|| path::percent_encoded(&page.next)),
+        next: page.next.map(|next| path::percent_encoded(&next)),
     }))
 }

@@ -1,22 +1,21 @@
 //! Reads, writes and deletes a key.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody, to_bytes};
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use dynamokv_rpc::{pb, time_left};
+use dynamokv_api::{ErrorKind, Failure, Get, QuorumMode, Reason, Request, Value, Values, Write};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use crate::accept::preferred;
-use crate::api::Shared;
+use crate::backend::Backend;
 use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
@@ -83,29 +82,19 @@ pub(crate) struct WriteOptions {
 /// repeat the request with its context as `dynamokv-after`. The context of a page covers that page
 /// and all before it, so a write with it replaces only values that were read.
 pub(crate) async fn get_key(
-    State(shared): State<Arc<Shared>>,
+    backend: Backend,
     uri: Uri,
     options: Result<Query<ReadOptions>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let options = query(options)?;
-    let KeyPath {
-        keyspace,
-        key,
-        item,
-    } = KeyPath::of_object(&uri)?;
-    let after = context::in_header(&headers, context::AFTER_HEADER)?;
-    let is_page = !after.is_empty();
-    let request = pb::GetRequest {
-        keyspace,
-        key,
-        r: options.r,
-        mode: options.mode.into(),
-        timeout_ms: timeout_ms(options.timeout_ms)?,
-        after,
-        item,
-    };
-    let mut reply = shared.store.get(request).await?;
+    let path = KeyPath::of_object(&uri)?;
+    let mut get = Get::default();
+    get.after = context::in_header(&headers, context::AFTER_HEADER)?;
+    let is_page = !get.after.is_empty();
+    let mut request = path.request(get, options.r, options.timeout_ms);
+    request.mode = options.mode.into();
+    let mut reply: Values = backend.send(request).await?;
     match reply.values.len() {
         // A page may have one of several values, so it uses the format for several values too.
         _ if is_page || reply.more => siblings_response(&headers, reply).await,
@@ -124,10 +113,7 @@ pub(crate) async fn get_key(
 }
 
 /// Returns several values in the format that the request accepts.
-async fn siblings_response(
-    headers: &HeaderMap,
-    reply: pb::GetResponse,
-) -> Result<Response, Problem> {
+async fn siblings_response(headers: &HeaderMap, reply: Values) -> Result<Response, Problem> {
     let accept = headers.get("accept").map(HeaderValue::to_str);
     let accept = accept.and_then(Result::ok);
     let form = preferred(accept).ok_or_else(|| {
@@ -136,7 +122,7 @@ async fn siblings_response(
             "accept: the key has several values, which need multipart/mixed or application/json",
         )
     })?;
-    let size: usize = reply.values.iter().map(|value| value.value.len()).sum();
+    let size: usize = reply.values.iter().map(|value| value.bytes.len()).sum();
     if size < ENCODED_IN_PLACE {
         return Ok(siblings::answer(form, reply));
     }
@@ -150,7 +136,7 @@ async fn siblings_response(
 /// The value replaces the values that the context covers, and is concurrent with all others.
 /// Without a context, it replaces nothing.
 pub(crate) async fn put_key(
-    State(shared): State<Arc<Shared>>,
+    backend: Backend,
     uri: Uri,
     options: Result<Query<WriteOptions>, QueryRejection>,
     headers: HeaderMap,
@@ -158,38 +144,18 @@ pub(crate) async fn put_key(
 ) -> Result<Response, Problem> {
     let received = Instant::now();
     let options = query(options)?;
-    let KeyPath {
-        keyspace,
-        key,
-        item,
-    } = KeyPath::of_object(&uri)?;
+    let path = KeyPath::of_object(&uri)?;
     let content_type = headers.get(CONTENT_TYPE).map(|value| {
         let text = value.to_str();
         text.map_err(|_| Problem::bad_request("content-type: not visible ASCII"))
     });
-    let if_version = condition::of_request(&headers)?;
-    let mut request = pb::PutRequest {
-        keyspace,
-        key,
-        content_type: content_type.transpose()?.map(str::to_owned),
-        context: context::of_request(&headers)?,
-        w: options.w,
-        mode: options.mode.into(),
-        timeout_ms: timeout_ms(options.timeout_ms)?,
-        return_values: false,
-        idempotency_key: idempotency_key(&headers)?,
-        if_version,
-        repeated: options.repeated,
-        value: value(body, shared.limits.value_bytes_max).await?,
-        ttl_ms: options.ttl_ms,
-        item,
-    };
+    let mut write = options.write(&headers)?;
+    write.content_type = content_type.transpose()?.map(str::to_owned);
+    write.value = Some(value(body, backend.limits().value_bytes_max).await?);
+    let mut request = options.request(path, write);
     // The time for the body counts towards the timeout.
-    request.timeout_ms = time_left(request.timeout_ms, received.elapsed())?;
-    let reply = match shared.store.put(request).await {
-        Ok(reply) => reply,
-        Err(failure) => return Ok(condition::failed(failure, if_version)),
-    };
+    request.charge(received.elapsed())?;
+    let reply: Values = backend.send(request).await?;
     Ok(condition::tagged(written(&reply.context), reply.version))
 }
 
@@ -197,7 +163,7 @@ pub(crate) async fn put_key(
 ///
 /// Deletes the values that the context covers; others stay.
 pub(crate) async fn delete_key(
-    State(shared): State<Arc<Shared>>,
+    backend: Backend,
     uri: Uri,
     options: Result<Query<WriteOptions>, QueryRejection>,
     headers: HeaderMap,
@@ -206,40 +172,39 @@ pub(crate) async fn delete_key(
     if options.ttl_ms.is_some() {
         return Err(Problem::bad_request("ttl_ms: a delete has none"));
     }
-    let KeyPath {
-        keyspace,
-        key,
-        item,
-    } = KeyPath::of_object(&uri)?;
-    let context = context::of_request(&headers)?;
-    let if_version = condition::of_request(&headers)?;
-    if context.is_empty() && if_version.is_none() {
+    let path = KeyPath::of_object(&uri)?;
+    let write = options.write(&headers)?;
+    if write.context.is_empty() && write.if_version.is_none() {
         let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read";
-        return Err(Problem::new(StatusCode::PRECONDITION_REQUIRED, detail));
+        return Err(Failure::new(ErrorKind::Invalid, Reason::ContextRequired, detail).into());
     }
-    let request = pb::DeleteRequest {
-        keyspace,
-        key,
-        context,
-        w: options.w,
-        mode: options.mode.into(),
-        timeout_ms: timeout_ms(options.timeout_ms)?,
-        idempotency_key: idempotency_key(&headers)?,
-        if_version,
-        repeated: options.repeated,
-        item,
-    };
-    let reply = match shared.store.delete(request).await {
-        Ok(reply) => reply,
-        Err(failure) => return Ok(condition::failed(failure, if_version)),
-    };
+    let reply: Values = backend.send(options.request(path, write)).await?;
     Ok(written(&reply.context))
 }
 
-fn one(value: pb::Value, context: &[u8]) -> Response {
+impl WriteOptions {
+    /// Returns the write without its value.
+    fn write(&self, headers: &HeaderMap) -> Result<Write, Problem> {
+        let mut write = Write::default();
+        write.if_version = condition::of_request(headers)?;
+        write.context = context::of_request(headers)?;
+        write.idempotency_key = idempotency_key(headers)?;
+        write.ttl = self.ttl_ms.map(Duration::from_millis);
+        write.repeated = self.repeated;
+        Ok(write)
+    }
+
+    fn request(&self, path: KeyPath, write: Write) -> Request {
+        let mut request = path.request(write, self.w, self.timeout_ms);
+        request.mode = self.mode.into();
+        request
+    }
+}
+
+fn one(value: Value, context: &[u8]) -> Response {
     let media_type = HeaderValue::from_str(content_type(&value)).ok();
     let expires_ms = value.expires_ms;
-    let mut response = Body::from(value.value).into_response();
+    let mut response = Body::from(value.bytes).into_response();
     let headers = response.headers_mut();
     if let Some(media_type) = media_type {
         headers.insert(CONTENT_TYPE, media_type);
@@ -262,7 +227,8 @@ fn written(context: &[u8]) -> Response {
 async fn value(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let too_large = || {
         let detail = format!("body: too large; the limit of a value is {bytes_max} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
+        let failure = Failure::beyond(Reason::Length, bytes_max as u64, detail);
+        Problem::of(StatusCode::PAYLOAD_TOO_LARGE, failure)
     };
     // Refuse before the client sends the body.
     if body.size_hint().lower() > bytes_max as u64 {
@@ -301,26 +267,15 @@ pub(crate) fn query<T>(options: Result<Query<T>, QueryRejection>) -> Result<T, P
     }
 }
 
-/// The same limits as those of a node: a gateway must not wait for a request that every node
-/// refuses.
-pub(crate) fn timeout_ms(asked: Option<u32>) -> Result<Option<u32>, Problem> {
-    match asked {
-        Some(ms) if !(1..=TIMEOUT_MS_MAX).contains(&ms) => Err(Problem::bad_request(format!(
-            "timeout_ms: {ms}, but must be 1 to {TIMEOUT_MS_MAX}"
-        ))),
-        asked => Ok(asked),
-    }
-}
-
-impl From<Mode> for i32 {
+impl From<Mode> for QuorumMode {
     fn from(mode: Mode) -> Self {
         match mode {
-            Mode::Sloppy => pb::QuorumMode::Sloppy.into(),
-            Mode::Strict => pb::QuorumMode::Strict.into(),
+            Mode::Sloppy => Self::Sloppy,
+            Mode::Strict => Self::Strict,
         }
     }
 }
-const TIMEOUT_MS_MAX: u32 = 60_000;
+
 /// A client must not occupy a connection for longer than any request may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// More bytes than this are encoded on a thread of their own: they take about a millisecond.

@@ -1,20 +1,18 @@
 //! Lists keys.
 
-use std::sync::Arc;
-
 use axum::Json;
+use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
 use axum::http::Uri;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
-use dynamokv_rpc::pb;
+use dynamokv_api::{Failure, Keys, ListKeys, Reason};
 use serde::{Deserialize, Serialize};
 
-use crate::api::Shared;
+use crate::backend::Backend;
 use crate::key::query;
-use crate::path::{self, keyspace};
+use crate::path::{self, KeyPath, keyspace};
 use crate::problem::Problem;
 
 #[derive(Debug, Deserialize)]
@@ -26,6 +24,10 @@ pub(crate) struct ListOptions {
     limit: Option<u32>,
     /// The `next` of the last page; omitted or empty for the first page.
     after: Option<String>,
+    /// Number of owners that must list each key, 1 to N; by default that of the nodes.
+    r: Option<u32>,
+    /// Longest wait in milliseconds; by default that of the nodes.
+    timeout_ms: Option<u32>,
 }
 
 /// A page of keys.
@@ -44,7 +46,7 @@ pub(crate) struct Page {
 /// All pages together have each key once, without deleted keys. Keys that are written or deleted
 /// during the listing may or may not be included.
 pub(crate) async fn list_keys(
-    State(shared): State<Arc<Shared>>,
+    backend: Backend,
     uri: Uri,
     options: Result<Query<ListOptions>, QueryRejection>,
 ) -> Result<Json<Page>, Problem> {
@@ -52,21 +54,25 @@ pub(crate) async fn list_keys(
     let limit = options.limit.unwrap_or(LIMIT_MAX);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let detail = format!("limit: {limit}, but must be 1 to {LIMIT_MAX}");
-        return Err(Problem::bad_request(detail));
+        return Err(Failure::beyond(Reason::Count, LIMIT_MAX.into(), detail).into());
     }
-    let request = pb::ListKeysRequest {
+    let path = KeyPath {
         keyspace: keyspace(&uri)?,
-        cursor: cursor(options.after.as_deref().unwrap_or_default())?,
-        limit: Some(limit),
-        prefix: match options.prefix {
+        key: match options.prefix {
             Some(_) => path::query_bytes(&uri, "prefix"),
             None => Bytes::new(),
         },
+        sort: None,
     };
-    let page = shared.store.list_keys(request).await?;
+    let mut list = ListKeys::default();
+    list.cursor = cursor(options.after.as_deref().unwrap_or_default())?;
+    list.limit = Some(limit);
+    let page: Keys = backend
+        .send(path.request(list, options.r, options.timeout_ms))
+        .await?;
     Ok(Json(Page {
         keys: page.keys.iter().map(|key| path::encoded(key)).collect(),
-        next: (!page.cursor.is_empty()).then(|| BASE64.encode(&page.cursor)),
+        next: page.cursor.map(|cursor| BASE64.encode(cursor)),
     }))
 }
 

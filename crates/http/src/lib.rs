@@ -4,6 +4,7 @@ mod accept;
 mod activity;
 mod admin;
 mod api;
+mod backend;
 mod codec;
 mod condition;
 mod context;
@@ -24,12 +25,11 @@ mod unread_body;
 mod unsupported;
 
 pub use admin::{AdminTarget, operators, probes};
-pub use api::{Limits, openapi, routes};
+pub use api::{Limits, key_routes, openapi};
 pub use context::CONTEXT_HEADER;
 pub use deprecated::*;
 pub use metrics::{Label, Metric, Page};
-pub use requests::Requests;
+pub use requests::{MethodRequests, Requests};
 pub use serve::Server;
 
 pub use axum::Router;
-pub use dynamokv_rpc::KeyValue;

@@ -1,8 +1,10 @@
 //! The keyspace and the key in a path.
 
+use std::time::Duration;
+
 use axum::http::Uri;
 use bytes::Bytes;
-use dynamokv_rpc::pb;
+use dynamokv_api::{Operation, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use crate::problem::Problem;
@@ -11,9 +13,8 @@ use crate::problem::Problem;
 #[derive(Debug, PartialEq)]
 pub(crate) struct KeyPath {
     pub(crate) keyspace: String,
-    /// Empty for an item.
     pub(crate) key: Bytes,
-    pub(crate) item: Option<pb::ItemKey>,
+    pub(crate) sort: Option<Bytes>,
 }
 
 impl KeyPath {
@@ -35,22 +36,27 @@ impl KeyPath {
         Ok(Self {
             keyspace: keyspace(uri)?,
             key,
-            item: None,
+            sort: None,
         })
     }
 
     /// As [`of`](Self::of), but with the query parameter `sort` it is an item of the key.
     pub(crate) fn of_object(uri: &Uri) -> Result<Self, Problem> {
-        let path = Self::of(uri)?;
-        let Some(sort) = query_value(uri, "sort") else {
-            return Ok(path);
-        };
-        let key = path.key;
-        Ok(Self {
-            key: Bytes::new(),
-            item: Some(pb::ItemKey { key, sort }),
-            ..path
-        })
+        let sort = query_value(uri, "sort");
+        Self::of(uri).map(|path| Self { sort, ..path })
+    }
+
+    /// Returns the request for an operation on this key.
+    pub(crate) fn request(
+        self,
+        operation: impl Into<Operation>,
+        quorum: Option<u32>,
+        timeout_ms: Option<u32>,
+    ) -> Request {
+        let mut request = Request::new(self.keyspace, self.key, operation);
+        (request.sort, request.quorum) = (self.sort, quorum);
+        request.timeout = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
+        request
     }
 }
 
@@ -124,7 +130,7 @@ mod tests {
             for encoded in [encoded.replace("%2F", "/"), encoded] {
                 let uri: Uri = format!("/v1/keyspaces/{keyspace}/keys/{encoded}?r=1").parse().unwrap();
                 let key = key.clone().into();
-                prop_assert_eq!(KeyPath::of(&uri), Ok(KeyPath { keyspace: keyspace.clone(), key, item: None }));
+                prop_assert_eq!(KeyPath::of(&uri), Ok(KeyPath { keyspace: keyspace.clone(), key, sort: None }));
             }
         }
 

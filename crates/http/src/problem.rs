@@ -3,8 +3,10 @@
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use dynamokv_rpc::pb;
+use dynamokv_api::{ErrorKind as Kind, Failure, Reason};
 use serde::Serialize;
+
+use crate::condition;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -17,6 +19,15 @@ pub(crate) struct Problem {
     detail: String,
     /// The effect of the request.
     outcome: Outcome,
+    /// The cause for programs; missing if it has no name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    /// The limit that was exceeded, in the unit of the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<u64>,
+    /// The version of the key, if a condition did not hold; 0 if it does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    present_version: Option<u64>,
 }
 
 /// The effect of a failed request.
@@ -37,6 +48,28 @@ impl Problem {
             title: status.canonical_reason().unwrap_or("Failure").to_owned(),
             detail: detail.into(),
             outcome: Outcome::NotApplied,
+            reason: None,
+            limit: None,
+            present_version: None,
+        }
+    }
+
+    /// Creates the problem of a failure.
+    pub(crate) fn of(status: StatusCode, failure: Failure) -> Self {
+        let outcome = match failure.kind {
+            Kind::Invalid
+            | Kind::Precondition
+            | Kind::NotApplied
+            | Kind::Overloaded
+            | Kind::Denied => Outcome::NotApplied,
+            _ => Outcome::Unknown,
+        };
+        Self {
+            outcome,
+            reason: (failure.reason != Reason::Other).then(|| failure.reason.name()),
+            limit: failure.limit,
+            present_version: failure.present_version,
+            ..Self::new(status, failure.message)
         }
     }
 
@@ -51,11 +84,11 @@ impl Problem {
     }
 }
 
-impl From<pb::Failure> for Problem {
-    fn from(failure: pb::Failure) -> Self {
-        use pb::ErrorKind as Kind;
-        let kind = failure.kind();
-        let status = match kind {
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        let status = match failure.kind {
+            _ if failure.reason == Reason::VersionDiffers => StatusCode::PRECONDITION_FAILED,
+            _ if failure.reason == Reason::ContextRequired => StatusCode::PRECONDITION_REQUIRED,
             Kind::Invalid => StatusCode::BAD_REQUEST,
             Kind::Precondition => StatusCode::CONFLICT,
             Kind::NotApplied => StatusCode::SERVICE_UNAVAILABLE,
@@ -64,18 +97,7 @@ impl From<pb::Failure> for Problem {
             Kind::Denied => StatusCode::FORBIDDEN,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let outcome = match kind {
-            Kind::Invalid
-            | Kind::Precondition
-            | Kind::NotApplied
-            | Kind::Overloaded
-            | Kind::Denied => Outcome::NotApplied,
-            _ => Outcome::Unknown,
-        };
-        Self {
-            outcome,
-            ..Self::new(status, failure.message)
-        }
+        Self::of(status, failure)
     }
 }
 
@@ -89,7 +111,7 @@ impl IntoResponse for Problem {
         let header = match status {
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => (RETRY_AFTER, "1"),
             StatusCode::UNSUPPORTED_MEDIA_TYPE => (ACCEPT_ENCODING, "identity"),
-            _ => return response,
+            _ => return condition::tagged(response, self.present_version),
         };
         let (name, value) = header;
         response
@@ -105,7 +127,6 @@ mod tests {
 
     #[test]
     fn error_kinds_have_their_status_and_outcome() {
-        use pb::ErrorKind as Kind;
         let table = [
             (Kind::Invalid, 400, Outcome::NotApplied),
             (Kind::Precondition, 409, Outcome::NotApplied),
@@ -117,11 +138,7 @@ mod tests {
             (Kind::Denied, 403, Outcome::NotApplied),
         ];
         for (kind, status, outcome) in table {
-            let failure = pb::Failure {
-                kind: kind.into(),
-                ..pb::Failure::default()
-            };
-            let problem = Problem::from(failure);
+            let problem = Problem::from(Failure::new(kind, Reason::Other, ""));
             assert_eq!(
                 (problem.status, problem.outcome),
                 (status, outcome),

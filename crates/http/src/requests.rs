@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use dynamokv_rpc::pb::ErrorKind;
+use dynamokv_api::{Method, Outcome};
+use dynamokv_proto::pb::ErrorKind;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
@@ -66,6 +67,34 @@ impl<const N: usize> Requests<N> {
             seconds,
             rows.map(|row| ([("operation", row.name)], &row.seconds)),
         )
+    }
+}
+
+/// [`Requests`] with a row for each [`Method`], as nodes and gateways count them.
+#[derive(Debug)]
+pub struct MethodRequests(Requests<{ Method::ALL.len() }>);
+
+impl Default for MethodRequests {
+    fn default() -> Self {
+        Self(Requests::new(std::array::from_fn(|at| {
+            Method::ALL[at].name()
+        })))
+    }
+}
+
+impl MethodRequests {
+    /// Records a request.
+    pub fn note(&self, method: Method, outcome: &Outcome, took: Duration) {
+        let failed = outcome.as_ref().err().map(|failure| failure.kind.into());
+        self.0.note(method as usize, failed, took);
+    }
+
+    /// As [`Requests::write`].
+    ///
+    /// # Errors
+    /// Fails if the format cannot express it.
+    pub fn write(&self, page: &mut Page<'_>, counts: &Metric, seconds: &Metric) -> fmt::Result {
+        self.0.write(page, counts, seconds)
     }
 }
 

@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use dynamokv_rpc::pb;
+use dynamokv_api::{Value, Values};
 use serde::Serialize;
 
 use crate::accept::Format;
@@ -43,7 +43,7 @@ pub(crate) struct Sibling {
 pub(crate) const EXPIRES_HEADER: &str = "dynamokv-expires-ms";
 
 /// Returns the response 300 with all values.
-pub(crate) fn answer(form: Format, reply: pb::GetResponse) -> Response {
+pub(crate) fn answer(form: Format, reply: Values) -> Response {
     let (context, more) = (reply.context.clone(), reply.more);
     let (content_type, body) = match form {
         Format::Json => ("application/json".to_owned(), json(reply)),
@@ -61,19 +61,19 @@ pub(crate) fn answer(form: Format, reply: pb::GetResponse) -> Response {
     response
 }
 
-impl From<pb::Value> for Sibling {
-    fn from(value: pb::Value) -> Self {
+impl From<Value> for Sibling {
+    fn from(value: Value) -> Self {
         Self {
-            value: BASE64.encode(&value.value),
+            value: BASE64.encode(&value.bytes),
             content_type: value.content_type,
-            time_ms: value.time_ms,
+            time_ms: value.time.millis(),
             clock: value.clock,
             expires_ms: value.expires_ms,
         }
     }
 }
 
-fn json(reply: pb::GetResponse) -> Vec<u8> {
+fn json(reply: Values) -> Vec<u8> {
     let siblings = Siblings {
         context: context::text(&reply.context),
         more: reply.more,
@@ -84,15 +84,15 @@ fn json(reply: pb::GetResponse) -> Vec<u8> {
 }
 
 /// Returns the content type, which includes the boundary, and the body.
-fn multipart(values: &[pb::Value]) -> (String, Vec<u8>) {
+fn multipart(values: &[Value]) -> (String, Vec<u8>) {
     let boundary = boundary(values);
     let mut body = Vec::new();
     for value in values {
         let content_type = content_type(value);
         let head = format!(
             "--{boundary}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\ndynamokv-time-ms: {}\r\ndynamokv-clock: {}\r\n",
-            value.value.len(),
-            value.time_ms,
+            value.bytes.len(),
+            value.time.millis(),
             value.clock,
         );
         body.extend_from_slice(head.as_bytes());
@@ -100,7 +100,7 @@ fn multipart(values: &[pb::Value]) -> (String, Vec<u8>) {
             body.extend_from_slice(format!("{EXPIRES_HEADER}: {expires_ms}\r\n").as_bytes());
         }
         body.extend_from_slice(b"\r\n");
-        body.extend_from_slice(&value.value);
+        body.extend_from_slice(&value.bytes);
         body.extend_from_slice(b"\r\n");
     }
     body.extend_from_slice(format!("--{boundary}--\r\n").as_bytes());
@@ -108,7 +108,7 @@ fn multipart(values: &[pb::Value]) -> (String, Vec<u8>) {
 }
 
 /// Returns the media type of a value, or the generic one if it is missing or not a valid header.
-pub(crate) fn content_type(value: &pb::Value) -> &str {
+pub(crate) fn content_type(value: &Value) -> &str {
     value
         .content_type
         .as_deref()
@@ -117,9 +117,9 @@ pub(crate) fn content_type(value: &pb::Value) -> &str {
 }
 
 /// Returns a boundary that does not occur in any value.
-fn boundary(values: &[pb::Value]) -> String {
+fn boundary(values: &[Value]) -> String {
     let occurs = |boundary: &str| {
-        let mut bodies = values.iter().map(|value| &value.value);
+        let mut bodies = values.iter().map(|value| &value.bytes);
         bodies.any(|body| {
             body.windows(boundary.len())
                 .any(|window| window == boundary.as_bytes())
@@ -142,6 +142,10 @@ mod tests {
 
     use super::*;
 
+    fn of_bytes(bytes: String) -> Value {
+        Value::new(bytes.into(), dynamokv_api::HybridTime(0), String::new())
+    }
+
     /// Splits a body by its boundary alone, as any reader would.
     fn parts(content_type: &str, body: &[u8]) -> Vec<Vec<u8>> {
         let boundary = content_type.split_once("boundary=").unwrap().1;
@@ -162,7 +166,7 @@ mod tests {
         /// Includes values that look like boundaries.
         #[test]
         fn multipart_preserves_the_values(values in prop::collection::vec("(-|sibling-[0-3]|--sibling-0\r\n|[ -~\r\n]){0,9}", 2..5)) {
-            let of = |value: &String| pb::Value { value: value.clone().into(), ..pb::Value::default() };
+            let of = |value: &String| of_bytes(value.clone());
             let (content_type, body) = multipart(&values.iter().map(of).collect::<Vec<_>>());
             let bodies: Vec<Vec<u8>> = values.iter().map(|value| value.clone().into_bytes()).collect();
             prop_assert_eq!(parts(&content_type, &body), bodies);
@@ -171,9 +175,10 @@ mod tests {
 
     #[test]
     fn invalid_media_types_are_replaced() {
-        let of = |text: &str| pb::Value {
-            content_type: Some(text.to_owned()),
-            ..pb::Value::default()
+        let of = |text: &str| {
+            let mut value = of_bytes(String::new());
+            value.content_type = Some(text.to_owned());
+            value
         };
         assert_eq!(content_type(&of("text/plain")), "text/plain");
         for text in ["", "a\r\nset-cookie: b"] {

@@ -1,9 +1,16 @@
-//! Former names, for programs that still use them.
+//! Former names and traits, for programs that still use them.
 #![allow(missing_docs)]
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Error, Node, Parts, StopSignal, Transport};
+use dynamokv_api::{Keys, NodeId, Values};
+use dynamokv_coordinator::{Error as RequestError, GetReply, GetRequest, PutReply, PutRequest};
+use dynamokv_rpc::objects::{Call, Listing, Reply};
+use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, Topology};
+use tokio::time::Instant;
+
+use crate::{Error, Node, Parts, Service, StopSignal, Transport};
 
 impl Node {
     #[deprecated(since = "0.1.0", note = "renamed to `wait_until_stable`")]
@@ -31,4 +38,71 @@ impl<T: Transport> Parts<T> {
 #[deprecated(since = "0.1.0", note = "use `StopSignal`, which misses no signal")]
 pub async fn asked_to_stop() -> Result<(), Error> {
     StopSignal::new()?.received().await
+}
+
+/// Passes the gate as a trusted caller, and returns the reply of the same name as the call.
+macro_rules! call {
+    ($service:ident, $name:ident($($argument:expr),*)) => {
+        match $service.counted(Call::$name($($argument),*)).await? {
+            Reply::$name(reply) => Ok(reply),
+            _ => unreachable!("a reply has the name of its call"),
+        }
+    };
+}
+
+#[allow(deprecated)]
+impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
+    async fn get(&self, request: GetRequest) -> Result<GetReply, RequestError> {
+        call!(self, Get(request))
+    }
+
+    async fn put(&self, request: PutRequest) -> Result<PutReply, RequestError> {
+        self.put_if(request, Condition::default()).await
+    }
+
+    async fn put_if(
+        &self,
+        request: PutRequest,
+        condition: Condition,
+    ) -> Result<PutReply, RequestError> {
+        call!(self, Put(request, condition))
+    }
+
+    async fn list_keys(&self, request: KeysRequest) -> Result<KeyPage, RequestError> {
+        let listing = Listing {
+            keyspace: request.keyspace,
+            prefix: Default::default(),
+            after: request.after,
+            limit: Some(request.limit.max(1)),
+            options: Default::default(),
+        };
+        call!(self, List(listing))
+    }
+
+    async fn range(&self, request: ItemsRequest) -> Result<ItemPage, RequestError> {
+        call!(self, Range(request))
+    }
+
+    fn topology(&self) -> Option<Arc<Topology>> {
+        self.current_topology()
+    }
+}
+
+impl<T: Transport> Service<T> {
+    async fn counted(&self, call: Call) -> Result<Reply, RequestError> {
+        let (method, began) = (call.method(), Instant::now());
+        let reply = self.gate.run(call).await;
+        // Of a response, the metrics count only the siblings of a read.
+        let outcome = match &reply {
+            Ok(Reply::Get(read)) => {
+                let mut values = Values::new(Default::default(), Vec::new(), NodeId(0));
+                values.siblings = read.state.len().try_into().unwrap_or(u32::MAX);
+                Ok(values.into())
+            }
+            Ok(_) => Ok(Keys::new(Vec::new(), None).into()),
+            Err(error) => Err(error.into()),
+        };
+        self.gate.requests.note(method, &outcome, began.elapsed());
+        reply
+    }
 }

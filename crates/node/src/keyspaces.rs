@@ -1,13 +1,12 @@
-//! Applies the settings of keyspaces to the requests of clients.
+//! The settings of keyspaces.
 
 use std::collections::BTreeMap;
-use std::num::{NonZeroU32, NonZeroU64};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use dynamokv_coordinator::{Error, GetRequest, Options, PutRequest, QuorumMode};
+use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{Error as StorageError, Keyspace, State, keep_last_write};
 
@@ -59,22 +58,14 @@ pub(crate) fn check(settings: &KeyspaceSettings, keyspace: &Keyspace) -> Result<
     dropped.map_or(Ok(()), |dropped| Err(dropped.into()))
 }
 
-/// Completes a write by the settings of its keyspace.
+/// Gives a value the ttl of its keyspace, unless it has its own.
 ///
 /// # Errors
-/// As for [`check`] and [`check_ttl`], or [`StorageError::ValueLength`] if the value is too large for
-/// the keyspace.
-pub(crate) fn complete_write(
+/// As for [`check_ttl`].
+pub(crate) fn complete_ttl(
     settings: &KeyspaceSettings,
     request: &mut PutRequest,
 ) -> Result<(), Error> {
-    check(settings, request.key.keyspace())?;
-    let bytes = request.value.as_ref().map_or(0, Bytes::len);
-    let limit = settings.value_bytes_max.map(|limit| limit as usize);
-    if let Some(limit) = limit.filter(|limit| bytes > *limit) {
-        return Err(StorageError::ValueLength { bytes, limit }.into());
-    }
-    complete(&mut request.options, settings.write_quorum, settings.strict);
     if request.value.is_some() {
         let ttl_s = settings.ttl_s.or(settings.ttl_max_s.map(NonZeroU64::get));
         request.options.ttl = request.options.ttl.or(ttl_s.map(Duration::from_secs));
@@ -97,38 +88,11 @@ pub(crate) fn check_ttl(settings: &KeyspaceSettings, request: &PutRequest) -> Re
     Err(Error::TtlTooLong { limit_s })
 }
 
-/// Completes a read by the settings of its keyspace.
-///
-/// # Errors
-/// [`StorageError::KeyspaceDropped`]
-pub(crate) fn complete_read(
-    settings: &KeyspaceSettings,
-    request: &mut GetRequest,
-) -> Result<(), Error> {
-    check(settings, request.key.keyspace())?;
-    request.options = read_options(settings, request.options);
-    Ok(())
-}
-
-/// Completes the options of a read by the settings of its keyspace.
-pub(crate) fn read_options(settings: &KeyspaceSettings, mut options: Options) -> Options {
-    complete(&mut options, settings.read_quorum, settings.strict);
-    options
-}
-
 /// Returns the state as readers of the keyspace get it.
 pub(crate) fn resolve(settings: &KeyspaceSettings, state: State) -> State {
     if settings.last_writer {
         keep_last_write(state)
     } else {
         state
-    }
-}
-
-fn complete(options: &mut Options, quorum: Option<NonZeroU32>, strict: bool) {
-    let quorum = quorum.map(|quorum| quorum.get() as usize);
-    options.quorum = options.quorum.or(quorum);
-    if strict {
-        options.mode = QuorumMode::Strict;
     }
 }

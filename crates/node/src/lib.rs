@@ -36,7 +36,8 @@ mod data_path; // the parts that reads and writes pass through
 mod rebalance; // streams gained partitions in, cleans up lost ones
 mod recovery; // stale data directories, lost writes, restored and removed nodes
 
-mod membership; // executes membership changes, creates and drops keyspaces
+mod membership;
+mod request; // the gate that every request of a client passes // executes membership changes, creates and drops keyspaces
 
 mod health; // finds problems, and tells whether the node is ready
 
@@ -49,6 +50,7 @@ mod node; // assembles, starts and stops a node; lists its background tasks
 mod deprecated; // former names of public items
 
 pub use dynamokv_antientropy as antientropy;
+pub use dynamokv_api as api;
 pub use dynamokv_coordinator as coordinator;
 pub use dynamokv_gossip as gossip;
 pub use dynamokv_handoff as handoff;

@@ -1,6 +1,7 @@
 //! Deliberate bugs that the simulator finds too rarely. Each breaks a promise that holds without
 //! it. The nodes run in virtual time.
-#![allow(clippy::unwrap_used)]
+// `KvService` takes and returns the states that these tests look at.
+#![allow(deprecated, clippy::unwrap_used)]
 
 #[path = "virtual_time/network.rs"]
 mod network;

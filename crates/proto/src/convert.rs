@@ -48,6 +48,14 @@ impl TryFrom<pb::Answer> for Answer {
     }
 }
 
+/// Leaves out answers that only a later release can read.
+pub(crate) fn known_answers(answers: Vec<pb::Answer>) -> Vec<Answer> {
+    let answers = answers.into_iter();
+    answers
+        .filter_map(|answer| answer.try_into().ok())
+        .collect()
+}
+
 fn node_from(field: &'static str, text: &str) -> Result<NodeId> {
     text.parse().map_err(|error| Error::field(field, error))
 }

@@ -111,7 +111,7 @@ pub struct PutRequest {
     #[prost(message, optional, tag = "12")]
     pub item: ::core::option::Option<ItemKey>,
     /// Applies the write only if the key has this version; 0 means that it must not exist. Otherwise
-    /// the error is FAILED_PRECONDITION, and its message has `present_version=` and the number. Needs a
+    /// the error is FAILED_PRECONDITION, and its `Failure` has the `present_version`. Needs a
     /// linearizable keyspace.
     #[prost(uint64, optional, tag = "13")]
     pub if_version: ::core::option::Option<u64>,
@@ -352,6 +352,13 @@ pub struct ListKeysRequest {
     /// Only keys that start with these bytes. Keys are not sorted, so the nodes scan all of them.
     #[prost(bytes = "bytes", tag = "4")]
     pub prefix: ::prost::bytes::Bytes,
+    /// Number of owners that must list each key, 1 to N; by default that of the keyspace or the node.
+    #[prost(uint32, optional, tag = "5")]
+    pub r: ::core::option::Option<u32>,
+    /// Longest wait for each page in milliseconds; by default that of the node. More than 60,000 is
+    /// shortened to that.
+    #[prost(uint32, optional, tag = "6")]
+    pub timeout_ms: ::core::option::Option<u32>,
 }
 /// A page of keys; may be empty.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -388,6 +395,7 @@ pub struct RangeRequest {
     #[prost(uint32, optional, tag = "7")]
     pub r: ::core::option::Option<u32>,
     /// Longest wait in milliseconds; by default the deadline of the call, or else that of the node.
+    /// More than 60,000 is shortened to that.
     #[prost(uint32, optional, tag = "8")]
     pub timeout_ms: ::core::option::Option<u32>,
 }
@@ -494,6 +502,16 @@ pub struct Failure {
     /// The answers of the replicas, if they are the reason; long lists and reasons are shortened.
     #[prost(message, repeated, tag = "3")]
     pub answers: ::prost::alloc::vec::Vec<Answer>,
+    /// The cause for programs, such as `version_differs`; `docs/api.md` lists the names. Empty or
+    /// `other` if it has no name.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    /// The limit that was exceeded, in the unit of the reason.
+    #[prost(uint64, optional, tag = "5")]
+    pub limit: ::core::option::Option<u64>,
+    /// With the reason `version_differs`: the version of the key, or 0 if it does not exist.
+    #[prost(uint64, optional, tag = "6")]
+    pub present_version: ::core::option::Option<u64>,
 }
 /// Which answers count towards R and W.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -1,23 +1,51 @@
 //! Converts errors to gRPC statuses, and back.
 
-use dynamokv_quorum::{Error, ErrorKind};
+use dynamokv_api::{Failure, Reason};
+use dynamokv_quorum::{Error, ErrorKind, present_version};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
+use crate::convert::known_answers;
 use crate::pb;
 
 /// Returns the message for clients that describes an error.
 pub fn failure_of(error: &Error) -> pb::Failure {
-    let answers = error.answers().iter().take(ANSWERS_MAX).map(|answer| {
-        let mut answer = pb::Answer::from(answer);
-        shorten(&mut answer.reason, REASON_BYTES_MAX);
-        answer
-    });
-    pb::Failure {
-        kind: pb::ErrorKind::from(error.kind()).into(),
-        message: error.to_string(),
-        answers: answers.collect(),
+    Failure::from(error).into()
+}
+
+impl From<Failure> for pb::Failure {
+    fn from(failure: Failure) -> Self {
+        let answers = failure.answers.iter().take(ANSWERS_MAX).map(|answer| {
+            let mut answer = pb::Answer::from(answer);
+            shorten(&mut answer.reason, REASON_BYTES_MAX);
+            answer
+        });
+        Self {
+            kind: pb::ErrorKind::from(failure.kind).into(),
+            answers: answers.collect(),
+            message: failure.message,
+            reason: failure.reason.name().to_owned(),
+            limit: failure.limit,
+            present_version: failure.present_version,
+        }
+    }
+}
+
+impl From<pb::Failure> for Failure {
+    fn from(sent: pb::Failure) -> Self {
+        let (kind, reason) = (sent.kind().into(), Reason::named(&sent.reason));
+        let mut failure = Self::new(kind, reason, sent.message);
+        (failure.limit, failure.present_version) = (sent.limit, sent.present_version);
+        failure.answers = known_answers(sent.answers);
+        // Earlier releases have the version only in the message.
+        if kind == ErrorKind::Precondition
+            && sent.reason.is_empty()
+            && let Some(version) = present_version(&failure.message)
+        {
+            (failure.reason, failure.present_version) = (Reason::VersionDiffers, Some(version));
+        }
+        failure
     }
 }
 
@@ -108,12 +136,31 @@ mod tests {
                 kind: pb::ErrorKind::from(kind).into(),
                 message: "words".to_owned(),
                 answers: vec![pb::Answer::default()],
+                ..pb::Failure::default()
             };
             let status = status_of(failure.clone());
             assert_eq!(status.code(), code, "{kind:?}");
             assert_eq!(failure_in(&status), Some(failure));
         }
         assert_eq!(failure_in(&Status::unavailable("no connection")), None);
+    }
+
+    #[test]
+    fn the_present_version_arrives_also_from_a_node_without_its_field() {
+        let failure = Failure::from(Error::VersionDiffers { present: 7 });
+        assert_eq!(failure.present_version, Some(7));
+        let sent = pb::Failure::from(failure.clone());
+        let wordless = pb::Failure {
+            message: String::new(),
+            ..sent.clone()
+        };
+        assert_eq!(Failure::from(wordless).present_version, Some(7));
+        let older = pb::Failure {
+            reason: String::new(),
+            present_version: None,
+            ..sent
+        };
+        assert_eq!(Failure::from(older), failure);
     }
 
     #[test]

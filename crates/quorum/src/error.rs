@@ -129,6 +129,20 @@ pub enum Error {
         /// Its message.
         message: String,
     },
+    /// As [`Relayed`](Self::Relayed), from a replica that names the cause for programs.
+    #[error("{message} (reported by {node})")]
+    Reported {
+        /// The node that coordinated.
+        node: NodeId,
+        /// What the error means for the caller.
+        kind: ErrorKind,
+        /// Its message.
+        message: String,
+        /// The name of the cause.
+        reason: Box<str>,
+        /// The limit that was exceeded.
+        limit: Option<u64>,
+    },
     /// The key has another version than the condition names. Nothing was done; read it again.
     #[error("not applied: the key {} ({PRESENT}{present})", if *.present == 0 { "does not exist" } else { "exists with another version" })]
     VersionDiffers {
@@ -252,7 +266,7 @@ impl Error {
             Self::Overloaded { .. } | Self::RateLimited { .. } => ErrorKind::Overloaded,
             #[cfg(feature = "storage")]
             Self::Storage(error) => storage_kind(error),
-            Self::Relayed { kind, .. } => *kind,
+            Self::Relayed { kind, .. } | Self::Reported { kind, .. } => *kind,
         }
     }
 

@@ -64,7 +64,7 @@ mod tests {
             ) => Retry::Safe,
             Error::Unknown { .. } | Error::Interrupted => Retry::IfIdempotent,
             Error::Storage(error) => meaning_of_storage(error),
-            Error::Relayed { kind, .. } => kind.retry(),
+            Error::Relayed { kind, .. } | Error::Reported { kind, .. } => kind.retry(),
         }
     }
 

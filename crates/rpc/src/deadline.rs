@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::Error;
 use tonic::Request;
 use tonic::codegen::http::HeaderMap;
-
-use crate::pb;
 
 /// Returns the timeout of a call. The format is gRPC's: at most eight digits and a unit. Returns
 /// `None` for any other text.
@@ -40,31 +37,6 @@ pub(crate) fn less_response_time(timeout: Duration) -> Duration {
     timeout - (timeout / 10).min(RESPONSE_TIME_MAX)
 }
 
-/// Returns the shorter of two timeouts in milliseconds: that of the request and that of its call. A
-/// timeout of 0 stays, and is refused later.
-pub(crate) fn shorter_ms(asked_ms: Option<u32>, carried: Option<Duration>) -> Option<u32> {
-    let carried_ms = carried.map(|carried| u32::try_from(carried.as_millis()).unwrap_or(u32::MAX));
-    match (asked_ms, carried_ms) {
-        (Some(asked), Some(carried)) => Some(asked.min(carried)),
-        (asked, carried) => asked.or(carried),
-    }
-}
-
-/// Returns what is left of the timeout of an operation that was queued for `waited`.
-///
-/// # Errors
-/// `NotApplied` if the timeout has passed: the caller has stopped waiting, so the operation must
-/// not start.
-pub fn time_left(timeout_ms: Option<u32>, waited: Duration) -> Result<Option<u32>, pb::Failure> {
-    let waited_ms = u32::try_from(waited.as_millis()).unwrap_or(u32::MAX);
-    match timeout_ms {
-        Some(timeout_ms) if waited_ms > 0 && waited_ms >= timeout_ms => {
-            Err(dynamokv_proto::failure_of(&Error::TooLate))
-        }
-        timeout_ms => Ok(timeout_ms.map(|timeout_ms| timeout_ms - waited_ms)),
-    }
-}
-
 const RESPONSE_TIME_MAX: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
@@ -81,29 +53,6 @@ mod tests {
             let mut request = Request::new(());
             request.set_timeout(time);
             assert_eq!(of_call(request.metadata().as_ref()), Some(time));
-        }
-    }
-
-    #[test]
-    fn the_shorter_timeout_counts() {
-        let second = Some(Duration::from_secs(1));
-        assert_eq!(shorter_ms(None, None), None);
-        assert_eq!(shorter_ms(Some(5), second), Some(5));
-        assert_eq!(shorter_ms(Some(5_000), second), Some(1_000));
-        assert_eq!(shorter_ms(None, Some(Duration::MAX)), Some(u32::MAX));
-    }
-
-    #[test]
-    fn an_operation_does_not_start_after_its_timeout() {
-        let left = |timeout_ms, waited_ms| {
-            let left = time_left(timeout_ms, Duration::from_millis(waited_ms));
-            left.map_err(|failure| failure.kind())
-        };
-        assert_eq!(left(Some(0), 0), Ok(Some(0)), "0 is refused later");
-        assert_eq!(left(Some(1_000), 999), Ok(Some(1)));
-        for waited_ms in [1_000, 1 << 40] {
-            assert_eq!(left(Some(1_000), waited_ms), Err(pb::ErrorKind::NotApplied));
-            assert_eq!(left(None, waited_ms), Ok(None), "no timeout");
         }
     }
 

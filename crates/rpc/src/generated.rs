@@ -407,6 +407,12 @@ pub struct ForwardedError {
     /// The node that reported the error, if it is not the one that answers.
     #[prost(fixed64, optional, tag = "3")]
     pub node: ::core::option::Option<u64>,
+    /// The cause, as in `Failure`; empty if the node does not name it.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    /// The limit that was exceeded, as in `Failure`.
+    #[prost(uint64, optional, tag = "5")]
+    pub limit: ::core::option::Option<u64>,
 }
 /// Hints for the owner of the objects.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -8,8 +8,9 @@ mod deadline;
 mod deprecated;
 mod envelope;
 mod items;
-mod key_value;
 mod keys;
+#[doc(hidden)]
+pub mod objects;
 pub mod pb;
 mod peers;
 mod server;
@@ -21,20 +22,19 @@ pub use clock::machine_clock;
 pub use condition::{Condition, version_dot};
 pub use connection::{Connector, channel_over};
 pub use convert::{decode_facts, encode_facts};
-pub use deadline::time_left;
 pub use deprecated::*;
 pub use envelope::{Envelope, WrongNode};
 pub use items::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 pub use keys::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
 pub use peers::{AddressBook, Peers, PeersConfig};
-pub use server::{Health, KvHandler, Load, RunningServer, ServerBuilder, ServerConfig};
-pub use service::{AdminError, AdminService, KvService, PeerService};
+pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerConfig};
+pub use service::{AdminError, AdminService, PeerService};
 pub use visible::{local_copy, values};
 
 pub use dynamokv_coordinator::{PauseDetector, RequestId, present_version};
 pub use dynamokv_proto::{
-    AddressError, Error, KeyValue, Proxy, REQUEST_ID_HEADER, RequestIds, Result, Topology,
-    attach_request_id, endpoint, failure_in, host_port, request_id, status_of, topology_version,
+    AddressError, Error, REQUEST_ID_HEADER, RequestIds, Result, Topology, attach_request_id,
+    endpoint, failure_in, host_port, request_id, status_of, topology_version,
 };
 pub use dynamokv_serve::{
     Connection, ConnectionSlot, ConnectionSlots, FreshStream, Freshness, Listener, Usage,

@@ -2,63 +2,17 @@
 //! operators.
 
 use std::future::{Future, ready};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{
-    Error, Fence, Forwarded, GetReply, GetRequest, PutReply, PutRequest, ReplicaAnswer,
-    ReplicaError, ReplicaRead, ReplicaWrite,
+    Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
 };
 use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 
-use crate::{
-    Condition, Envelope, ItemPage, ItemScan, ItemStates, ItemsRequest, KeyPage, KeyScan, KeyStates,
-    KeysRequest, Topology, WrongNode, pb,
-};
-
-/// Reads and writes for clients.
-pub trait KvService: Send + Sync + 'static {
-    /// Reads a key.
-    fn get(&self, request: GetRequest) -> impl Future<Output = Result<GetReply, Error>> + Send;
-
-    /// Writes or deletes a key.
-    fn put(&self, request: PutRequest) -> impl Future<Output = Result<PutReply, Error>> + Send;
-
-    /// Writes or deletes a key if the condition holds. By default no keyspace is linearizable.
-    fn put_if(
-        &self,
-        request: PutRequest,
-        condition: Condition,
-    ) -> impl Future<Output = Result<PutReply, Error>> + Send {
-        async move {
-            match condition.if_version {
-                Some(_) => Err(Error::NotLinearizable),
-                None => self.put(request).await,
-            }
-        }
-    }
-
-    /// Returns a page of the keys of a keyspace, without deleted ones.
-    fn list_keys(
-        &self,
-        request: KeysRequest,
-    ) -> impl Future<Output = Result<KeyPage, Error>> + Send;
-
-    /// Returns a page of the items of a partition key, without deleted ones.
-    fn range(
-        &self,
-        _request: ItemsRequest,
-    ) -> impl Future<Output = Result<ItemPage, Error>> + Send {
-        ready(Err(Error::ItemsOff))
-    }
-
-    /// Returns the current topology; `None` while this node is not a member. Called for every
-    /// request, so it must be cheap.
-    fn topology(&self) -> Option<Arc<Topology>>;
-}
+use crate::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, WrongNode, pb};
 
 /// Requests of other nodes. The node that asks gets a returned error unchanged.
 pub trait PeerService: Send + Sync + 'static {

@@ -1,5 +1,6 @@
 //! Statuses of errors that only nodes have.
 
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_proto::{failure_of, status_of};
 use tonic::{Code, Status};
 
@@ -7,20 +8,12 @@ use crate::{AdminError, Error, pb};
 
 /// Returns the failure for an invalid request.
 pub(crate) fn invalid(error: impl ToString) -> pb::Failure {
-    pb::Failure {
-        kind: pb::ErrorKind::Invalid.into(),
-        message: error.to_string(),
-        answers: Vec::new(),
-    }
+    Failure::malformed(error.to_string()).into()
 }
 
 /// Returns the failure of a caller that lacks an identity or a role.
 pub(crate) fn denied(reason: impl Into<String>) -> pb::Failure {
-    pb::Failure {
-        kind: pb::ErrorKind::Denied.into(),
-        message: reason.into(),
-        answers: Vec::new(),
-    }
+    Failure::new(ErrorKind::Denied, Reason::Denied, reason).into()
 }
 
 /// Returns the status with another code.

@@ -13,19 +13,20 @@ use crate::pb;
 /// Returns the values that a reader gets: no tombstones beside live values, and equal values once,
 /// with the newest clock. O(values * log values).
 pub fn values(state: &State) -> Vec<pb::Value> {
+    shown_values(state).into_iter().map(Into::into).collect()
+}
+
+pub(crate) fn shown_values(state: &State) -> Vec<dynamokv_api::Value> {
     // `visible_values` keeps the order of the dots, so one pass finds the dot of each value.
     let mut dotted = state.values();
     let show = |value: &Value| {
         let (dot, value) =
             dotted.find(|(_, candidate)| std::ptr::eq::<Value>(*candidate, value))?;
-        Some(pb::Value {
-            value: value.body.clone().unwrap_or_default(),
-            content_type: value.content_type.as_ref().map(ToString::to_string),
-            time_ms: value.time.millis(),
-            clock: text_of(dot),
-            hybrid_time: value.time.0,
-            expires_ms: value.expires_ms,
-        })
+        let bytes = value.body.clone().unwrap_or_default();
+        let mut shown = dynamokv_api::Value::new(bytes, value.time, text_of(dot));
+        shown.content_type = value.content_type.as_deref().map(str::to_owned);
+        shown.expires_ms = value.expires_ms;
+        Some(shown)
     };
     visible_values(state).into_iter().filter_map(show).collect()
 }

@@ -3,10 +3,12 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use crate::{Caller, Identity, Role};
+use dynamokv_api::{ErrorKind, Failure, Reason, Request, RequestId};
 
-/// The caller of a request. It belongs to the task that serves the request: [`scope`](Self::scope)
-/// sets it for a future, [`current`](Self::current) reads it.
+use crate::{Caller, Identity, Role, audit};
+
+/// The caller of a request, as [`Guard::check`](crate::Guard::check) has identified it. A front end
+/// passes it to [`Store::call`](dynamokv_api::Store::call).
 ///
 /// Without an identity, everything is allowed: either no identities are required, or another node
 /// checks the token.
@@ -16,13 +18,50 @@ pub struct Access {
     pub(crate) identity: Option<Arc<Identity>>,
     /// The token, where a gateway forwards it.
     pub(crate) token: Option<Arc<str>>,
+    /// The header that names the caller, where a client sends its request.
+    pub(crate) credential: Option<(&'static str, String)>,
 }
 
 tokio::task_local! {
     static CURRENT: Access;
 }
 
+impl dynamokv_api::Caller for Access {
+    fn authorize(&self, request: &Request) -> Result<(), Failure> {
+        let Some(identity) = self.identity() else {
+            return Ok(());
+        };
+        let is_write = request.method().is_write();
+        let role = if is_write { Role::Write } else { Role::Read };
+        check(identity, role, request.keyspace(), &request.key).map_err(|reason| {
+            let id = RequestId::current();
+            let id = id.as_ref().map(RequestId::as_str);
+            audit(
+                &self.caller,
+                Some(identity.name()),
+                id,
+                role.name(),
+                &reason,
+            );
+            Failure::new(ErrorKind::Denied, Reason::Denied, reason)
+        })
+    }
+
+    fn credential(&self) -> Option<(&'static str, String)> {
+        self.headers().next()
+    }
+}
+
 impl Access {
+    /// Returns the access within whose [`scope`](Self::scope) a client names a caller by its
+    /// [credential](dynamokv_api::Caller::credential).
+    pub fn forwarding(credential: (&'static str, String)) -> Self {
+        Self {
+            credential: Some(credential),
+            ..Self::default()
+        }
+    }
+
     /// The caller of the request that the current task serves.
     pub fn current() -> Self {
         CURRENT.try_with(Clone::clone).unwrap_or_default()
@@ -31,7 +70,9 @@ impl Access {
     /// Returns whether the current task serves a caller that has an identity or a token, which a
     /// gateway passes on.
     pub fn is_forwarded() -> bool {
-        let has_any = |access: &Self| access.identity.is_some() || access.token.is_some();
+        let has_any = |access: &Self| {
+            access.identity.is_some() || access.token.is_some() || access.credential.is_some()
+        };
         CURRENT.try_with(has_any).unwrap_or_default()
     }
 
@@ -59,16 +100,10 @@ impl Access {
     ///
     /// # Errors
     /// Says which role it lacks.
+    #[deprecated(note = "allows everything outside a scope; use `dynamokv_api::Caller::authorize`")]
     pub fn check_key(role: Role, keyspace: &str, key: &[u8]) -> Result<(), String> {
-        let check = |access: &Self| match access.identity() {
-            Some(identity) if !identity.has_for_key(role, keyspace, key) => Err(format!(
-                "{} does not have the role `{}` for this key of keyspace {keyspace:?}",
-                identity.name(),
-                role.name()
-            )),
-            _ => Ok(()),
-        };
-        CURRENT.try_with(check).unwrap_or(Ok(()))
+        let identity = Self::current().identity;
+        identity.map_or(Ok(()), |identity| check(&identity, role, keyspace, key))
     }
 
     /// Returns the headers by which a gateway names this caller to a node.
@@ -78,8 +113,18 @@ impl Access {
             .identity
             .as_ref()
             .map(|identity| (CALLER_HEADER, identity.to_string()));
-        token.or(identity).into_iter()
+        self.credential.clone().or(token).or(identity).into_iter()
     }
+}
+
+fn check(identity: &Identity, role: Role, keyspace: &str, key: &[u8]) -> Result<(), String> {
+    if identity.has_for_key(role, keyspace, key) {
+        return Ok(());
+    }
+    let (name, role) = (identity.name(), role.name());
+    Err(format!(
+        "{name} does not have the role `{role}` for this key of keyspace {keyspace:?}"
+    ))
 }
 
 /// Returns the header that contains a token.

@@ -16,7 +16,7 @@ use crate::{
 pub enum Need {
     /// Nothing, as the probes of a load balancer.
     Nothing,
-    /// Any identity. Keys are checked later, by [`Access::check_key`].
+    /// Any identity. Keys are checked later, by the store that is given the [`Access`].
     Identity,
     /// An identity with a role, for all keys.
     Role(Role),
@@ -177,7 +177,7 @@ impl Guard {
         Ok(Access {
             caller: caller.clone(),
             identity,
-            token: None,
+            ..Access::default()
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Admits at most `max` at once, and counts those it refused. Clones are counted together.
@@ -86,4 +87,13 @@ pub enum Error {
         /// What the limit counts.
         counted: &'static str,
     },
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let mut failure = Self::new(ErrorKind::Overloaded, Reason::Overloaded, error.to_string());
+        let Error::Overloaded { max, .. } = error;
+        failure.limit = Some(max as u64);
+        failure
+    }
 }

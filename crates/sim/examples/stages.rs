@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv::api::Trusted;
 use dynamokv::gossip::Stage;
 use dynamokv::ring::NodeId;
+use dynamokv::rpc::AdminService;
 use dynamokv::rpc::pb::kv_server::Kv as _;
 use dynamokv::rpc::pb::{LeaveRequest, PutRequest, SetPlaceRequest};
-use dynamokv::rpc::{AdminService, KvHandler, ServerConfig};
 use dynamokv_sim::{Plan, World};
 use tokio::time::{sleep, timeout};
 use tonic::Request;
@@ -100,7 +101,8 @@ fn parts(world: &World, place: usize) -> Arc<dynamokv::Parts<dynamokv_sim::Wires
 }
 
 async fn fill(world: &World) {
-    let kv = KvHandler::new(parts(world, 0).service(), &ServerConfig::default());
+    let kv = parts(world, 0).service().front_end();
+    let kv = kv.local_caller(std::sync::Arc::new(Trusted));
     for number in 0..OBJECTS {
         let request = PutRequest {
             key: Bytes::from(format!("k{number}")),

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::Parts;
+use dynamokv::api::Trusted;
+use dynamokv::rpc::KvFrontEnd;
 use dynamokv::rpc::pb::kv_server::Kv as _;
 use dynamokv::rpc::pb::{
     DeleteRequest, DeleteResponse, GetRequest, GetResponse, ItemKey, PutRequest, PutResponse,
 };
-use dynamokv::rpc::{KvHandler, ServerConfig};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
@@ -35,7 +36,7 @@ impl Phone {
         &self,
         place: usize,
         (what, bytes): (String, usize),
-        call: impl Fn(KvHandler<dynamokv::Service<Wires>>) -> F + Send + Sync + 'static,
+        call: impl Fn(KvFrontEnd) -> F + Send + Sync + 'static,
     ) -> Result<R, Unanswered>
     where
         R: Message + 'static,
@@ -44,7 +45,7 @@ impl Phone {
         let address = self.world.host(place, |host| host.address().to_owned());
         let from = Place::Client(self.client);
         let serve = move |parts: Arc<Parts<Wires>>| {
-            call(KvHandler::new(parts.service(), &ServerConfig::default()))
+            call(parts.service().front_end().local_caller(Arc::new(Trusted)))
         };
         let request = courier::Request {
             what,

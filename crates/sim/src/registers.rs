@@ -10,7 +10,7 @@ use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::rpc::pb::{
     ChangeSettingsRequest, DeleteRequest, GetRequest, PutRequest, SettingChange,
 };
-use dynamokv::rpc::{AdminService, present_version};
+use dynamokv::rpc::{AdminService, failure_in};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tonic::Code;
@@ -184,7 +184,8 @@ impl Registers {
                     Outcome::Unknown
                 }
                 Err(Unanswered::Status(status)) => {
-                    present_version(status.message()).map_or(Outcome::NotApplied, Outcome::Refused)
+                    let present = failure_in(&status).and_then(|failure| failure.present_version);
+                    present.map_or(Outcome::NotApplied, Outcome::Refused)
                 }
             };
             if outcome != Outcome::Unknown || dice.chance(500) {

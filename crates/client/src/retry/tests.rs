@@ -97,7 +97,7 @@ proptest! {
                             in_flight.remove(0);
                             now = now.max(at);
                             failed.push(cause);
-                            operation.failed(node, Failed::new(cause, "no"), now, &mut retries);
+                            operation.failed(node, AttemptError::new(cause, "no"), now, &mut retries);
                         }
                         _ => now = until,
                     }
@@ -167,8 +167,12 @@ impl Driven {
     }
 
     fn fail(&mut self, node: NodeId, cause: Cause) {
-        self.operation
-            .failed(node, Failed::new(cause, "no"), self.now, &mut self.retries);
+        self.operation.failed(
+            node,
+            AttemptError::new(cause, "no"),
+            self.now,
+            &mut self.retries,
+        );
     }
 }
 
@@ -275,8 +279,8 @@ fn the_error_has_the_answer_of_a_node_although_a_later_one_was_not_reached() {
     let timeout = Duration::from_secs(4);
     let mut operation = RetryState::new((Kind::Read, 0), &config, now, timeout, None, 1);
     let mut retries = Budget::new(0.0, 5);
-    let said = Failed::new(Cause::Said(ErrorKind::NotApplied), "no majority");
-    for (node, failed) in [(1, said), (2, Failed::new(Cause::NotSent, "refused"))] {
+    let said = AttemptError::new(Cause::Said(ErrorKind::NotApplied), "no majority");
+    for (node, failed) in [(1, said), (2, AttemptError::new(Cause::NotSent, "refused"))] {
         operation.sent(NodeId(node));
         operation.failed(NodeId(node), failed, now, &mut retries);
     }

@@ -38,16 +38,20 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         view.copies_kept().map(of_ring).collect()
     }
 
+    /// Checks R, as a read does before it begins.
+    ///
     /// # Errors
     /// [`Error::Quorum`] if the ring keeps fewer copies than R, or none is asked for.
-    pub(super) fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
+    pub fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
         let limit = view.read_ring().replicas_wanted();
         check("r", self.read_quorum(view, options), limit)
     }
 
+    /// Checks W, as a write does before it begins.
+    ///
     /// # Errors
     /// As [`check_read_quorum`](Self::check_read_quorum), for W.
-    pub(super) fn check_write_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
+    pub fn check_write_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
         let limit = view.copies_kept().max().unwrap_or_default();
         let usual = || self.write_quorums(view, options).into_iter().max();
         let quorum = options.quorum.or_else(usual).unwrap_or_default();

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_http::{KeyValue, Limits, routes};
-use dynamokv_rpc::pb;
+use dynamokv_proto::pb;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join};
 use tokio::sync::Semaphore;

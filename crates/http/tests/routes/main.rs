@@ -1,4 +1,6 @@
 //! Tests the routes with a small store, and checks every response against the OpenAPI description.
+// The fakes implement `KeyValue`, so these tests pass its adapter and the routes.
+#![allow(deprecated)]
 #![allow(clippy::unwrap_used)]
 
 mod answers;

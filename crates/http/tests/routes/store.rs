@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use dynamokv_http::KeyValue;
-use dynamokv_rpc::pb;
+use dynamokv_proto::pb;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 

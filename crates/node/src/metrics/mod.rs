@@ -4,4 +4,4 @@
 pub(crate) mod catalogue;
 mod requests;
 
-pub(crate) use self::requests::{Operation, Requests};
+pub(crate) use self::requests::Requests;

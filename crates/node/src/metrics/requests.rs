@@ -3,32 +3,18 @@
 use std::fmt;
 use std::time::Duration;
 
-use dynamokv_coordinator::{AnswerKind, Error, GetReply, PutReply};
-use dynamokv_http::Page;
-use dynamokv_rpc::ItemPage;
-use dynamokv_rpc::pb::ErrorKind;
+use dynamokv_api::{AnswerKind, Failure, Method, Outcome, Reason, Response};
+use dynamokv_http::{MethodRequests, Page};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::catalogue as metric;
 
-/// Operations of clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
-    Get,
-    Put,
-    Delete,
-    Range,
-}
-
-/// In the order of [`Operation`].
-const OPERATIONS: [&str; 4] = ["get", "put", "delete", "range"];
-
 /// The counters of one node. Each request costs a few atomic additions.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    all: dynamokv_http::Requests<{ OPERATIONS.len() }>,
-    failures: [[Counter; REASONS.len()]; OPERATIONS.len()],
+    all: MethodRequests,
+    failures: [[Counter; REASONS.len()]; Method::ALL.len()],
     missing: [Counter; MISSING.len()],
     siblings: Histogram,
 }
@@ -36,7 +22,7 @@ pub(crate) struct Requests {
 impl Default for Requests {
     fn default() -> Self {
         Self {
-            all: dynamokv_http::Requests::new(OPERATIONS),
+            all: MethodRequests::default(),
             failures: Default::default(),
             missing: Default::default(),
             siblings: Histogram::new(SIBLINGS),
@@ -45,39 +31,26 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Counts a read.
-    pub(crate) fn read(&self, answer: &Result<GetReply, Error>, took: Duration) {
-        if let Ok(reply) = answer {
-            self.siblings.observe(reply.state.len() as f64);
+    /// Counts a request.
+    pub(crate) fn note(&self, method: Method, outcome: &Outcome, took: Duration) {
+        self.all.note(method, outcome, took);
+        match outcome {
+            Ok(Response::Values(read)) if method == Method::Get => {
+                self.siblings.observe(read.siblings.into());
+            }
+            Ok(_) => {}
+            Err(failure) => self.note_missed_quorum(method, failure),
         }
-        self.note(Operation::Get, answer.as_ref().err(), took);
     }
 
-    /// Counts a write.
-    pub(crate) fn written(
-        &self,
-        operation: Operation,
-        answer: &Result<PutReply, Error>,
-        took: Duration,
-    ) {
-        self.note(operation, answer.as_ref().err(), took);
-    }
-
-    /// Counts a read of several items.
-    pub(crate) fn ranged(&self, answer: &Result<ItemPage, Error>, took: Duration) {
-        self.note(Operation::Range, answer.as_ref().err(), took);
-    }
-
-    fn note(&self, operation: Operation, error: Option<&Error>, took: Duration) {
-        let kind = error.map(|error| ErrorKind::from(error.kind()));
-        self.all.note(operation as usize, kind, took);
-        let Some((reason, answers)) = error.and_then(quorum_failure) else {
+    fn note_missed_quorum(&self, method: Method, failure: &Failure) {
+        let Some(reason) = quorum_failure(failure.reason) else {
             return;
         };
-        if let Some(failures) = self.failures.get(operation as usize) {
+        if let Some(failures) = self.failures.get(method as usize) {
             count(&REASONS, failures, reason);
         }
-        for answer in answers {
+        for answer in &failure.answers {
             if let Some(why) = missing(&answer.kind) {
                 count(&MISSING, &self.missing, why);
             }
@@ -99,7 +72,10 @@ impl Requests {
 
     /// Returns operation, reason and number of the failures.
     fn failures(&self) -> impl Iterator<Item = (&'static str, &'static str, u64)> {
-        let rows = OPERATIONS.into_iter().zip(&self.failures);
+        let rows = Method::ALL
+            .iter()
+            .map(|method| method.name())
+            .zip(&self.failures);
         rows.flat_map(|(operation, failures)| {
             let cells = REASONS.into_iter().zip(failures);
             cells.map(move |(reason, count)| (operation, reason, count.get()))
@@ -120,14 +96,14 @@ fn count(names: &[&str], counts: &[Counter], name: &str) {
     }
 }
 
-/// Returns why a quorum was missed, and the answers of the replicas.
-fn quorum_failure(error: &Error) -> Option<(&'static str, &[dynamokv_coordinator::Answer])> {
-    match error {
-        Error::Unavailable { answers, .. } => Some(("unavailable", answers)),
-        Error::Unknown { answers, .. } => Some(("unknown", answers)),
-        Error::Unreadable { answers, .. } => Some(("unreadable", answers)),
-        Error::NotMember => Some(("not_member", &[])),
-        Error::Refused(_) => Some(("refused", &[])),
+/// Returns why a quorum was missed, if that is the reason.
+fn quorum_failure(reason: Reason) -> Option<&'static str> {
+    match reason {
+        Reason::Unavailable => Some("unavailable"),
+        Reason::Unacknowledged => Some("unknown"),
+        Reason::Unreadable => Some("unreadable"),
+        Reason::NotMember => Some("not_member"),
+        Reason::Refused => Some("refused"),
         _ => None,
     }
 }
@@ -154,7 +130,7 @@ const SIBLINGS: [f64; 9] = [0.0, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0];
 
 #[cfg(test)]
 mod tests {
-    use dynamokv_coordinator::Answer;
+    use dynamokv_coordinator::{Answer, Error};
     use dynamokv_ring::NodeId;
 
     use super::*;
@@ -173,15 +149,14 @@ mod tests {
             node: NodeId(1),
             kind,
         });
-        requests.read(
-            &Err(Error::Unreadable {
-                needed: 2,
-                answers: answers.to_vec(),
-            }),
-            took,
-        );
-        requests.written(Operation::Delete, &Err(Error::ContextRequired), took);
-        requests.written(Operation::Put, &Err(Error::NotMember), took);
+        let answers = answers.to_vec();
+        for (method, error) in [
+            (Method::Get, Error::Unreadable { needed: 2, answers }),
+            (Method::Delete, Error::ContextRequired),
+            (Method::Put, Error::NotMember),
+        ] {
+            requests.note(method, &Err(error.into()), took);
+        }
 
         let seen = |cells: Vec<(&'static str, &'static str, u64)>| -> Vec<_> {
             cells

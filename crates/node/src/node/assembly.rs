@@ -8,7 +8,6 @@ use dynamokv_coordinator::{Coordinator, PauseDetector, Replica, WallClock};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectStore;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::anti_entropy::AntiEntropy;
 use crate::base::Base;
@@ -24,6 +23,7 @@ use crate::problems::Problems;
 use crate::rebalance::stream_in::StreamInStatus;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::Registers;
+use crate::request::Gate;
 use crate::saved_state::{LivenessRecord, SavedMembership};
 use crate::service::Service;
 use crate::tombstone_gc::TombstoneGc;
@@ -113,6 +113,7 @@ pub(super) fn assemble<T: Transport>(
         pauses,
     });
     Ok(Service {
+        gate: Arc::new(Gate::new(Arc::clone(&core))),
         core,
         hints: hints(),
         anti_entropy,
@@ -123,8 +124,6 @@ pub(super) fn assemble<T: Transport>(
         expired: 0.into(),
         address,
         streaming,
-        started: Instant::now(),
-        requests: Default::default(),
         topology: Default::default(),
     })
 }

@@ -48,7 +48,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dynamokv_coordinator::WallClock;
 use dynamokv_http::Server as HttpServer;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::{KvHandler, Listener, PauseDetector, Peers, RunningServer, machine_clock};
+use dynamokv_rpc::{Listener, PauseDetector, Peers, RunningServer, machine_clock};
 use dynamokv_security::{Guard, TlsMode};
 use dynamokv_storage::{Engine, SyncMode};
 use futures_util::FutureExt;
@@ -140,8 +140,7 @@ impl NodeBuilder {
             node.server.health(),
         );
         if let Some(address) = &config.http_listen {
-            let store = KvHandler::new(Arc::clone(&service), &config.server());
-            let routes = dynamokv_http::routes(store, config.http());
+            let routes = dynamokv_http::key_routes(service.clone(), config.http());
             let guard = node.parts.guard();
             let max = config.connections_max;
             node.http = Some(serve_http(address, routes, max, Some(pauses), guard).await?);

@@ -1,11 +1,9 @@
 //! Reads and writes of clients in linearizable keyspaces.
 
-use dynamokv_coordinator::{
-    Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
-};
+use dynamokv_coordinator::{Error, GetReply, GetRequest, Membership, PutReply, PutRequest};
 use dynamokv_register::{Register, Write};
 use dynamokv_rpc::{Condition, version_dot};
-use dynamokv_storage::{ObjectKey, State, Value};
+use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -17,7 +15,6 @@ pub(crate) async fn get<T: Transport>(
     registers: &Registers<T>,
     request: GetRequest,
 ) -> Result<GetReply, Error> {
-    check(&request.key, &request.options, "r")?;
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
     let mut proposer = Proposer::new(registers, &request.key, deadline);
     let register = proposer.read().await?;
@@ -34,7 +31,6 @@ pub(crate) async fn put<T: Transport>(
     request: PutRequest,
     condition: Condition,
 ) -> Result<PutReply, Error> {
-    check(&request.key, &request.options, "w")?;
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
     check_copies(registers)?;
     let time_ms = registers.clock.now_ms();
@@ -66,14 +62,6 @@ pub(crate) async fn put<T: Transport>(
         answers: proposer.answers,
         coordinator: registers.me,
     })
-}
-
-fn check(key: &ObjectKey, options: &Options, quorum: &'static str) -> Result<(), Error> {
-    let field = key
-        .sort()
-        .map(|_| "item")
-        .or(options.quorum.map(|_| quorum));
-    field.map_or(Ok(()), |field| Err(Error::Linearizable { field }))
 }
 
 /// In a cluster with fewer than N members, a majority of the owners may be fewer copies than promised.

@@ -44,7 +44,7 @@ impl<T: Transport> AdminTarget for Scrape<T> {
     /// O(members + partitions + hints). Reads the hint log.
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
         self.node(page)?;
-        self.service.requests.write(page)?;
+        self.service.gate.requests.write(page)?;
         let operations = self.service.core.coordinator.drain().len();
         page.gauge(&metric::OPERATIONS, operations)?;
         self.load(page)?;
@@ -65,7 +65,7 @@ impl<T: Transport> Scrape<T> {
         page.gauges(&metric::BUILD, [(labels, 1.0)])?;
         page.gauge(
             &metric::UPTIME,
-            self.service.started.elapsed().as_secs_f64(),
+            self.service.gate.started.elapsed().as_secs_f64(),
         )?;
         let certificate = health::certificate::in_use(&self.service.health);
         let expires = certificate.map(|in_use| ([], in_use.expires_in.as_secs_f64()));

@@ -57,7 +57,8 @@ impl<T: Transport> AdminService for Service<T> {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 engine: core.store.engine().name().to_owned(),
                 durability: durability.to_owned(),
-                uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+                uptime_ms: u64::try_from(self.gate.started.elapsed().as_millis())
+                    .unwrap_or(u64::MAX),
                 opened_clean: core.store.opened_clean(),
                 ready: problems.iter().all(|problem| !problem.is_not_ready()),
                 replicas: count(view.current.replicas_wanted()),

@@ -1,8 +1,6 @@
-//! Services of a node: for clients (`kv`, `keys`, `items`, `topology`), for other nodes (`peer`, `ranges`),
-//! and for operators (`admin` and what it uses).
-//!
-//! The gRPC side of all of them is in `dynamokv_rpc`; the HTTP port for keys uses `kv` as well.
-//! Reads and writes are carried out by `dynamokv_coordinator`.
+//! Services of a node: for clients (`topology`, and the gate of [`request`](crate::request)), for
+//! other nodes (`peer`), and for operators (`admin` and what it uses). Their gRPC side is in
+//! `dynamokv_rpc`.
 //!
 //! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
 //! are then refused.
@@ -11,41 +9,37 @@ mod admin;
 mod admin_format;
 mod admin_tokens;
 mod exchanges;
-mod items;
-mod keys;
 mod keyspace_size;
-mod kv;
 mod peer;
 mod preview;
-mod ranges;
 mod snapshot;
 mod topology;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use dynamokv_api::{Caller, Outcomes, Request, Store};
 use dynamokv_coordinator::Error;
-use dynamokv_rpc::{Health, Listener, RunningServer, ServerBuilder};
+use dynamokv_rpc::{Health, KvFrontEnd, Listener, RunningServer, ServerBuilder};
 use dynamokv_security::Guard;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::anti_entropy::AntiEntropy;
 use crate::cluster_settings::tokens::ClusterTokens;
 use crate::data_path::DataPath;
 use crate::health::{self, HealthChecks, file_descriptors};
 use crate::hints::Hints;
-use crate::metrics::Requests;
 use crate::rebalance::stream_in::StreamInStatus;
+use crate::request::Gate;
 use crate::tombstone_gc::TombstoneGc;
 use crate::transport::Transport;
 
 /// The services of one node.
 pub struct Service<T> {
     pub(crate) core: Arc<DataPath<T>>,
+    pub(crate) gate: Arc<Gate<T>>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) anti_entropy: Arc<AntiEntropy<T>>,
     pub(crate) tombstone_gc: TombstoneGc<T>,
@@ -57,32 +51,19 @@ pub struct Service<T> {
     pub(crate) expired: AtomicU64,
     pub(crate) address: String,
     pub(crate) streaming: watch::Receiver<Option<StreamInStatus>>,
-    pub(crate) started: Instant,
-    pub(crate) requests: Requests,
     pub(crate) topology: ArcSwap<topology::CachedTopology>,
 }
 
 impl<T: Transport> Service<T> {
-    /// Returns whether this node serves requests. Waits for a node that has just started.
-    async fn is_serving(&self) -> bool {
-        let cluster = &self.core.cluster;
-        if !cluster.is_quarantined() {
-            return true;
-        }
-        let until = self.started + START_MAX;
-        // Boxed, so that the future of each request stays small.
-        let ended = Box::pin(tokio::time::timeout_at(until, cluster.quarantine_ended()));
-        ended.await.is_ok()
-    }
-
-    /// Waits for a start as [`is_serving`](Self::is_serving) does, and refuses the request of a
-    /// client otherwise.
-    async fn await_start(&self) -> Result<(), Error> {
-        if self.is_serving().await {
-            Ok(())
-        } else {
-            Err(Error::NotMember)
-        }
+    /// Returns the gRPC service `Kv` of this node, for a server or a network of the caller.
+    pub fn front_end(self: &Arc<Self>) -> KvFrontEnd {
+        let service = Arc::clone(self);
+        let topology = move || {
+            service
+                .current_topology()
+                .ok_or_else(|| Error::NotMember.into())
+        };
+        KvFrontEnd::new(self.gate.clone(), topology)
     }
 
     /// Serves all services on one listener. The health service reports the node healthy while it
@@ -95,7 +76,7 @@ impl<T: Transport> Service<T> {
         let builder = builder
             .close_after_pauses(Arc::clone(&self.core.pauses))
             .guard(guard)
-            .kv(Arc::clone(&self))
+            .store(self.front_end())
             .peer(Arc::clone(&self))
             .admin(Arc::clone(&self));
         let readiness = follow_health(self, builder.health());
@@ -103,8 +84,11 @@ impl<T: Transport> Service<T> {
     }
 }
 
-/// Longest time after a start for which requests wait for the end of the quarantine.
-const START_MAX: Duration = Duration::from_secs(1);
+impl<T: Transport> Store for Service<T> {
+    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        self.gate.call(caller, requests)
+    }
+}
 
 async fn follow_health<T: Transport>(service: Arc<Service<T>>, health: Health) {
     let checks = &service.health;

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv_api::Failure;
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
     ReplicaRead, ReplicaWrite, View,
@@ -17,15 +18,32 @@ use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
 use std::sync::Arc;
 
-use super::ranges::{self, Wanted};
-use super::{Service, items, keys};
+use super::Service;
+use crate::rebalance::stream_out::{self, Wanted};
 use crate::recovery::restart_ticket;
+use crate::request::{items, keys};
 use crate::transport::Transport;
 use crate::{anti_entropy, expiry, keyspaces, registers, tombstone_gc};
 
 /// Limits of one page, whatever the request asks for.
 const PAGE_ITEMS_MAX: usize = 4_096;
 const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// Adds reason and limit to the error of a forwarded write, so that the client gets them through
+/// any node. A refusal is for the node that has forwarded.
+fn reported(node: NodeId, error: Error) -> Error {
+    if matches!(error, Error::Refused(_)) {
+        return error;
+    }
+    let failure = Failure::from(error);
+    Error::Reported {
+        node,
+        kind: failure.kind,
+        message: failure.message,
+        reason: failure.reason.name().into(),
+        limit: failure.limit,
+    }
+}
 
 impl<T: Transport> PeerService for Service<T> {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
@@ -61,7 +79,7 @@ impl<T: Transport> PeerService for Service<T> {
     }
 
     async fn forward_put(&self, mut forwarded: Forwarded) -> Result<PutReply, Error> {
-        self.await_start().await?;
+        self.gate.await_start().await?;
         self.check_ordinary(&forwarded.put.key)
             .map_err(|_| Error::KeyspacePending)?;
         let settings = self
@@ -71,7 +89,8 @@ impl<T: Transport> PeerService for Service<T> {
             .get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
-        self.core.coordinator.put_forwarded(forwarded).await
+        let written = self.core.coordinator.put_forwarded(forwarded).await;
+        written.map_err(|error| reported(self.core.me, error))
     }
 
     async fn send_hints(
@@ -122,7 +141,7 @@ impl<T: Transport> PeerService for Service<T> {
             // The new owner must not take an incomplete copy for a complete one.
             self.core.replica.check_complete(&view, *partition)
         };
-        let partitions = ranges::accepted(request.partition, &request.further, gives)?;
+        let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
         let (core, ring) = (&self.core, view.current.as_ref());
         let wanted = Wanted {
             partitions: &partitions,
@@ -131,8 +150,8 @@ impl<T: Transport> PeerService for Service<T> {
             bytes: request.bytes_max.min(PAGE_BYTES_MAX),
         };
         match request.asker {
-            Some(heir) => ranges::read_for(core, &self.hints, heir, ring, wanted).await,
-            None => Ok(ranges::read(core, ring, &wanted)?),
+            Some(heir) => stream_out::read_for(core, &self.hints, heir, ring, wanted).await,
+            None => Ok(stream_out::read(core, ring, &wanted)?),
         }
     }
 
@@ -207,7 +226,7 @@ impl<T: Transport> PeerService for Service<T> {
 impl<T: Transport> Service<T> {
     /// Waits while this node starts. Refuses the request if the quarantine takes longer.
     async fn admit_once_started(&self) -> Result<(), ReplicaError> {
-        if self.is_serving().await {
+        if self.gate.await_start().await.is_ok() {
             Ok(())
         } else {
             Err(ReplicaError::Failed(QUARANTINED.to_owned()))

@@ -2,23 +2,39 @@
 
 use std::sync::Arc;
 
-use dynamokv_coordinator::View;
+use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{Gossip, GossipHandle, Status};
 use dynamokv_ring::Member;
 use dynamokv_rpc::{Topology, pb};
 
+use super::Service;
 use super::admin_format::count;
+use crate::transport::Transport;
 
 /// The topology of the view with this `phase`.
 #[derive(Default)]
 pub(crate) struct CachedTopology {
-    pub(super) phase: u64,
-    pub(super) topology: Option<Arc<Topology>>,
+    phase: u64,
+    topology: Option<Arc<Topology>>,
+}
+
+impl<T: Transport> Service<T> {
+    /// Returns `None` while this node is no member. Rebuilt only when the view has changed.
+    pub(crate) fn current_topology(&self) -> Option<Arc<Topology>> {
+        let view = self.core.cluster.view();
+        let made = self.topology.load();
+        if made.phase == view.phase {
+            return made.topology.clone();
+        }
+        let fresh = Arc::new(describe(&view, self.core.cluster.gossip()));
+        self.topology.store(Arc::clone(&fresh));
+        fresh.topology.clone()
+    }
 }
 
 /// Describes the ring that reads use. Its owners take writes in every stage of a membership change
 /// too.
-pub(super) fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
+fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
     let ring = view.read_ring();
     let topology = view.has_member(view.me).then(|| {
         let change = match &view.next {

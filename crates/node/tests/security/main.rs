@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod changes;
+mod gate;
 mod gateways;
 mod refusals;
 mod strangers;

@@ -1,5 +1,6 @@
 //! Promises that depend on when an answer arrives. The nodes run in virtual time.
-#![allow(clippy::unwrap_used)]
+// `KvService` takes and returns the states that these tests look at.
+#![allow(deprecated, clippy::unwrap_used)]
 
 mod network;
 mod scans;

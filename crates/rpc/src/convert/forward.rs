@@ -106,23 +106,31 @@ pub(crate) fn forwarded_outcome(verdict: Result<PutReply, PutError>) -> Outcome 
     {
         return Outcome::Refused(refusal);
     }
-    let kind = pb::ErrorKind::from(error.kind()).into();
-    Outcome::Error(match error {
-        PutError::Relayed { node, message, .. } => pb::ForwardedError {
-            kind,
+    let mut sent = pb::ForwardedError {
+        kind: pb::ErrorKind::from(error.kind()).into(),
+        ..pb::ForwardedError::default()
+    };
+    match error {
+        PutError::Relayed { node, message, .. } => {
+            (sent.node, sent.message) = (Some(node.0), message)
+        }
+        PutError::Reported {
+            node,
             message,
-            node: Some(node.0),
-        },
-        error => pb::ForwardedError {
-            kind,
-            message: error.to_string(),
-            node: None,
-        },
-    })
+            reason,
+            limit,
+            ..
+        } => {
+            (sent.node, sent.message) = (Some(node.0), message);
+            (sent.reason, sent.limit) = (reason.into(), limit);
+        }
+        error => sent.message = error.to_string(),
+    }
+    Outcome::Error(sent)
 }
 
 /// Decodes the result that `node` returned. A refusal stays [`PutError::Refused`]; any other error
-/// becomes [`PutError::Relayed`].
+/// becomes [`PutError::Reported`], or [`PutError::Relayed`] if it names no cause.
 pub(crate) fn forwarded_verdict(
     node: NodeId,
     outcome: Option<Outcome>,
@@ -130,10 +138,17 @@ pub(crate) fn forwarded_verdict(
     Ok(match required("outcome", outcome)? {
         Outcome::Reply(reply) => Ok(reply.try_into()?),
         Outcome::Refused(refusal) => Err(PutError::Refused(Refusal::try_from(refusal)?)),
-        Outcome::Error(error) => Err(PutError::Relayed {
+        Outcome::Error(error) if error.reason.is_empty() => Err(PutError::Relayed {
             node: error.node.map_or(node, NodeId),
             kind: error.kind().into(),
             message: error.message,
+        }),
+        Outcome::Error(error) => Err(PutError::Reported {
+            node: error.node.map_or(node, NodeId),
+            kind: error.kind().into(),
+            message: error.message,
+            reason: error.reason.into(),
+            limit: error.limit,
         }),
     })
 }

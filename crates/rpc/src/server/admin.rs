@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use dynamokv_security::Role;
+use dynamokv_api::{Caller, Get};
+use dynamokv_security::Access;
 use tonic::{Request, Response, Status};
 
-use super::authorize::check_key;
-use super::kv::or_default;
 use crate::{AdminError, AdminService, pb, status, status_of};
 
 pub(super) struct Handler<S> {
@@ -31,9 +30,12 @@ macro_rules! admin {
                 &self,
                 request: Request<pb::ReadLocalRequest>,
             ) -> Answer<pb::ReadLocalResponse> {
-                let message = request.into_inner();
-                let checked = check_key(Role::Read, or_default(&message.keyspace), &message.key);
-                checked.map_err(status_of)?;
+                let (_, extensions, message) = request.into_parts();
+                let unknown = || status::denied("no server has identified the caller");
+                let caller = extensions.get::<Access>().ok_or_else(unknown).map_err(status_of)?;
+                let (keyspace, key) = (message.keyspace.clone(), message.key.clone());
+                let read = dynamokv_api::Request::new(keyspace, key, Get::default());
+                caller.authorize(&read).map_err(|failure| status_of(failure.into()))?;
                 answer(self.service.read_local(message).await)
             }
         }

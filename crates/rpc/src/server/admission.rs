@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dynamokv_api::Failure;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -14,7 +15,7 @@ use super::traced::serves;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
-use crate::{pb, status_of};
+use crate::status_of;
 
 /// Counts a request as in progress until it is dropped. The request of a client has it in its
 /// extensions, for handlers that return streams.
@@ -42,14 +43,7 @@ pub(super) async fn admitted(
         Ok(permit) => Permit {
             _held: Arc::new(permit),
         },
-        Err(error) => {
-            let overloaded = pb::Failure {
-                kind: pb::ErrorKind::Overloaded.into(),
-                message: error.to_string(),
-                answers: Vec::new(),
-            };
-            return Ok(status_of(overloaded).into_http());
-        }
+        Err(error) => return Ok(status_of(Failure::from(error).into()).into_http()),
     };
     if of_client {
         request.extensions_mut().insert(permit.clone());

@@ -19,7 +19,7 @@ use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::status::{denied, with_code};
-use crate::{RequestId, pb, status_of};
+use crate::{RequestId, status_of};
 
 /// Requests to the admin service that change nothing.
 const QUERIES: [&str; 10] = [
@@ -106,16 +106,6 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
     Either::Right(work.boxed())
 }
 
-/// Checks that the current caller has a role for a key, or for all keys with the prefix `key`.
-pub(super) fn check_key(role: Role, keyspace: &str, key: &[u8]) -> Result<(), pb::Failure> {
-    Access::check_key(role, keyspace, key).map_err(|reason| {
-        let access = Access::current();
-        let identity = access.identity().map(|identity| identity.name());
-        record(access.caller(), identity, role.name(), &reason);
-        denied(reason)
-    })
-}
-
 fn refusal(refused: Denied) -> Status {
     let failure = denied(refused.reason);
     let code = if refused.is_known {
@@ -178,6 +168,7 @@ const STREAMS: [&str; 2] = ["/Pipeline", "/ListKeys"];
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pb;
 
     #[test]
     fn each_method_needs_a_role() {

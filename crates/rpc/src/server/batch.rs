@@ -2,87 +2,104 @@
 
 use std::time::Duration;
 
-use futures_util::future::Either::{Left, Right};
-use futures_util::{StreamExt, TryFutureExt, stream};
+use dynamokv_api::{Caller, ErrorKind, Failure, Method, Outcome, Reason, Request, Store, Values};
+use futures_util::StreamExt;
 use prost::Message;
 use tokio::time::Instant;
 
-use crate::pb::operation::Operation as Asked;
+use super::kv::within;
+use crate::pb;
 use crate::pb::operation_result::Result as Answered;
-use crate::status::invalid;
-use crate::{KeyValue, deadline, pb};
 
-/// Runs the operations, at most 64 at a time. The results are in the order of the operations.
+/// Runs the operations, 64 at a time. The results are in the order of the operations.
 pub(super) async fn run_all(
-    store: &impl KeyValue,
+    store: &dyn Store,
+    caller: &dyn Caller,
     operations: Vec<pb::Operation>,
     carried: Option<Duration>,
-) -> Result<Vec<pb::OperationResult>, pb::Failure> {
+) -> Result<Vec<pb::OperationResult>, Failure> {
     check_count(operations.len())?;
-    let received = Instant::now();
-    let runs = operations.into_iter().map(|mut operation| async move {
-        run_one(store, &mut operation, carried, received.elapsed()).await
-    });
-    let mut results = stream::iter(runs).buffered(AT_ONCE_MAX);
-    let (mut bytes, mut answers) = (0_usize, Vec::new());
-    while let Some(result) = results.next().await {
-        bytes = bytes.saturating_add(result.encoded_len());
-        answers.push(if bytes > ANSWER_BYTES_MAX {
-            omit_read(result)
-        } else {
-            result
-        });
+    let mut results = vec![pb::OperationResult::default(); operations.len()];
+    let mut operations = operations.into_iter().enumerate();
+    let (received, mut bytes) = (Instant::now(), 0_usize);
+    let mut waited = Duration::ZERO;
+    while operations.len() > 0 {
+        let some = operations.by_ref().take(AT_ONCE_MAX);
+        let keep = |at: usize, result: pb::OperationResult| {
+            bytes = bytes.saturating_add(result.encoded_len());
+            results[at] = if bytes > ANSWER_BYTES_MAX {
+                omit_read(result)
+            } else {
+                result
+            };
+        };
+        run(store, caller, some, (carried, waited), keep).await;
+        waited = received.elapsed();
     }
-    Ok(answers)
+    Ok(results)
 }
 
-/// Takes an operation and runs it. `carried` is the timeout of the whole call, of which `waited` has
-/// passed. The operation is borrowed, since each future around this one would hold a copy of it.
-pub(super) async fn run_one(
-    store: &impl KeyValue,
-    operation: &mut pb::Operation,
-    carried: Option<Duration>,
-    waited: Duration,
-) -> pb::OperationResult {
-    let left = |asked| deadline::time_left(deadline::shorter_ms(asked, carried), waited);
-    let done = match start(store, operation.operation.take(), left) {
-        Ok(started) => started.await,
-        Err(failure) => Err(failure),
+/// Passes operations to the store as one batch, and gives each result to `done` with the tag of its
+/// operation. `carried` is the timeout of the whole call, of which `waited` has passed.
+pub(super) async fn run<Tag: Copy>(
+    store: &dyn Store,
+    caller: &dyn Caller,
+    operations: impl ExactSizeIterator<Item = (Tag, pb::Operation)>,
+    (carried, waited): (Option<Duration>, Duration),
+    mut done: impl FnMut(Tag, pb::OperationResult),
+) {
+    let mut requests = Vec::with_capacity(operations.len());
+    let mut started = Vec::with_capacity(operations.len());
+    for (tag, operation) in operations {
+        let request = Request::try_from(operation).and_then(|mut request| {
+            within(&mut request, carried);
+            request.charge(waited)?;
+            Ok(request)
+        });
+        match request {
+            Ok(request) => {
+                started.push((tag, request.method()));
+                requests.push(request);
+            }
+            Err(failure) => done(tag, failed(failure)),
+        }
+    }
+    let mut outcomes = store.call(caller, requests);
+    while let Some((index, outcome)) = outcomes.next().await {
+        if let Some((tag, method)) = started.get(index) {
+            done(*tag, result(*method, outcome));
+        }
+    }
+}
+
+fn result(method: Method, outcome: Outcome) -> pb::OperationResult {
+    let result = match (outcome.and_then(Values::try_from), method) {
+        (Ok(values), Method::Put) => Answered::Put(values.into()),
+        (Ok(values), Method::Delete) => Answered::Delete(values.into()),
+        (Ok(values), _) => Answered::Get(values.into()),
+        (Err(failure), _) => return failed(failure),
     };
     pb::OperationResult {
-        result: Some(done.unwrap_or_else(Answered::Failure)),
+        result: Some(result),
     }
 }
 
-/// Passes an operation to the store, with the time that is `left` of its timeout.
-fn start(
-    store: &impl KeyValue,
-    operation: Option<Asked>,
-    left: impl FnOnce(Option<u32>) -> Result<Option<u32>, pb::Failure>,
-) -> Result<impl Future<Output = Result<Answered, pb::Failure>>, pb::Failure> {
-    match operation {
-        Some(Asked::Get(mut get)) => {
-            get.timeout_ms = left(get.timeout_ms)?;
-            Ok(Left(store.get(get).map_ok(Answered::Get)))
-        }
-        Some(Asked::Put(mut put)) => {
-            put.timeout_ms = left(put.timeout_ms)?;
-            Ok(Right(Left(store.put(put).map_ok(Answered::Put))))
-        }
-        Some(Asked::Delete(mut delete)) => {
-            delete.timeout_ms = left(delete.timeout_ms)?;
-            Ok(Right(Right(store.delete(delete).map_ok(Answered::Delete))))
-        }
-        None => Err(invalid("operation: missing, or unknown to this node")),
+fn failed(failure: Failure) -> pb::OperationResult {
+    pb::OperationResult {
+        result: Some(Answered::Failure(failure.into())),
     }
 }
 
 /// Limits the operations of a message.
-pub(super) fn check_count(operations: usize) -> Result<(), pb::Failure> {
+pub(super) fn check_count(operations: usize) -> Result<(), Failure> {
     if operations > OPERATIONS_MAX {
-        return Err(invalid(format!(
-            "operations: {operations} in one message; the limit is {OPERATIONS_MAX}"
-        )));
+        let message =
+            format!("operations: {operations} in one message; the limit is {OPERATIONS_MAX}");
+        return Err(Failure::beyond(
+            Reason::Count,
+            OPERATIONS_MAX as u64,
+            message,
+        ));
     }
     Ok(())
 }
@@ -93,14 +110,8 @@ fn omit_read(result: pb::OperationResult) -> pb::OperationResult {
     let Some(Answered::Get(_)) = result.result else {
         return result;
     };
-    let failure = pb::Failure {
-        kind: pb::ErrorKind::Overloaded.into(),
-        message: format!("the response exceeds {ANSWER_BYTES_MAX} bytes; read this key again"),
-        answers: Vec::new(),
-    };
-    pb::OperationResult {
-        result: Some(Answered::Failure(failure)),
-    }
+    let message = format!("the response exceeds {ANSWER_BYTES_MAX} bytes; read this key again");
+    failed(Failure::new(ErrorKind::Overloaded, Reason::Other, message))
 }
 
 const OPERATIONS_MAX: usize = 1_024;

@@ -2,45 +2,53 @@
 
 use std::sync::Arc;
 
+use dynamokv_api::{Caller, Failure, Keys, Store};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::Status;
 
 use super::admission::Permit;
-use crate::{KeyValue, pb, status_of};
+use crate::{pb, status_of};
 
 /// Returns the pages of a listing. Each is read when the client has room for it.
-pub(super) async fn list<K: KeyValue>(
-    store: Arc<K>,
+pub(super) async fn list(
+    store: Arc<dyn Store>,
+    caller: Arc<dyn Caller>,
     asked: pb::ListKeysRequest,
     permit: Option<Permit>,
-) -> Result<BoxStream<'static, Result<pb::ListKeysResponse, Status>>, pb::Failure> {
+) -> Result<BoxStream<'static, Result<pb::ListKeysResponse, Status>>, Failure> {
     let mut listing = Listing {
         store,
+        caller,
         next: Some(asked),
         _permit: permit,
     };
     // Read the first page now: a faulty request must fail the call, not the stream.
     let first = listing.page().await?;
     let rest = stream::try_unfold(listing, |mut listing| async move {
-        let page = listing.page().await.map_err(status_of)?;
+        let page = listing.page().await;
+        let page = page.map_err(|failure| status_of(failure.into()))?;
         Ok(page.map(|page| (page, listing)))
     });
     Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
 }
 
-struct Listing<K> {
-    store: Arc<K>,
+struct Listing {
+    store: Arc<dyn Store>,
+    caller: Arc<dyn Caller>,
     /// The request for the next page; `None` at the end.
     next: Option<pb::ListKeysRequest>,
     _permit: Option<Permit>,
 }
 
-impl<K: KeyValue> Listing<K> {
-    async fn page(&mut self) -> Result<Option<pb::ListKeysResponse>, pb::Failure> {
+impl Listing {
+    async fn page(&mut self) -> Result<Option<pb::ListKeysResponse>, Failure> {
         let Some(asked) = self.next.take() else {
             return Ok(None);
         };
-        let page = self.store.list_keys(asked.clone()).await?;
+        let page = self
+            .store
+            .send::<Keys>(self.caller.as_ref(), asked.clone().into());
+        let page = pb::ListKeysResponse::from(page.await?);
         let count = u32::try_from(page.keys.len()).unwrap_or(u32::MAX);
         let limit = asked.limit.map(|limit| limit.saturating_sub(count));
         if !page.cursor.is_empty() && limit != Some(0) {

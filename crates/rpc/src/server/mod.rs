@@ -12,7 +12,6 @@ mod load;
 mod peer;
 mod pipeline;
 mod raw;
-mod relay;
 mod replication;
 mod running;
 mod traced;
@@ -34,10 +33,10 @@ use crate::pb::{
     self, admin_server::AdminServer, dynamo_rpc_server::DynamoRpcServer, kv_server::KvServer,
     raw_kv_server::RawKvServer,
 };
-use crate::{AdminService, Error, KvService, PeerService, Proxy, Result};
+use crate::{AdminService, Error, PeerService, Result};
 
 pub use self::health::Health;
-pub use self::kv::KvHandler;
+pub use self::kv::KvFrontEnd;
 pub use self::load::Load;
 pub use self::running::RunningServer;
 
@@ -49,8 +48,8 @@ pub struct ServerConfig {
     /// Greatest message between nodes, in bytes. It must exceed the total size of the siblings of a
     /// key, or they cannot be transferred.
     pub peer_message_bytes_max: usize,
-    /// Greatest timeout that is taken from the deadline of a call, if the request has no timeout of
-    /// its own. The same as the greatest timeout of the coordinator.
+    /// Greatest timeout that is taken from the deadline of a call. The same as the greatest timeout
+    /// of the coordinator.
     pub timeout_max: Duration,
     /// Client requests in progress; further ones fail with RESOURCE_EXHAUSTED.
     pub client_requests_max: usize,
@@ -99,7 +98,7 @@ const CLIENT_MESSAGE_BYTES_MIN: usize = 8 << 20;
 /// Registers the services of a node, then serves them. Health and reflection are always included.
 /// Health is NOT_SERVING until [`Health::set_ready`].
 pub struct ServerBuilder {
-    config: ServerConfig,
+    pub(crate) config: ServerConfig,
     routes: RoutesBuilder,
     services: Vec<&'static str>,
     load: Load,
@@ -148,19 +147,10 @@ impl ServerBuilder {
 
     /// Serves `Kv`.
     #[must_use]
-    pub fn kv(mut self, service: Arc<impl KvService>) -> Self {
-        let handler = KvHandler::new(service, &self.config);
-        let server = KvServer::new(handler.until(self.stopping.clone()))
-            .max_decoding_message_size(self.config.client_message_bytes_max());
-        self.routes.add_service(server);
-        self.services.push(pb::kv_server::SERVICE_NAME);
-        self
-    }
-
-    /// Serves `Kv` from a proxy.
-    #[must_use]
-    pub fn relay(mut self, store: Arc<impl Proxy>) -> Self {
-        let server = KvServer::new(relay::Relay::new(store, self.stopping.clone()))
+    pub fn store(mut self, mut front_end: KvFrontEnd) -> Self {
+        front_end.stopping = self.stopping.clone();
+        front_end.timeout_max = self.config.timeout_max;
+        let server = KvServer::new(front_end)
             .max_decoding_message_size(self.config.client_message_bytes_max());
         self.routes.add_service(server);
         self.services.push(pb::kv_server::SERVICE_NAME);

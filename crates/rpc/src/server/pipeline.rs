@@ -6,23 +6,25 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dynamokv_api::{Caller, Store};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt, TakeUntil};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::Stopping;
 use super::admission::Permit;
-use super::batch::{check_count, run_one};
+use super::batch::{self, check_count};
 use super::traced::run_traced;
-use crate::{KeyValue, RequestIds, pb, status_of};
+use crate::{RequestIds, pb, status_of};
 
 /// The responses to the operations of `input`. Each message has the results that are ready. While
 /// the greatest number of operations is in progress, no more input is read, so a client that is too
 /// fast has to wait. That time counts towards the timeout of an operation.
-pub(super) struct Pipeline<K, I: Stream> {
-    store: Arc<K>,
+pub(super) struct Pipeline<I: Stream> {
+    shared: Arc<Shared>,
     /// The version of the topology.
     topology: Box<dyn Fn() -> u64 + Send>,
     /// `None` after its end.
@@ -35,43 +37,75 @@ pub(super) struct Pipeline<K, I: Stream> {
     /// Longest such wait since all input was last read. Operations read now may have waited that
     /// long.
     waited: Duration,
-    in_progress: FuturesUnordered<BoxFuture<'static, pb::NumberedResult>>,
+    batches: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// Operations that have started, and whose results were not sent yet.
+    in_progress: usize,
     _permit: Option<Permit>,
 }
 
-impl<K: KeyValue, I: Stream> Pipeline<K, I> {
+/// What the batches of a pipeline have in common.
+struct Shared {
+    store: Arc<dyn Store>,
+    caller: Arc<dyn Caller>,
+    finished: Mutex<VecDeque<pb::NumberedResult>>,
+}
+
+impl<I: Stream> Pipeline<I> {
     /// Runs the operations of `input`. When the server is `stopping`, no more input is read, and the
     /// stream ends after all that was read is answered: the client knows that the rest had no
     /// effect.
     pub(super) fn new(
-        store: Arc<K>,
+        (store, caller): (Arc<dyn Store>, Arc<dyn Caller>),
         topology: impl Fn() -> u64 + Send + 'static,
         input: I,
         stopping: Stopping,
         permit: Option<Permit>,
     ) -> Self {
         Self {
-            store,
+            shared: Arc::new(Shared {
+                store,
+                caller,
+                finished: Mutex::default(),
+            }),
             topology: Box::new(topology),
             input: Some(input.take_until(stopping)),
             ids: RequestIds::default(),
             waiting: VecDeque::new(),
             full_since: None,
             waited: Duration::ZERO,
-            in_progress: FuturesUnordered::new(),
+            batches: FuturesUnordered::new(),
+            in_progress: 0,
             _permit: permit,
         }
     }
 
-    fn start(&mut self, numbered: pb::NumberedOperation) {
-        let (store, waited) = (Arc::clone(&self.store), self.waited);
-        let pb::NumberedOperation { id, operation } = numbered;
-        let (mut operation, request_id) = (operation.unwrap_or_default(), self.ids.draw());
-        self.in_progress.push(Box::pin(async move {
-            let run = run_one(store.as_ref(), &mut operation, None, waited);
-            let result = Some(run_traced(request_id, run).await);
-            pb::NumberedResult { id, result }
-        }));
+    /// Starts the waiting operations as one batch, as far as there is room.
+    fn start(&mut self) {
+        let count = self.waiting.len().min(IN_PROGRESS_MAX - self.in_progress);
+        self.in_progress += count;
+        let rest = self.waiting.split_off(count);
+        let some = std::mem::replace(&mut self.waiting, rest).into_iter();
+        let some = some.map(|numbered| (numbered.id, numbered.operation.unwrap_or_default()));
+        let (shared, times) = (Arc::clone(&self.shared), (None, self.waited));
+        let run = async move {
+            let done = |id, result| {
+                let result = Some(result);
+                shared
+                    .finished
+                    .lock()
+                    .push_back(pb::NumberedResult { id, result });
+            };
+            batch::run(
+                shared.store.as_ref(),
+                shared.caller.as_ref(),
+                some,
+                times,
+                done,
+            )
+            .await;
+        };
+        self.batches
+            .push(Box::pin(run_traced(self.ids.draw(), run)));
     }
 
     /// Starts operations up to the limit, and reads more input when all of the last message have
@@ -80,15 +114,15 @@ impl<K: KeyValue, I: Stream> Pipeline<K, I> {
     where
         I: Stream<Item = Result<pb::PipelineRequest, Status>> + Unpin,
     {
-        if self.in_progress.len() >= IN_PROGRESS_MAX {
+        if self.in_progress >= IN_PROGRESS_MAX {
             return Ok(());
         }
         if let Some(since) = self.full_since.take() {
             self.waited = self.waited.max(since.elapsed());
         }
-        while self.in_progress.len() < IN_PROGRESS_MAX {
-            if let Some(numbered) = self.waiting.pop_front() {
-                self.start(numbered);
+        while self.in_progress < IN_PROGRESS_MAX {
+            if !self.waiting.is_empty() {
+                self.start();
                 continue;
             }
             let Some(input) = &mut self.input else {
@@ -97,7 +131,7 @@ impl<K: KeyValue, I: Stream> Pipeline<K, I> {
             match input.poll_next_unpin(context) {
                 Poll::Ready(Some(message)) => {
                     let operations = message?.operations;
-                    check_count(operations.len()).map_err(status_of)?;
+                    check_count(operations.len()).map_err(|failure| status_of(failure.into()))?;
                     self.waiting = operations.into();
                 }
                 Poll::Ready(None) => self.input = None,
@@ -107,7 +141,7 @@ impl<K: KeyValue, I: Stream> Pipeline<K, I> {
                 }
             }
         }
-        if self.in_progress.len() >= IN_PROGRESS_MAX {
+        if self.in_progress >= IN_PROGRESS_MAX {
             self.full_since = Some(Instant::now());
         }
         Ok(())
@@ -115,20 +149,22 @@ impl<K: KeyValue, I: Stream> Pipeline<K, I> {
 
     /// Returns the results that are ready, up to the size of a message.
     fn finished(&mut self, context: &mut Context<'_>) -> Vec<pb::NumberedResult> {
-        let (mut results, mut bytes) = (Vec::new(), 0);
+        while let Poll::Ready(Some(())) = self.batches.poll_next_unpin(context) {}
+        let mut finished = self.shared.finished.lock();
+        let (mut results, mut bytes) = (Vec::with_capacity(finished.len()), 0);
         while bytes < MESSAGE_BYTES
-            && let Poll::Ready(Some(result)) = self.in_progress.poll_next_unpin(context)
+            && let Some(result) = finished.pop_front()
         {
             bytes += result.encoded_len();
             results.push(result);
         }
+        self.in_progress -= results.len();
         results
     }
 }
 
-impl<K, I> Stream for Pipeline<K, I>
+impl<I> Stream for Pipeline<I>
 where
-    K: KeyValue,
     I: Stream<Item = Result<pb::PipelineRequest, Status>> + Unpin,
 {
     type Item = Result<pb::PipelineResponse, Status>;
@@ -141,17 +177,17 @@ where
                 let topology = (self.topology)();
                 return Poll::Ready(Some(Ok(pb::PipelineResponse { results, topology })));
             }
-            if self.input.is_none() && self.waiting.is_empty() && self.in_progress.is_empty() {
+            if self.input.is_none() && self.waiting.is_empty() && self.in_progress == 0 {
                 return Poll::Ready(None);
             }
-            if self.waiting.is_empty() || self.in_progress.len() >= IN_PROGRESS_MAX {
+            if self.waiting.is_empty() || self.in_progress >= IN_PROGRESS_MAX {
                 return Poll::Pending;
             }
         }
     }
 }
 
-impl<K, I: Stream> Unpin for Pipeline<K, I> {}
+impl<I: Stream> Unpin for Pipeline<I> {}
 
 const IN_PROGRESS_MAX: usize = 256;
 /// Size in bytes at which a message is full.
@@ -159,43 +195,27 @@ const MESSAGE_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
+    use dynamokv_api::{NodeId, Outcomes, Request, Trusted, Values, concurrently};
     use futures_util::stream;
-    use parking_lot::Mutex;
 
     use super::*;
     use crate::pb::operation::Operation;
 
     /// Answers slowly, and records the timeout of each write.
     #[derive(Default)]
-    struct Slow(Mutex<Vec<Option<u32>>>);
+    struct Slow(Mutex<Vec<Option<u128>>>);
 
     const SLOW: Duration = Duration::from_millis(700);
 
-    impl KeyValue for Slow {
-        fn get(&self, _: pb::GetRequest) -> BoxFuture<'_, Result<pb::GetResponse, pb::Failure>> {
-            unreachable!("only puts are sent")
-        }
-
-        fn put(&self, put: pb::PutRequest) -> BoxFuture<'_, Result<pb::PutResponse, pb::Failure>> {
-            self.0.lock().push(put.timeout_ms);
-            Box::pin(async {
+    impl Store for Slow {
+        fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+            concurrently(requests, |request| async move {
+                self.0
+                    .lock()
+                    .push(request.timeout.map(|time| time.as_millis()));
                 tokio::time::sleep(SLOW).await;
-                Ok(pb::PutResponse::default())
+                Ok(Values::new(request.key, Vec::new(), NodeId(1)).into())
             })
-        }
-
-        fn delete(
-            &self,
-            _: pb::DeleteRequest,
-        ) -> BoxFuture<'_, Result<pb::DeleteResponse, pb::Failure>> {
-            unreachable!("only puts are sent")
-        }
-
-        fn list_keys(
-            &self,
-            _: pb::ListKeysRequest,
-        ) -> BoxFuture<'_, Result<pb::ListKeysResponse, pb::Failure>> {
-            unreachable!("only puts are sent")
         }
     }
 
@@ -223,7 +243,7 @@ mod tests {
         let sent = [1_000, 1_000, 1_000, 500].map(message);
         let input = stream::iter(sent).chain(stream::pending());
         let mut answers = Pipeline::new(
-            Arc::clone(&store),
+            (store.clone(), Arc::new(Trusted)),
             || 0,
             input,
             crate::server::never(),

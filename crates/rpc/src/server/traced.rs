@@ -40,7 +40,7 @@ pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(
     Box::pin(id.scope(with_id).instrument(span))
 }
 
-/// Runs one of the operations of a stream as a request of its own.
+/// Runs a batch of the operations of a stream as a request of its own.
 pub(super) fn run_traced<F: Future>(
     id: RequestId,
     operation: F,

@@ -234,7 +234,7 @@ fn unknown_error_kinds_mean_an_unknown_outcome() {
     let error = pb::ForwardedError {
         kind: 99,
         message: "new".to_owned(),
-        node: None,
+        ..pb::ForwardedError::default()
     };
     let outcome = Some(pb::forward_put_response::Outcome::Error(error));
     let verdict = forwarded_verdict(NodeId(1), outcome).unwrap();

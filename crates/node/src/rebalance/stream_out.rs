@@ -13,15 +13,15 @@ use crate::hints::Hints;
 use crate::transport::Transport;
 
 /// What a page should contain.
-pub(super) struct Wanted<'a> {
+pub(crate) struct Wanted<'a> {
     /// In ascending order. Further partitions follow the first one as far as there is room.
-    pub(super) partitions: &'a [PartitionId],
+    pub(crate) partitions: &'a [PartitionId],
     /// Start after this key.
-    pub(super) after: Option<&'a ObjectKey>,
+    pub(crate) after: Option<&'a ObjectKey>,
     /// Greatest number of objects.
-    pub(super) items: usize,
+    pub(crate) items: usize,
     /// Approximate limit of the size.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 /// The partitions of a request that this node reads: the first one, and further ones up to one that
@@ -29,7 +29,7 @@ pub(super) struct Wanted<'a> {
 ///
 /// # Errors
 /// What `check` has against the first one.
-pub(super) fn accepted(
+pub(crate) fn accepted(
     first: PartitionId,
     further: &[PartitionId],
     check: impl Fn(&PartitionId) -> Result<(), ReplicaError>,
@@ -43,7 +43,7 @@ pub(super) fn accepted(
 ///
 /// # Errors
 /// The failure of the store.
-pub(super) fn read<T: Transport>(
+pub(crate) fn read<T: Transport>(
     base: &Base<T>,
     ring: &dyn Placement,
     wanted: &Wanted<'_>,
@@ -76,7 +76,7 @@ pub(super) fn read<T: Transport>(
 /// # Errors
 /// The failure of the store, or that the rest of the partition is such an object, which has not
 /// arrived yet.
-pub(super) async fn read_for<T: Transport>(
+pub(crate) async fn read_for<T: Transport>(
     base: &Base<T>,
     hints: &Hints,
     heir: NodeId,
@@ -115,7 +115,7 @@ pub(super) async fn read_for<T: Transport>(
 
 /// Returns how many partitions after the first one are complete in a page that ends with this
 /// token.
-pub(super) fn further(ring: &dyn Placement, partitions: &[PartitionId], end: Token) -> usize {
+pub(crate) fn further(ring: &dyn Placement, partitions: &[PartitionId], end: Token) -> usize {
     let last = ring.partition_of(end);
     let behind = partitions.iter().skip(1);
     behind.take_while(|id| **id <= last).count()

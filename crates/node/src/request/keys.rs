@@ -16,8 +16,8 @@ use dynamokv_storage::{ObjectKey, StateHash, visible_values};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::ranges;
 use crate::data_path::DataPath;
+use crate::rebalance::stream_out;
 use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
 
@@ -26,7 +26,7 @@ use crate::{expiry, keyspaces, registers};
 ///
 /// # Errors
 /// As for a read, if too few owners of a partition answer.
-pub(crate) async fn list<T: Transport>(
+pub(super) async fn list<T: Transport>(
     core: &DataPath<T>,
     request: KeysRequest,
     settings: &KeyspaceSettings,
@@ -34,7 +34,7 @@ pub(crate) async fn list<T: Transport>(
 ) -> Result<KeyPage, Error> {
     let view = core.cluster.view();
     let ring = view.read_ring();
-    // A client cannot lower R for a listing, so in a cluster of fewer members all of them suffice.
+    // Earlier clients cannot lower R for a listing, so in a smaller cluster all members suffice.
     let quorum = options
         .quorum
         .unwrap_or_else(|| core.read_quorum(&view).get());
@@ -95,7 +95,7 @@ fn fitting(keys: &[ObjectKey]) -> usize {
 ///
 /// # Errors
 /// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
-pub(super) fn scan<T: Transport>(
+pub(crate) fn scan<T: Transport>(
     core: &DataPath<T>,
     view: &View,
     scan: &KeyScan,
@@ -108,12 +108,12 @@ pub(super) fn scan<T: Transport>(
         }
         core.replica.check_complete(view, *partition)
     };
-    let partitions = ranges::accepted(scan.partition, &scan.further, tells)?;
+    let partitions = stream_out::accepted(scan.partition, &scan.further, tells)?;
     let settings = core.features.keyspaces.get(&scan.keyspace);
     if settings.linearizable {
         let states = registers::local::keys(&core.registers, ring, &partitions, scan)?;
         let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
-        let further = ranges::further(ring, &partitions, end);
+        let further = stream_out::further(ring, &partitions, end);
         return Ok(KeyStates { further, ..states });
     }
     let items_max = scan.limit.clamp(1, SCAN_ITEMS_MAX);
@@ -156,7 +156,7 @@ pub(super) fn scan<T: Transport>(
             break;
         }
     }
-    states.further = ranges::further(ring, &partitions, end);
+    states.further = stream_out::further(ring, &partitions, end);
     Ok(states)
 }
 
@@ -249,13 +249,11 @@ impl<T: Transport> Listing<'_, T> {
     }
 
     async fn read(&self, key: ObjectKey) -> Result<(ObjectKey, bool), Error> {
-        let mut request = GetRequest {
+        let request = GetRequest {
             key: key.clone(),
             options: self.options,
         };
         let reply = if self.settings.linearizable {
-            // A majority decides a register, whatever R is.
-            request.options.quorum = None;
             registers::requests::get(&self.core.registers, request).await?
         } else {
             self.core.coordinator.get(request).await?

@@ -7,10 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_coordinator::{
-    Error, GetRequest, Options, Refusal, ReplicaError, Scan, ScanAsk, View,
-};
-use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_coordinator::{Error, GetRequest, Refusal, ReplicaError, Scan, ScanAsk, View};
+use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 use dynamokv_storage::{ItemRange, ObjectKey, State, StateHash, visible_values};
@@ -21,28 +19,17 @@ use crate::data_path::DataPath;
 use crate::transport::Transport;
 use crate::{anti_entropy, expiry, keyspaces};
 
-/// Checks whether the cluster can store the object.
-///
-/// # Errors
-/// [`Error::ItemsOff`] for an item while a member may be unable to store it.
-pub(super) fn admit<T>(core: &DataPath<T>, key: &ObjectKey) -> Result<(), Error> {
-    if key.sort().is_some() && !core.features.is_on(Feature::Items) {
-        return Err(Error::ItemsOff);
-    }
-    Ok(())
-}
-
 /// Returns a page of the items that have a value. It ends early if many items were deleted, so that
-/// it is sent in time. `options` take the place of those in the request.
+/// it is sent in time.
 ///
 /// # Errors
 /// As for a read.
-pub(crate) async fn range<T: Transport>(
+pub(super) async fn range<T: Transport>(
     core: &DataPath<T>,
     request: ItemsRequest,
     settings: &KeyspaceSettings,
-    options: Options,
 ) -> Result<ItemPage, Error> {
+    let options = request.options;
     let (began, token) = (Instant::now(), request.key.token());
     let tokens = TokenRange {
         first: token,
@@ -107,7 +94,7 @@ fn state_bytes(state: &State) -> usize {
 ///
 /// # Errors
 /// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
-pub(super) fn scan<T: Transport>(
+pub(crate) fn scan<T: Transport>(
     core: &DataPath<T>,
     view: &View,
     scan: &ItemScan,

@@ -1,0 +1,28 @@
+//! The program on whose behalf a request is served.
+
+use crate::{Failure, Request};
+
+/// The sender of a request, as a server has identified it.
+pub trait Caller: Send + Sync {
+    /// Checks that the caller has the role that the request needs for its key.
+    ///
+    /// # Errors
+    /// A failure of the kind `Denied`, which names the role.
+    fn authorize(&self, request: &Request) -> Result<(), Failure>;
+
+    /// Returns the header by which a proxy names this caller to a node; `None` if the proxy acts in
+    /// its own name.
+    fn credential(&self) -> Option<(&'static str, String)> {
+        None
+    }
+}
+
+/// The program that holds the store. It may send every request.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Trusted;
+
+impl Caller for Trusted {
+    fn authorize(&self, _: &Request) -> Result<(), Failure> {
+        Ok(())
+    }
+}

@@ -1,0 +1,240 @@
+//! Failures, with all that a program may act on as fields.
+
+use std::convert::Infallible;
+use std::fmt;
+
+use dynamokv_quorum::{Answer, Error, ErrorKind};
+
+/// Why a request failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Failure {
+    /// What is known of the effect, and what the caller can do.
+    pub kind: ErrorKind,
+    /// The cause.
+    pub reason: Reason,
+    /// The cause and the remedy, for people.
+    pub message: String,
+    /// The limit that was exceeded, in the unit that the [`Reason`] states.
+    pub limit: Option<u64>,
+    /// With [`Reason::VersionDiffers`]: the version of the key; 0 if it does not exist.
+    pub present_version: Option<u64>,
+    /// The answers of the replicas, if they are the cause.
+    pub answers: Vec<Answer>,
+}
+
+macro_rules! reasons {
+    ($($(#[$doc:meta])* $reason:ident $name:literal)*) => {
+        /// The cause of a [`Failure`].
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Reason {
+            $($(#[$doc])* $reason,)*
+        }
+
+        impl Reason {
+            /// All reasons.
+            pub const ALL: &[Self] = &[$(Self::$reason),*];
+
+            /// The name in gRPC and HTTP.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$reason => $name,)*
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    /// Only kind and message tell more: the cause has no name in this release or that of the node.
+    Other "other"
+    /// The caller has no identity, or not the role.
+    Denied "denied"
+    /// A field is malformed.
+    Malformed "malformed"
+    /// A key, value, media type or idempotency key is empty or too long. Limit: bytes.
+    Length "length"
+    /// A page or a batch has too many entries, or none. Limit: entries.
+    Count "count"
+    /// A delete has neither a context nor a condition.
+    ContextRequired "context_required"
+    /// The idempotency key was used for another write.
+    IdempotencyKeyReused "idempotency_key_reused"
+    /// The node is starting, or is no member of the cluster.
+    NotMember "not_member"
+    /// The keyspace is being created.
+    KeyspacePending "keyspace_pending"
+    /// The keyspace is being dropped.
+    KeyspaceDropped "keyspace_dropped"
+    /// The kind of the keyspace does not support the request.
+    KeyspaceKind "keyspace_kind"
+    /// The cluster setting `items` or `expiry` is off.
+    FeatureOff "feature_off"
+    /// R or W is out of range. Limit: N.
+    Quorum "quorum"
+    /// The timeout is out of range. Limit: milliseconds.
+    Timeout "timeout"
+    /// The timeout passed before the request began.
+    TooLate "too_late"
+    /// The ttl is out of range. Limit: milliseconds.
+    Ttl "ttl"
+    /// The clock of the node differs from those of the others.
+    ClockDiffers "clock_differs"
+    /// The keyspace gets too many requests. Limit: requests a second.
+    RateQuota "rate_quota"
+    /// The keyspace has too many keys. Limit: keys.
+    KeysQuota "keys_quota"
+    /// The keyspace has too many bytes. Limit: bytes.
+    BytesQuota "bytes_quota"
+    /// Too many requests are in progress. Limit: requests.
+    Overloaded "overloaded"
+    /// The disk of the node is full.
+    DiskFull "disk_full"
+    /// The key has too many siblings. Limit: siblings.
+    TooManySiblings "too_many_siblings"
+    /// The siblings of the key are too large. Limit: bytes.
+    SiblingsTooLarge "siblings_too_large"
+    /// The key has another version than the condition names.
+    VersionDiffers "version_differs"
+    /// Too few replicas were reachable to begin.
+    Unavailable "unavailable"
+    /// Too few replicas acknowledged the write.
+    Unacknowledged "unacknowledged"
+    /// Too few replicas answered the read.
+    Unreadable "unreadable"
+    /// A replica refused, since it has another view of the cluster.
+    Refused "refused"
+}
+
+impl Reason {
+    /// Returns the reason of this name; [`Other`](Self::Other) if there is none.
+    pub fn named(name: &str) -> Self {
+        let known = Self::ALL.iter().find(|reason| reason.name() == name);
+        known.copied().unwrap_or(Self::Other)
+    }
+}
+
+impl Failure {
+    /// Creates a failure without a limit.
+    pub fn new(kind: ErrorKind, reason: Reason, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            reason,
+            message: message.into(),
+            limit: None,
+            present_version: None,
+            answers: Vec::new(),
+        }
+    }
+
+    /// Creates the failure of a request with a malformed field, which the message names.
+    pub fn malformed(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Invalid, Reason::Malformed, message)
+    }
+
+    /// Creates the failure of a request with a field that is beyond a limit.
+    pub fn beyond(reason: Reason, limit: u64, message: impl Into<String>) -> Self {
+        Self {
+            limit: Some(limit),
+            ..Self::new(ErrorKind::Invalid, reason, message)
+        }
+    }
+
+    /// Creates the failure of a store whose response does not belong to the request.
+    pub fn mismatch() -> Self {
+        let message = "the response does not match the request";
+        Self::new(ErrorKind::Internal, Reason::Other, message)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl From<Infallible> for Failure {
+    fn from(never: Infallible) -> Self {
+        match never {}
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<&Error> for Failure {
+    fn from(error: &Error) -> Self {
+        let (reason, limit) = cause(error);
+        let present_version = match error {
+            Error::VersionDiffers { present } => Some(*present),
+            _ => None,
+        };
+        Self {
+            limit,
+            present_version,
+            answers: error.answers().to_vec(),
+            ..Self::new(error.kind(), reason, error.to_string())
+        }
+    }
+}
+
+#[cfg(feature = "storage")]
+impl From<dynamokv_storage::Error> for Failure {
+    fn from(error: dynamokv_storage::Error) -> Self {
+        Error::Storage(error).into()
+    }
+}
+
+fn cause(error: &Error) -> (Reason, Option<u64>) {
+    match error {
+        Error::Quorum { limit, .. } => (Reason::Quorum, Some(*limit as u64)),
+        Error::Timeout { limit, .. } => (Reason::Timeout, limit.as_millis().try_into().ok()),
+        Error::TtlTooLong { limit_s } => (Reason::Ttl, limit_s.checked_mul(1_000)),
+        Error::Overloaded { limit } => (Reason::Overloaded, Some(*limit as u64)),
+        Error::RateLimited { limit } => (Reason::RateQuota, Some(*limit)),
+        Error::QuotaReached { quota, limit } => match *quota {
+            "keys-max" => (Reason::KeysQuota, Some(*limit)),
+            _ => (Reason::BytesQuota, Some(*limit)),
+        },
+        Error::Reported { reason, limit, .. } => (Reason::named(reason), *limit),
+        Error::ContextRequired => (Reason::ContextRequired, None),
+        Error::IdempotencyKeyReused => (Reason::IdempotencyKeyReused, None),
+        Error::TooLate => (Reason::TooLate, None),
+        Error::Unavailable { .. } | Error::NoMajority { .. } => (Reason::Unavailable, None),
+        Error::Unknown { .. } | Error::Interrupted => (Reason::Unacknowledged, None),
+        Error::Unreadable { .. } => (Reason::Unreadable, None),
+        Error::Refused(_) => (Reason::Refused, None),
+        Error::ClockDiffers => (Reason::ClockDiffers, None),
+        Error::ExpiryOff | Error::ItemsOff => (Reason::FeatureOff, None),
+        Error::NotMember => (Reason::NotMember, None),
+        Error::VersionDiffers { .. } => (Reason::VersionDiffers, None),
+        Error::NotLinearizable | Error::Linearizable { .. } => (Reason::KeyspaceKind, None),
+        Error::KeyspacePending => (Reason::KeyspacePending, None),
+        #[cfg(feature = "storage")]
+        Error::Storage(error) => storage_cause(error),
+        _ => (Reason::Other, None),
+    }
+}
+
+#[cfg(feature = "storage")]
+fn storage_cause(error: &dynamokv_storage::Error) -> (Reason, Option<u64>) {
+    use dynamokv_storage::Error as E;
+    match error {
+        E::KeyLength { limit, .. }
+        | E::SortKeyLength { limit, .. }
+        | E::ValueLength { limit, .. }
+        | E::ContentTypeLength { limit, .. } => (Reason::Length, Some(*limit as u64)),
+        E::TooManySiblings { limit, .. } => (Reason::TooManySiblings, Some(*limit as u64)),
+        E::SiblingsTooLarge { limit, .. } => (Reason::SiblingsTooLarge, Some(*limit as u64)),
+        E::InvalidName { .. } => (Reason::Malformed, None),
+        E::KeyspaceDropped { .. } => (Reason::KeyspaceDropped, None),
+        E::DiskFull { .. } => (Reason::DiskFull, None),
+        _ => (Reason::Other, None),
+    }
+}

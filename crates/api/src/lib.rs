@@ -1,0 +1,17 @@
+#![doc = include_str!("../README.md")]
+
+mod caller;
+mod failure;
+mod request;
+mod response;
+mod store;
+
+pub use caller::{Caller, Trusted};
+pub use failure::{Failure, Reason};
+pub use request::{Get, ListKeys, Method, Operation, Range, Request, Write};
+pub use response::{Item, Items, Keys, Response, Value, Values};
+pub use store::{Outcome, Outcomes, Store, concurrently};
+
+pub use dynamokv_quorum::{Answer, AnswerKind, ErrorKind, QuorumMode, RequestId};
+pub use dynamokv_ring::NodeId;
+pub use dynamokv_vclock::HybridTime;

@@ -1,0 +1,267 @@
+//! Requests.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_quorum::{Error, QuorumMode};
+
+use crate::Failure;
+
+/// A request: what all operations have in common, and the operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Request {
+    /// The keyspace; empty means `default`.
+    pub keyspace: String,
+    /// The key. For an item or a range it is the partition key, for a listing a prefix of keys.
+    pub key: Bytes,
+    /// The sort key, if a read or write is that of an item.
+    pub sort: Option<Bytes>,
+    /// R or W, 1 to N; by default that of the keyspace, or else of the node.
+    pub quorum: Option<u32>,
+    /// Which answers count. Ranges and listings always count owners only.
+    pub mode: QuorumMode,
+    /// Longest wait, at most [`Method::TIMEOUT_MAX`]; by default that of the store.
+    pub timeout: Option<Duration>,
+    /// What to do with the key.
+    pub operation: Operation,
+}
+
+/// What a request does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Reads a key; answered by [`Values`](crate::Values).
+    Get(Get),
+    /// Writes or deletes a key; answered by [`Values`](crate::Values).
+    Write(Write),
+    /// Reads items in the order of their sort keys; answered by [`Items`](crate::Items).
+    Range(Range),
+    /// Lists keys in no meaningful order; answered by [`Keys`](crate::Keys).
+    ListKeys(ListKeys),
+}
+
+/// A read of the concurrent values of a key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Get {
+    /// The context of the last page, if that had more values; empty for the first page.
+    pub after: Bytes,
+}
+
+/// A write. The default is a delete.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Write {
+    /// The new value; `None` deletes.
+    pub value: Option<Bytes>,
+    /// Media type, stored with the value.
+    pub content_type: Option<String>,
+    /// Time until the value expires; zero means never. By default that of the keyspace.
+    pub ttl: Option<Duration>,
+    /// The context of the last read or write. The write replaces the values that it covers.
+    pub context: Bytes,
+    /// Whether the response to a put has all values of the key.
+    pub return_values: bool,
+    /// At most 64 bytes, by which a write that is sent twice is applied once; empty means none.
+    pub idempotency_key: Bytes,
+    /// The version that a linearizable key must have; 0 if it must not exist.
+    pub if_version: Option<u64>,
+    /// Whether an earlier attempt with this idempotency key has an unknown outcome.
+    pub repeated: bool,
+}
+
+/// A read of a page of items.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Range {
+    /// The least sort key; empty for the first one.
+    pub from: Bytes,
+    /// Greater than all sort keys of the range; empty if it has no end.
+    pub to: Bytes,
+    /// Whether the greatest sort key comes first.
+    pub reverse: bool,
+    /// Greatest number of items, 1 to 1,000; 1,000 by default.
+    pub limit: Option<u32>,
+}
+
+/// A read of a page of the keys that start with [`Request::key`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListKeys {
+    /// The cursor of the last page; empty for the first page.
+    pub cursor: Bytes,
+    /// Greatest number of keys, at least 1. A page has at most about 1,000.
+    pub limit: Option<u32>,
+}
+
+/// The kind of a request, by which roles are required and requests are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Method {
+    /// A [`Get`].
+    Get,
+    /// A [`Write`] with a value.
+    Put,
+    /// A [`Write`] without a value.
+    Delete,
+    /// A [`Range`].
+    Range,
+    /// A [`ListKeys`].
+    ListKeys,
+}
+
+impl Request {
+    /// Creates a request with the default options.
+    pub fn new(
+        keyspace: impl Into<String>,
+        key: impl Into<Bytes>,
+        operation: impl Into<Operation>,
+    ) -> Self {
+        Self {
+            keyspace: keyspace.into(),
+            key: key.into(),
+            sort: None,
+            quorum: None,
+            mode: QuorumMode::default(),
+            timeout: None,
+            operation: operation.into(),
+        }
+    }
+
+    /// The name of the keyspace, also of the default one.
+    pub fn keyspace(&self) -> &str {
+        match self.keyspace.as_str() {
+            "" => "default",
+            name => name,
+        }
+    }
+
+    /// The kind of the request.
+    pub fn method(&self) -> Method {
+        match &self.operation {
+            Operation::Get(_) => Method::Get,
+            Operation::Write(write) if write.value.is_some() => Method::Put,
+            Operation::Write(_) => Method::Delete,
+            Operation::Range(_) => Method::Range,
+            Operation::ListKeys(_) => Method::ListKeys,
+        }
+    }
+
+    /// Subtracts the time for which the request was queued or received from its timeout.
+    ///
+    /// # Errors
+    /// The timeout has passed: the caller has stopped waiting, so the request must not start.
+    pub fn charge(&mut self, waited: Duration) -> Result<(), Failure> {
+        match &mut self.timeout {
+            // Zero stays, so that the store refuses it as invalid.
+            Some(timeout) if timeout.is_zero() => {}
+            Some(timeout) if *timeout <= waited => return Err(Error::TooLate.into()),
+            // As does a timeout above the limit.
+            Some(timeout) if *timeout <= Method::TIMEOUT_MAX => *timeout -= waited,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Write {
+    /// Creates a write of a value that replaces nothing.
+    pub fn put(value: impl Into<Bytes>) -> Self {
+        Self {
+            value: Some(value.into()),
+            ..Self::default()
+        }
+    }
+}
+
+impl Method {
+    /// All methods, in the order of their discriminants.
+    pub const ALL: &[Self] = &[
+        Self::Get,
+        Self::Put,
+        Self::Delete,
+        Self::Range,
+        Self::ListKeys,
+    ];
+
+    /// The longest timeout of a request.
+    pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Get => "get",
+            Self::Put => "put",
+            Self::Delete => "delete",
+            Self::Range => "range",
+            Self::ListKeys => "list_keys",
+        }
+    }
+
+    /// Returns whether the request changes data.
+    pub fn is_write(self) -> bool {
+        matches!(self, Self::Put | Self::Delete)
+    }
+
+    /// Returns the timeout that holds. That of a range or listing is shortened to the limit: its
+    /// caller may have set one timeout for all pages.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`] for zero, and for another request above the limit.
+    pub fn timeout(self, asked: Option<Duration>) -> Result<Option<Duration>, Error> {
+        let (limit, is_paged) = (
+            Self::TIMEOUT_MAX,
+            matches!(self, Self::Range | Self::ListKeys),
+        );
+        match asked {
+            Some(value) if value > limit && is_paged => Ok(Some(limit)),
+            Some(value) if value > limit || value.is_zero() => Err(Error::Timeout { value, limit }),
+            _ => Ok(asked),
+        }
+    }
+}
+
+macro_rules! operations {
+    ($($name:ident)*) => {$(
+        impl From<$name> for Operation {
+            fn from(operation: $name) -> Self {
+                Self::$name(operation)
+            }
+        }
+    )*};
+}
+
+operations!(Get Write Range ListKeys);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Reason;
+
+    #[test]
+    fn a_request_does_not_start_after_its_timeout() {
+        let left = |timeout_ms: Option<u64>, waited_ms| {
+            let mut request = Request::new("", "key", Get::default());
+            request.timeout = timeout_ms.map(Duration::from_millis);
+            let charged = request.charge(Duration::from_millis(waited_ms));
+            let left = request.timeout.map(|left| left.as_millis());
+            charged.map(|()| left).map_err(|failure| failure.reason)
+        };
+        assert_eq!(left(Some(1_000), 999), Ok(Some(1)));
+        for invalid in [0, 60_001] {
+            assert_eq!(left(Some(invalid), 5), Ok(Some(invalid.into())));
+        }
+        for waited_ms in [1_000, 1 << 40] {
+            assert_eq!(left(Some(1_000), waited_ms), Err(Reason::TooLate));
+            assert_eq!(left(None, waited_ms), Ok(None), "no timeout");
+        }
+    }
+
+    #[test]
+    fn methods_index_their_list() {
+        for (index, method) in Method::ALL.iter().enumerate() {
+            assert_eq!(*method as usize, index);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Responses.
+
+use bytes::Bytes;
+
+use crate::{Answer, Failure, HybridTime, NodeId};
+
+/// The response to a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Response {
+    /// Of a read, or of a write that was applied.
+    Values(Values),
+    /// Of a range.
+    Items(Items),
+    /// Of a listing.
+    Keys(Keys),
+}
+
+/// The values of a key that a read has found or a write has left.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Values {
+    /// The concurrent values: none if the key does not exist, or if a write did not ask for them.
+    pub values: Vec<Value>,
+    /// The context for the next write of the key. Opaque.
+    pub context: Bytes,
+    /// Number of concurrent writes, including hidden deletes and equal values.
+    pub siblings: u32,
+    /// Whether there are more values: read them with the context as [`after`](crate::Get::after).
+    pub more: bool,
+    /// The version of a linearizable key; 0 if a read has not found it.
+    pub version: Option<u64>,
+    /// The answers of the replicas.
+    pub answers: Vec<Answer>,
+    /// The node that coordinated.
+    pub coordinator: NodeId,
+}
+
+/// One of the concurrent values of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Value {
+    /// The bytes written.
+    pub bytes: Bytes,
+    /// Media type, if the writer gave one.
+    pub content_type: Option<String>,
+    /// When the write was coordinated. Used to order siblings, not to choose between them.
+    pub time: HybridTime,
+    /// The write's dot in the version vector, for display.
+    pub clock: String,
+    /// When the value expires, in milliseconds since the Unix epoch; `None` if it does not.
+    pub expires_ms: Option<u64>,
+}
+
+/// A page of items.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Items {
+    /// The items in the order of the range. May be empty although more follow.
+    pub items: Vec<Item>,
+    /// The `from` of the next page, or its `to` if the range is reversed; `None` at the end.
+    pub next: Option<Bytes>,
+}
+
+/// An item with its values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Item {
+    /// The sort key.
+    pub sort: Bytes,
+    /// The concurrent values, at least one.
+    pub values: Vec<Value>,
+    /// The context for the next write of the item. Opaque.
+    pub context: Bytes,
+    /// Whether there are more values, as in [`Values::more`].
+    pub more: bool,
+}
+
+/// A page of keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Keys {
+    /// The keys. May be empty although more follow.
+    pub keys: Vec<Bytes>,
+    /// Start of the next page; `None` at the end. Opaque.
+    pub cursor: Option<Bytes>,
+}
+
+impl Values {
+    /// Creates a response without values.
+    pub fn new(context: Bytes, answers: Vec<Answer>, coordinator: NodeId) -> Self {
+        Self {
+            values: Vec::new(),
+            context,
+            siblings: 0,
+            more: false,
+            version: None,
+            answers,
+            coordinator,
+        }
+    }
+}
+
+impl Value {
+    /// Creates a value that has no media type and does not expire.
+    pub fn new(bytes: Bytes, time: HybridTime, clock: String) -> Self {
+        Self {
+            bytes,
+            content_type: None,
+            time,
+            clock,
+            expires_ms: None,
+        }
+    }
+}
+
+impl Items {
+    /// Creates a page.
+    pub fn new(items: Vec<Item>, next: Option<Bytes>) -> Self {
+        Self { items, next }
+    }
+}
+
+impl Item {
+    /// Creates an item.
+    pub fn new(sort: Bytes, values: Vec<Value>, context: Bytes, more: bool) -> Self {
+        Self {
+            sort,
+            values,
+            context,
+            more,
+        }
+    }
+}
+
+impl Keys {
+    /// Creates a page.
+    pub fn new(keys: Vec<Bytes>, cursor: Option<Bytes>) -> Self {
+        Self { keys, cursor }
+    }
+}
+
+macro_rules! responses {
+    ($($name:ident)*) => {$(
+        impl From<$name> for Response {
+            fn from(response: $name) -> Self {
+                Self::$name(response)
+            }
+        }
+
+        impl TryFrom<Response> for $name {
+            type Error = Failure;
+
+            fn try_from(response: Response) -> Result<Self, Failure> {
+                match response {
+                    Response::$name(response) => Ok(response),
+                    _ => Err(Failure::mismatch()),
+                }
+            }
+        }
+    )*};
+}
+
+responses!(Values Items Keys);

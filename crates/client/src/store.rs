@@ -1,0 +1,70 @@
+//! The client as a [`Store`], for proxies that speak a protocol themselves.
+
+use dynamokv_api::{
+    Caller, Failure, Items, Keys, Operation, Outcome, Outcomes, Store, Values, concurrently,
+};
+use dynamokv_proto::KvRequest;
+use dynamokv_ring::Token;
+
+use crate::prepare::Prepared;
+use crate::retry::Kind;
+use crate::security::on_behalf_of;
+use crate::transport::{Reply, Request, Transport};
+use crate::{Client, Options};
+
+/// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
+/// if that is safe. The keyspace and options of this handle do not apply: the requests have their
+/// own. A write without an idempotency key gets one, so that it can be repeated.
+impl<T: Transport> Store for Client<T> {
+    fn call<'a>(
+        &'a self,
+        caller: &'a dyn Caller,
+        requests: Vec<dynamokv_api::Request>,
+    ) -> Outcomes<'a> {
+        concurrently(requests, |request| async move {
+            caller.authorize(&request)?;
+            on_behalf_of(caller, self.forward(request)).await
+        })
+    }
+}
+
+impl<T: Transport> Client<T> {
+    async fn forward(&self, mut request: dynamokv_api::Request) -> Outcome {
+        // The client's own wait is bounded by it too, so it cannot leave the check to a node.
+        request.timeout = request.method().timeout(request.timeout)?;
+        let options = Options {
+            timeout: request.timeout,
+            ..Options::default()
+        };
+        let token = Token::of(request.keyspace().as_bytes(), &request.key);
+        let mut kind = Kind::Read;
+        if let Operation::Write(write) = &mut request.operation {
+            kind = Kind::Write { repeatable: true };
+            if write.idempotency_key.is_empty() {
+                write.idempotency_key = self.shared.new_idempotency_key();
+            }
+        }
+        let request = match request.try_into()? {
+            KvRequest::Get(get) => Request::Get(get),
+            KvRequest::Put(put) => Request::Put(put),
+            KvRequest::Delete(delete) => Request::Delete(delete),
+            KvRequest::Range(range) => Request::Range(range),
+            KvRequest::ListKeys(list) => {
+                return Ok(Keys::from(self.shared.list_keys(list, &options).await?).into());
+            }
+            _ => return Err(Failure::mismatch()),
+        };
+        let prepared = Prepared {
+            token,
+            kind,
+            request,
+        };
+        Ok(match self.shared.call(prepared, &options).await?.reply {
+            Reply::Get(get) => Values::from(get).into(),
+            Reply::Put(put) => Values::from(put).into(),
+            Reply::Delete(delete) => Values::from(delete).into(),
+            Reply::Range(range) => Items::from(range).into(),
+            _ => return Err(Failure::mismatch()),
+        })
+    }
+}

@@ -1,0 +1,197 @@
+//! The rules that a well-formed request must pass, and the access to the data that they grant.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{
+    Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, View,
+};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_rpc::objects::{Call, Reply};
+use dynamokv_storage::Error as StorageError;
+
+use super::{Gate, items, keys, room};
+use crate::data_path::DataPath;
+use crate::transport::Transport;
+use crate::{expiry, keyspaces, registers};
+
+/// A request that has passed the rules, completed by the settings of its keyspace.
+pub(super) struct Admitted<'a, T> {
+    core: &'a DataPath<T>,
+    keyspace: KeyspaceSettings,
+    call: Call,
+}
+
+impl<T: Transport> Gate<T> {
+    /// Applies the rules from start to quota.
+    ///
+    /// # Errors
+    /// That of the first rule that the request breaks; nothing was done.
+    pub(super) async fn admit(&self, mut call: Call) -> Result<Admitted<'_, T>, Error> {
+        let core = self.core.as_ref();
+        self.await_start().await?;
+        let keyspace = {
+            let view = core.cluster.view();
+            if !view.has_member(core.me) {
+                return Err(Error::NotMember);
+            }
+            let keyspace = self.keyspace(&mut call)?;
+            self.quorum(&view, &keyspace, &mut call)?;
+            keyspace
+        };
+        call.options().timeout = call.method().timeout(call.options().timeout)?;
+        if let Call::Put(write, _) = &mut call {
+            keyspaces::complete_ttl(&keyspace, write)?;
+            expiry::admit(&core.clock, &core.features, write)?;
+        }
+        // Pages follow each other without a pause, so a long listing would never end.
+        if !matches!(&call, Call::List(listing) if listing.after.is_some()) {
+            core.features.quotas.admit(&keyspace, call.keyspace())?;
+        }
+        if let Call::Put(write, _) = &mut call
+            && keyspace.keys_max.or(keyspace.bytes_max).is_some()
+        {
+            let read = |read| self::read(core, &keyspace, read);
+            // Rare work is boxed, so that the future of an ordinary request stays small.
+            Box::pin(room::check(core, &keyspace, write, read)).await?;
+        }
+        Ok(Admitted {
+            core,
+            keyspace,
+            call,
+        })
+    }
+
+    /// Waits for the end of the quarantine, for up to a second after the start.
+    ///
+    /// # Errors
+    /// [`Error::NotMember`] if it goes on.
+    pub(crate) async fn await_start(&self) -> Result<(), Error> {
+        let cluster = &self.core.cluster;
+        if !cluster.is_quarantined() {
+            return Ok(());
+        }
+        let ended = tokio::time::timeout_at(self.started + START_MAX, cluster.quarantine_ended());
+        Box::pin(ended).await.map_err(|_| Error::NotMember)
+    }
+
+    /// Returns the settings of the keyspace, if it can serve the call.
+    fn keyspace(&self, call: &mut Call) -> Result<KeyspaceSettings, Error> {
+        let features = &self.core.features;
+        let of_items = match call {
+            Call::Range(_) => Some("range"),
+            _ => call.key().and_then(|key| key.sort()).map(|_| "item"),
+        };
+        if of_items.is_some() && !features.is_on(Feature::Items) {
+            return Err(Error::ItemsOff);
+        }
+        let keyspace = features.keyspaces.get(call.keyspace());
+        keyspaces::check(&keyspace, call.keyspace())?;
+        let quorum = if call.method().is_write() { "w" } else { "r" };
+        let unsupported = of_items.or(call.options().quorum.map(|_| quorum));
+        if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
+            return Err(Error::Linearizable { field });
+        }
+        if let Call::Put(write, condition) = call {
+            if condition.if_version.is_some() && !keyspace.linearizable {
+                return Err(Error::NotLinearizable);
+            }
+            let bytes = write.value.as_ref().map_or(0, Bytes::len);
+            let limit = keyspace.value_bytes_max.map(|limit| limit as usize);
+            if let Some(limit) = limit.filter(|limit| bytes > *limit) {
+                return Err(StorageError::ValueLength { bytes, limit }.into());
+            }
+        }
+        Ok(keyspace)
+    }
+
+    fn quorum(
+        &self,
+        view: &View,
+        keyspace: &KeyspaceSettings,
+        call: &mut Call,
+    ) -> Result<(), Error> {
+        let (is_write, options) = (call.method().is_write(), call.options());
+        let of_keyspace = if is_write {
+            keyspace.write_quorum
+        } else {
+            keyspace.read_quorum
+        };
+        complete(options, of_keyspace, keyspace.strict);
+        // The node's own R and W follow N.
+        match (options.quorum, is_write) {
+            (None, _) => Ok(()),
+            (_, true) => self.core.coordinator.check_write_quorum(view, options),
+            (_, false) => self.core.coordinator.check_read_quorum(view, options),
+        }
+    }
+}
+
+impl<T: Transport> Admitted<'_, T> {
+    /// Reads or writes in the way of the keyspace. Each way begins with a permit of the coordinator.
+    pub(super) async fn run(self) -> Result<Reply, Error> {
+        let (core, keyspace) = (self.core, &self.keyspace);
+        Ok(match self.call {
+            Call::Get(request) => {
+                let mut reply = read(core, keyspace, request).await?;
+                if !keyspace.linearizable {
+                    // The last value may have expired: an older one does not come back.
+                    let state = keyspaces::resolve(keyspace, reply.state);
+                    reply.state = expiry::visible(&core.clock, state)?;
+                }
+                Reply::Get(reply)
+            }
+            Call::Put(request, condition) => {
+                let reply = if keyspace.linearizable {
+                    Box::pin(registers::requests::put(
+                        &core.registers,
+                        request,
+                        condition,
+                    ))
+                    .await?
+                } else {
+                    core.coordinator.put(request).await?
+                };
+                let state = reply.state.map(|state| {
+                    expiry::visible_after_write(&core.clock, keyspaces::resolve(keyspace, state))
+                });
+                Reply::Put(PutReply { state, ..reply })
+            }
+            Call::Range(request) => {
+                Reply::Range(Box::pin(items::range(core, request, keyspace)).await?)
+            }
+            Call::List(listing) => {
+                let scan = |scan| keys::list(core, scan, keyspace, listing.options);
+                Reply::List(Box::pin(listing.page(scan)).await?)
+            }
+        })
+    }
+}
+
+/// Returns the stored state, with values that have expired or that a resolver hides.
+async fn read<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut request: GetRequest,
+) -> Result<GetReply, Error> {
+    complete(&mut request.options, keyspace.read_quorum, keyspace.strict);
+    if keyspace.linearizable {
+        Box::pin(registers::requests::get(&core.registers, request)).await
+    } else {
+        core.coordinator.get(request).await
+    }
+}
+
+/// Fills in what a request leaves to its keyspace.
+fn complete(options: &mut Options, quorum: Option<NonZeroU32>, strict: bool) {
+    options.quorum = options
+        .quorum
+        .or(quorum.map(|quorum| quorum.get() as usize));
+    if strict {
+        options.mode = QuorumMode::Strict;
+    }
+}
+
+/// Longest time after a start for which requests wait for the end of the quarantine.
+const START_MAX: Duration = Duration::from_secs(1);

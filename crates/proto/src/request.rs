@@ -1,0 +1,215 @@
+//! Converts the requests of `Kv` to those of a store, and back.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::{Failure, Get, ListKeys, Operation, QuorumMode, Range, Request, Write};
+
+use crate::pb;
+
+/// A [`Request`] as the message of the matching call of `Kv`.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum KvRequest {
+    /// Of `Get`.
+    Get(pb::GetRequest),
+    /// Of `Put`.
+    Put(pb::PutRequest),
+    /// Of `Delete`.
+    Delete(pb::DeleteRequest),
+    /// Of `Range`.
+    Range(pb::RangeRequest),
+    /// Of `ListKeys`.
+    ListKeys(pb::ListKeysRequest),
+}
+
+impl TryFrom<Request> for KvRequest {
+    type Error = Failure;
+
+    fn try_from(request: Request) -> Result<Self, Failure> {
+        let (keyspace, quorum) = (request.keyspace, request.quorum);
+        let mode = match request.mode {
+            QuorumMode::Sloppy => pb::QuorumMode::Sloppy.into(),
+            QuorumMode::Strict => pb::QuorumMode::Strict.into(),
+        };
+        let timeout_ms = request.timeout.map(millis);
+        let timeout_ms = timeout_ms.map(|ms| ms.try_into().unwrap_or(u32::MAX));
+        let (key, item) = match (request.key, request.sort) {
+            (key, Some(sort)) => (Bytes::new(), Some(pb::ItemKey { key, sort })),
+            (key, None) => (key, None),
+        };
+        Ok(match request.operation {
+            Operation::Get(get) => Self::Get(pb::GetRequest {
+                keyspace,
+                key,
+                r: quorum,
+                mode,
+                timeout_ms,
+                after: get.after,
+                item,
+            }),
+            Operation::Write(write) => match write.value {
+                Some(value) => Self::Put(pb::PutRequest {
+                    keyspace,
+                    key,
+                    value,
+                    content_type: write.content_type,
+                    context: write.context,
+                    w: quorum,
+                    mode,
+                    timeout_ms,
+                    return_values: write.return_values,
+                    idempotency_key: write.idempotency_key,
+                    ttl_ms: write.ttl.map(millis),
+                    item,
+                    if_version: write.if_version,
+                    repeated: write.repeated,
+                }),
+                None => Self::Delete(pb::DeleteRequest {
+                    keyspace,
+                    key,
+                    context: write.context,
+                    w: quorum,
+                    mode,
+                    timeout_ms,
+                    idempotency_key: write.idempotency_key,
+                    item,
+                    if_version: write.if_version,
+                    repeated: write.repeated,
+                }),
+            },
+            Operation::Range(range) => Self::Range(pb::RangeRequest {
+                keyspace,
+                key: item.map_or(key, |item| item.key),
+                from: range.from,
+                to: range.to,
+                reverse: range.reverse,
+                limit: range.limit,
+                r: quorum,
+                timeout_ms,
+            }),
+            Operation::ListKeys(list) => Self::ListKeys(pb::ListKeysRequest {
+                keyspace,
+                cursor: list.cursor,
+                limit: list.limit,
+                prefix: item.map_or(key, |item| item.key),
+                r: quorum,
+                timeout_ms,
+            }),
+            _ => return Err(Failure::malformed("operation: gRPC has no call for it")),
+        })
+    }
+}
+
+/// Rounds up, since zero has a meaning of its own.
+fn millis(time: Duration) -> u64 {
+    let millis = time.as_nanos().div_ceil(1_000_000);
+    millis.try_into().unwrap_or(u64::MAX)
+}
+
+impl TryFrom<pb::GetRequest> for Request {
+    type Error = Failure;
+
+    fn try_from(message: pb::GetRequest) -> Result<Self, Failure> {
+        let mut get = Get::default();
+        get.after = message.after;
+        let request = Self::new(message.keyspace, message.key, get);
+        let request = with_limits(request, message.r, message.timeout_ms);
+        of_object(request, message.item, message.mode)
+    }
+}
+
+/// Completes a write by the fields that the messages of puts and deletes share.
+macro_rules! write_request {
+    ($write:ident, $message:ident) => {{
+        ($write.context, $write.idempotency_key) = ($message.context, $message.idempotency_key);
+        ($write.if_version, $write.repeated) = ($message.if_version, $message.repeated);
+        let request = Request::new($message.keyspace, $message.key, $write);
+        let request = with_limits(request, $message.w, $message.timeout_ms);
+        of_object(request, $message.item, $message.mode)
+    }};
+}
+
+impl TryFrom<pb::PutRequest> for Request {
+    type Error = Failure;
+
+    fn try_from(message: pb::PutRequest) -> Result<Self, Failure> {
+        let mut write = Write::put(message.value);
+        (write.content_type, write.return_values) = (message.content_type, message.return_values);
+        write.ttl = message.ttl_ms.map(Duration::from_millis);
+        write_request!(write, message)
+    }
+}
+
+impl TryFrom<pb::DeleteRequest> for Request {
+    type Error = Failure;
+
+    fn try_from(message: pb::DeleteRequest) -> Result<Self, Failure> {
+        let mut write = Write::default();
+        write_request!(write, message)
+    }
+}
+
+impl TryFrom<pb::Operation> for Request {
+    type Error = Failure;
+
+    fn try_from(message: pb::Operation) -> Result<Self, Failure> {
+        match message.operation {
+            Some(pb::operation::Operation::Get(get)) => get.try_into(),
+            Some(pb::operation::Operation::Put(put)) => put.try_into(),
+            Some(pb::operation::Operation::Delete(delete)) => delete.try_into(),
+            None => Err(Failure::malformed(
+                "operation: missing, or unknown to this node",
+            )),
+        }
+    }
+}
+
+impl From<pb::RangeRequest> for Request {
+    fn from(message: pb::RangeRequest) -> Self {
+        let mut range = Range::default();
+        (range.from, range.to) = (message.from, message.to);
+        (range.reverse, range.limit) = (message.reverse, message.limit);
+        let request = Self::new(message.keyspace, message.key, range);
+        with_limits(request, message.r, message.timeout_ms)
+    }
+}
+
+impl From<pb::ListKeysRequest> for Request {
+    fn from(message: pb::ListKeysRequest) -> Self {
+        let mut list = ListKeys::default();
+        (list.cursor, list.limit) = (message.cursor, message.limit);
+        let request = Self::new(message.keyspace, message.prefix, list);
+        with_limits(request, message.r, message.timeout_ms)
+    }
+}
+
+fn with_limits(mut request: Request, quorum: Option<u32>, timeout_ms: Option<u32>) -> Request {
+    request.quorum = quorum;
+    request.timeout = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
+    request
+}
+
+/// Adds the fields that only the requests for one key or item have.
+fn of_object(
+    mut request: Request,
+    item: Option<pb::ItemKey>,
+    mode: i32,
+) -> Result<Request, Failure> {
+    if let Some(item) = item {
+        if !request.key.is_empty() {
+            let message = "item: the request has a `key` too; send one of them";
+            return Err(Failure::malformed(message));
+        }
+        (request.key, request.sort) = (item.key, Some(item.sort));
+    }
+    request.mode = match pb::QuorumMode::try_from(mode) {
+        Ok(pb::QuorumMode::Unspecified | pb::QuorumMode::Sloppy) => QuorumMode::Sloppy,
+        Ok(pb::QuorumMode::Strict) => QuorumMode::Strict,
+        Err(_) => {
+            let message = format!("mode: {mode} is unknown; use 1 (sloppy) or 2 (strict)");
+            return Err(Failure::malformed(message));
+        }
+    };
+    Ok(request)
+}

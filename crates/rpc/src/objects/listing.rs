@@ -1,0 +1,82 @@
+//! Lists one page of the keys of a keyspace.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Error, Options};
+use dynamokv_storage::{Keyspace, ObjectKey};
+use tokio::time::Instant;
+
+use super::cursor;
+use crate::{KeyPage, KeysRequest};
+
+/// A request for a page of keys.
+#[derive(Debug)]
+pub struct Listing {
+    /// The keyspace.
+    pub keyspace: Keyspace,
+    /// Only keys that start with these bytes.
+    pub prefix: Bytes,
+    /// Where the last page ended.
+    pub after: Option<ObjectKey>,
+    /// The greatest number of keys.
+    pub limit: Option<usize>,
+    /// R and the longest wait.
+    pub options: Options,
+}
+
+impl Listing {
+    /// Returns at most `limit` and about 1,000 keys, from as many calls of `scan` as that takes. A
+    /// page has fewer keys if few have the prefix.
+    ///
+    /// # Errors
+    /// Those of `scan`.
+    pub async fn page<F>(&self, scan: impl Fn(KeysRequest) -> F) -> Result<KeyPage, Error>
+    where
+        F: Future<Output = Result<KeyPage, Error>>,
+    {
+        let (keyspace, start) = (&self.keyspace, &self.after);
+        let limit = self.limit.unwrap_or(usize::MAX);
+        let scan_limit = if self.prefix.is_empty() {
+            limit.min(PAGE_KEYS)
+        } else {
+            PAGE_KEYS
+        };
+        // Without a limit, a page is sent as soon as it has a key.
+        let enough = self.limit.map_or(1, |limit| limit.min(PAGE_KEYS));
+        let began = Instant::now();
+        let mut found: Vec<ObjectKey> = Vec::new();
+        let (mut after, mut scans) = (start.clone(), 0);
+        let next = loop {
+            let request = KeysRequest {
+                keyspace: keyspace.clone(),
+                after,
+                limit: scan_limit,
+            };
+            let page = scan(request).await?;
+            let keys = page.keys.into_iter();
+            found.extend(keys.filter(|key| key.key().starts_with(&self.prefix)));
+            // Keys beyond the limit are left for the next page.
+            if found.len() > limit {
+                found.truncate(limit);
+                break found.last().cloned();
+            }
+            let Some(end) = page.next else { break None };
+            scans += 1;
+            if (found.len() >= enough || scans >= SCANS_MAX || began.elapsed() >= SCAN_TIME_MAX)
+                && let Some(next) =
+                    cursor::resume_after(keyspace, start.as_ref(), found.last(), &end)
+            {
+                break Some(next);
+            }
+            after = Some(end);
+        };
+        Ok(KeyPage { keys: found, next })
+    }
+}
+
+const PAGE_KEYS: usize = 1_000;
+/// Limits the scans for one page, so that it is sent in time even if few keys have the prefix.
+const SCANS_MAX: usize = 10;
+/// A page is sent after this time even if it has few keys or none, before its client gives up.
+const SCAN_TIME_MAX: Duration = Duration::from_millis(250);

@@ -1,0 +1,148 @@
+//! Translates between the requests of clients and the objects of a store: keys are checked, contexts
+//! opened and sealed, values cut into pages.
+//!
+//! The node and the adapter of [`KvService`](crate::KvService) share it. It is no public interface.
+
+mod cursor;
+mod listing;
+mod parse;
+
+use dynamokv_api::{Item, Items, Keys, Method, Outcome, Request, Values};
+use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest};
+use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, Part, State};
+use dynamokv_vclock::CausalContext;
+
+pub use self::listing::Listing;
+use crate::condition::{Condition, read_version, written_version};
+use crate::convert::saturating_u32;
+use crate::visible::{seal, shown_values};
+use crate::{ItemPage, ItemsRequest, KeyPage};
+
+/// A request that is well-formed.
+#[derive(Debug)]
+pub enum Call {
+    /// Reads a key.
+    Get(GetRequest),
+    /// Writes or deletes a key.
+    Put(PutRequest, Condition),
+    /// Reads items.
+    Range(ItemsRequest),
+    /// Lists keys.
+    List(Listing),
+}
+
+/// The reply to the [`Call`] of the same name.
+#[derive(Debug)]
+pub enum Reply {
+    /// The state of the key.
+    Get(GetReply),
+    /// The write was applied.
+    Put(PutReply),
+    /// The items.
+    Range(ItemPage),
+    /// The keys.
+    List(KeyPage),
+}
+
+impl Call {
+    /// The kind of the request.
+    pub fn method(&self) -> Method {
+        match self {
+            Self::Get(_) => Method::Get,
+            Self::Put(put, _) if put.value.is_some() => Method::Put,
+            Self::Put(..) => Method::Delete,
+            Self::Range(_) => Method::Range,
+            Self::List(_) => Method::ListKeys,
+        }
+    }
+
+    /// The key, or the partition key of a range; `None` for a listing.
+    pub fn key(&self) -> Option<&ObjectKey> {
+        match self {
+            Self::Get(GetRequest { key, .. })
+            | Self::Put(PutRequest { key, .. }, _)
+            | Self::Range(ItemsRequest { key, .. }) => Some(key),
+            Self::List(_) => None,
+        }
+    }
+
+    /// The keyspace.
+    pub fn keyspace(&self) -> &Keyspace {
+        match self {
+            Self::Get(GetRequest { key, .. })
+            | Self::Put(PutRequest { key, .. }, _)
+            | Self::Range(ItemsRequest { key, .. }) => key.keyspace(),
+            Self::List(listing) => &listing.keyspace,
+        }
+    }
+
+    /// Quorum, mode, timeout and ttl.
+    pub fn options(&mut self) -> &mut Options {
+        match self {
+            Self::Get(GetRequest { options, .. })
+            | Self::Put(PutRequest { options, .. }, _)
+            | Self::Range(ItemsRequest { options, .. })
+            | Self::List(Listing { options, .. }) => options,
+        }
+    }
+}
+
+/// Parses a request, has it carried out by `run`, and returns the response.
+///
+/// # Errors
+/// The field that is malformed or beyond its limit, or the error of `run`.
+pub async fn translate<F>(
+    request: Request,
+    value_bytes_max: usize,
+    run: impl FnOnce(Call) -> F,
+) -> Outcome
+where
+    F: Future<Output = Result<Reply, Error>>,
+{
+    let (call, after) = parse::call(request, value_bytes_max)?;
+    let key = call.key().cloned();
+    let context =
+        |seen: &CausalContext| key.as_ref().map(|key| seal(seen, key)).unwrap_or_default();
+    Ok(match run(call).await? {
+        Reply::Get(reply) => {
+            let version = read_version(&reply.state);
+            let page = Part::after(reply.state, &after, Part::BYTES_MAX);
+            let mut values = Values::new(context(&page.seen), reply.answers, reply.coordinator);
+            (values.version, values.more) = (version, page.more);
+            with_state(values, Some(&page.state)).into()
+        }
+        Reply::Put(reply) => {
+            let mut values = Values::new(context(&reply.context), reply.answers, reply.coordinator);
+            values.version = written_version(&reply.context);
+            with_state(values, reply.state.as_ref()).into()
+        }
+        Reply::Range(page) => {
+            let next = |rest: ItemRange| if rest.reverse { rest.to } else { rest.from };
+            let items = page.items.into_iter().map(item).collect();
+            Items::new(items, page.rest.map(next)).into()
+        }
+        Reply::List(page) => {
+            let keys = page.keys.iter().map(|key| key.key().clone()).collect();
+            Keys::new(keys, page.next.as_ref().map(ObjectKey::encode)).into()
+        }
+    })
+}
+
+fn with_state(mut values: Values, state: Option<&State>) -> Values {
+    if let Some(state) = state {
+        values.values = shown_values(state);
+        values.siblings = saturating_u32(state.len());
+    }
+    values
+}
+
+fn item((key, state): (ObjectKey, State)) -> Item {
+    let page = Part::after(state, &CausalContext::new(), Part::BYTES_MAX);
+    let sort = key.sort().cloned().unwrap_or_default();
+    Item::new(
+        sort,
+        shown_values(&page.state),
+        seal(&page.seen, &key),
+        page.more,
+    )
+}
