@@ -341,6 +341,18 @@ class Crate:
     def term(self, term):
         return self.type(term["type"]) if "type" in term else term.get("const", term.get("constant", {})).get("expr", "_")
 
+    def associated(self, path):
+        """Returns what `<A as B>::C` stands for, if `A` is a type of this crate without parameters."""
+        owner = self.index.get(str(path["self_type"].get("resolved_path", {}).get("id")))
+        data = owner["inner"].get("struct") or owner["inner"].get("enum") if owner and path["trait"] else None
+        for each in data["impls"] if data and not data["generics"]["params"] else []:
+            impl = self.index[str(each)]["inner"]["impl"]
+            if impl["trait"] and self.named(impl["trait"]) == self.named(path["trait"]):
+                for member in (self.index.get(str(member)) for member in impl["items"]):
+                    if member and member["name"] == path["name"]:
+                        return member["inner"]["assoc_type"]["type"]
+        return None
+
     def type(self, kind):
         if kind == "infer":
             return "_"
@@ -366,6 +378,8 @@ class Crate:
                 traits = sorted(self.named(each["trait"]) for each in inner["traits"])
                 return f"dyn {' + '.join(traits + [inner['lifetime']] * bool(inner['lifetime']))}"
             case "qualified_path":
+                if defined := self.associated(inner):
+                    return self.type(defined)
                 of = inner["trait"]
                 owner = self.type(inner["self_type"])
                 return f"{owner}::{inner['name']}" if not of or not self.named(of) else f"<{owner} as {self.named(of)}>::{inner['name']}"
@@ -402,7 +416,7 @@ def new_names(crate, renamed):
     }
     names.update(renamed[crate])
     longest_first = sorted(names, key=len, reverse=True)
-    pattern = re.compile(rf"(?<![\w:])({'|'.join(longest_first)})\b(?!::)")
+    pattern = re.compile(rf"(?<![\w:])({'|'.join(longest_first)})\b(?!::| = )")
 
     def current(line):
         # Names of functions, fields and variants are not names of types.
