@@ -74,6 +74,19 @@ fn a_late_message_does_not_revive_a_forgotten_register() {
 }
 
 #[test]
+fn a_register_is_not_forgotten_after_a_write_has_begun() {
+    let (_disk, acceptor, ring) = voter();
+    let key = ObjectKey::new("locks", "a").unwrap();
+    let listed = acceptor.list(&ring, &[ALL], None).unwrap().listed;
+    let prepared = acceptor.update(ALL, &key, |slot| Ok::<_, Error>(slot.prepare(20)));
+    assert!(!prepared.unwrap().0.is_outbid);
+    for listed in &listed {
+        acceptor.forget(&ring, listed).unwrap();
+    }
+    assert_eq!(accept(&acceptor, 20), 3);
+}
+
+#[test]
 fn a_damaged_record_ends_the_vote_and_costs_no_other_record() {
     for (nth, is_listed) in [(0, true), (1, true), (2, true), (1, false)] {
         let (disk, acceptor, ring) = voter();

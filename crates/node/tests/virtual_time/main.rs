@@ -3,4 +3,5 @@
 #![allow(deprecated, clippy::unwrap_used)]
 
 mod network;
+mod registers;
 mod scans;
