@@ -271,13 +271,16 @@ impl Acceptor {
         }
     }
 
-    /// Deletes a register unless it has accepted another ballot since it was listed. The same batch
-    /// raises the floor above it, so its versions never fall, and a late message cannot revive it.
+    /// Deletes a register unless it has promised or accepted another ballot since it was listed. The
+    /// same batch raises the floor above it, so its versions never fall, and a late message cannot
+    /// revive it.
     pub fn forget(&self, ring: &dyn Placement, listed: &Listed) -> Result<()> {
         let key = ObjectKey::decode(&listed.key)?;
         self.locked(ring.partition_of(key.token()), |partition| {
             let promised = match self.slot(partition, &key) {
                 Ok(slot) if slot.accepted != listed.accepted => return Ok(()),
+                // A write has begun.
+                Ok(slot) if slot.promised > listed.promised => return Ok(()),
                 Ok(slot) => slot.promised,
                 // Nothing changes in such a keyspace.
                 Err(Error::KeyspaceDropped { .. }) => listed.promised,

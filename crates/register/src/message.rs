@@ -64,7 +64,7 @@ pub struct Survey {
 /// Deleted registers that all owners have at the same ballot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Forget {
-    /// One that has accepted another ballot since is kept.
+    /// One that has promised or accepted another ballot since is kept.
     #[prost(message, repeated, tag = "1")]
     pub registers: Vec<Listed>,
 }

@@ -1,6 +1,7 @@
 //! Ballots and random numbers of this node's proposers.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -35,6 +36,11 @@ impl Ballots {
     pub(super) fn see(&self, ballot: u64) {
         let offset = ballot.saturating_add(1).saturating_sub(self.micros());
         self.offset.fetch_max(offset, Relaxed);
+    }
+
+    /// Returns the time since a ballot was drawn. It seems longer after the ballots have jumped.
+    pub(super) fn age(&self, ballot: u64) -> Duration {
+        Duration::from_micros(self.next().saturating_sub(ballot))
     }
 
     pub(super) fn random(&self) -> u64 {

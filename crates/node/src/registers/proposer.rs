@@ -108,6 +108,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     async fn rewrite_in_rounds(&mut self) -> Result<Promise, Error> {
         loop {
+            let began = Instant::now();
             let prepared = if planted::is(Bug::RegisterCopied) {
                 let ballot = self.peers.registers.ballots.next();
                 self.own_slot().map(|own| (ballot, own.register))
@@ -123,6 +124,9 @@ impl<'a, T: Transport> Proposer<'a, T> {
                     return Ok(promise);
                 }
             }
+            // A client whose round this attempt has interrupted needs time for a whole new one. On
+            // busy nodes that is longer than any pause, and the two would outbid each other in turn.
+            sleep_until(self.deadline.min(Instant::now() + began.elapsed() * 2)).await;
             self.pause().await?;
         }
     }

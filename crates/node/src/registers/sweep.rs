@@ -70,12 +70,13 @@ async fn sweep<T: Transport>(mut survey: Survey<'_, T>) -> Result<(), ReplicaErr
 /// misses this differs in the next sweep.
 async fn forget<T: Transport>(survey: &Survey<'_, T>, page: &Page) -> usize {
     let (peers, owners) = (&survey.peers, survey.peers.owners.nodes());
-    // A repeated delete should find its first attempt. Safety does not depend on this time.
-    let (now_ms, window) = (
-        peers.registers.clock.now_ms(),
+    // A repeated delete should find its first attempt. And a write between its phases, which has a
+    // promise and no value yet, could not tell afterwards whether it was applied. Safety does not
+    // depend on this time.
+    let (ballots, window) = (
+        &peers.registers.ballots,
         peers.registers.config.idempotency_window(),
     );
-    let is_old = |at_ms: u64| Duration::from_millis(now_ms.abs_diff(at_ms)) >= window;
     let agreed = page
         .keys
         .values()
@@ -83,7 +84,7 @@ async fn forget<T: Transport>(survey: &Survey<'_, T>, page: &Page) -> usize {
     let deleted = agreed.filter_map(|slots| {
         slots
             .first()
-            .filter(|slot| slot.deleted_ms.is_some_and(is_old))
+            .filter(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window)
     });
     let registers: Vec<Listed> = deleted.cloned().collect();
     let count = registers.len();

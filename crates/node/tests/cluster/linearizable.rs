@@ -240,16 +240,8 @@ async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident(
     let client = locks(&nodes).await;
     let mut versions = Vec::new();
     for key in 0..KEYS {
-        // On a busy machine an attempt may time out. Nobody else writes the key.
-        eventually("the key is created", async || {
-            match client.create(key.to_string(), "x").await {
-                Ok(written) => versions.push(written.version),
-                Err(Error::VersionDiffers { present }) => versions.push(Some(present)),
-                Err(error) => assert!(matches!(error, Error::Unknown(_)), "{error}"),
-            }
-            versions.len() > key
-        })
-        .await;
+        let written = client.create(key.to_string(), "x").await.unwrap();
+        versions.push(written.version);
     }
     client.put("deleted", "x").await.unwrap();
     client.delete("deleted").await.unwrap();
