@@ -141,8 +141,8 @@ fn strange_files(folder: &Path) -> Vec<String> {
 
 fn is_of_store(name: &str) -> bool {
     let ends = [".sst", ".log"].iter().any(|end| name.ends_with(end));
-    let begins = ["MANIFEST-", "OPTIONS-", "LOG"];
-    let temporary = name.ends_with("dbtmp");
+    let begins = ["MANIFEST-", "OPTIONS-", "LOG", "log-", "index-"];
+    let temporary = name.ends_with("dbtmp") || name.ends_with(".new");
     let begins = begins.iter().any(|begin| name.starts_with(begin)) && !temporary;
     ends || begins || ["CURRENT", "IDENTITY", "LOCK", "SYNCED"].contains(&name)
 }
