@@ -1,4 +1,7 @@
-//! A gRPC client of one node, without retries.
+//! A gRPC client of one node. It never repeats a request for a key, or an order.
+
+use std::error::Error;
+use std::time::Instant;
 
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
@@ -9,10 +12,11 @@ use dynamokv::rpc::pb::{
     RangeRequest, RangeResponse, ReadLocalRequest, ReadLocalResponse, RemoveRequest, RingRequest,
     RingResponse, SettingChange, SettingsRequest, StatusRequest, StatusResponse,
 };
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Response, Status};
 
-use crate::eventually;
+use crate::wait::PAUSE;
+use crate::{PATIENCE, eventually};
 
 /// Checks that each key reads as `v`, with an answer of all three replicas.
 pub async fn on_all_replicas(client: &Client, keys: usize) {
@@ -36,6 +40,23 @@ pub fn bodies(values: &[dynamokv::rpc::pb::Value]) -> Vec<String> {
         .collect();
     bodies.sort();
     bodies
+}
+
+/// Asks a node for its state, and again if the connection was lost: a node that a busy machine has
+/// not run for half a second closes its connections, as after any pause. An error that the node
+/// sends fails the test.
+async fn inspect<T, F>(ask: impl Fn() -> F) -> T
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    let began = Instant::now();
+    loop {
+        match ask().await {
+            Err(lost) if lost.source().is_some() && began.elapsed() < PATIENCE => {}
+            answer => return answer.unwrap().into_inner(),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// A client of one node. Keys are in the default keyspace, unless a request names another.
@@ -135,12 +156,7 @@ impl Client {
             key: key.to_owned().into(),
             ..ReadLocalRequest::default()
         };
-        self.admin
-            .clone()
-            .read_local(request)
-            .await
-            .unwrap()
-            .into_inner()
+        inspect(|| async { self.admin().read_local(request.clone()).await }).await
     }
 
     /// Returns the node's view of the ring, and the place of the key `locate` on it.
@@ -149,12 +165,8 @@ impl Client {
             key: key.to_owned().into(),
             ..KeyLocator::default()
         });
-        self.admin
-            .clone()
-            .ring(RingRequest { locate })
-            .await
-            .unwrap()
-            .into_inner()
+        let request = RingRequest { locate };
+        inspect(|| async { self.admin().ring(request.clone()).await }).await
     }
 
     /// Returns the ids of the key's replicas.
@@ -164,13 +176,7 @@ impl Client {
 
     /// Returns the number of hints that the node holds: objects, and whole ranges.
     pub async fn hints(&self) -> u64 {
-        let hints = self
-            .admin
-            .clone()
-            .hints(HintsRequest {})
-            .await
-            .unwrap()
-            .into_inner();
+        let hints = inspect(|| async { self.admin().hints(HintsRequest {}).await }).await;
         let held = hints.targets.iter();
         held.map(|target| target.count + u64::from(target.dirty_ranges))
             .sum()
@@ -185,14 +191,13 @@ impl Client {
 
     /// Returns the node's report on itself.
     pub async fn status(&self) -> StatusResponse {
-        let status = self.admin().status(StatusRequest {}).await;
-        status.unwrap().into_inner()
+        inspect(|| async { self.admin().status(StatusRequest {}).await }).await
     }
 
     /// Returns the nodes that this one knows.
     pub async fn members(&self) -> Vec<Member> {
-        let members = self.admin().members(MembersRequest {}).await;
-        members.unwrap().into_inner().members
+        let reply = inspect(|| async { self.admin().members(MembersRequest {}).await });
+        reply.await.members
     }
 
     /// Orders the settings of a keyspace, or removes them.
@@ -209,8 +214,8 @@ impl Client {
     pub async fn await_keyspace(&self, name: &str, expected: Option<&str>) {
         let name = KeyspaceSettings::name_of(name);
         eventually(&format!("{name} is {expected:?}"), async || {
-            let all = self.admin().settings(SettingsRequest {}).await;
-            let all = all.unwrap().into_inner().settings;
+            let all = inspect(|| async { self.admin().settings(SettingsRequest {}).await });
+            let all = all.await.settings;
             let found = all.iter().find(|setting| setting.name == name);
             found.map(|setting| setting.value.as_str()) == expected
         })

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The pause between two checks of a condition.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until the condition holds.
 pub async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {

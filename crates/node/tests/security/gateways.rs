@@ -24,7 +24,13 @@ async fn through(gateway: &Gateway, security: &ClientSecurity) -> Client {
         connect(security, address).await.is_ok()
     })
     .await;
-    connect(security, address).await.unwrap()
+    let patient = ClientConfig {
+        timeout: PATIENCE,
+        attempt_timeout: PATIENCE / 4,
+        ..ClientConfig::default()
+    };
+    let client = dynamokv_client::Client::connect_secured(security.clone(), patient, [address]);
+    client.await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
