@@ -5,7 +5,7 @@ unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
 
 # Builds what is needed and plays the five scenes. No C++ is compiled.
 demo:
-	cargo run --profile demo --example demo
+	cargo run --example demo
 
 # Every test of every crate, those across processes too. Goes on after a failure, and lists all at the end.
 test: setup
