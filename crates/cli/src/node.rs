@@ -7,15 +7,16 @@ use std::time::Duration;
 use clap::Args;
 use dynamokv_client::{ClientConfig, ClientSecurity};
 use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{
-    KeyLocator, Member, MembersRequest, NodeStatus, RingRequest, RingResponse, StatusRequest,
-    StatusResponse,
+    KeyLocator, ListWorkersRequest, Member, MembersRequest, NodeStatus, RingRequest, RingResponse,
+    StatusRequest, StatusResponse, WorkerStatus,
 };
 use dynamokv_rpc::{endpoint, host_port};
 use dynamokv_settings::items;
 use futures_util::future::join_all;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::args::SecurityArgs;
 use crate::error::{Error, Result};
@@ -125,6 +126,7 @@ impl Connect {
             address: address.to_owned(),
             timeout: Some(timeout),
             security,
+            workers: WorkersClient::new(channel.clone()),
             client: AdminClient::new(channel)
                 .max_decoding_message_size(ClientConfig::default().message_bytes_max),
         })
@@ -139,6 +141,7 @@ pub(crate) struct Admin {
     timeout: Option<Duration>,
     security: ClientSecurity,
     client: Client,
+    workers: WorkersClient<Channel>,
 }
 
 impl Admin {
@@ -214,6 +217,19 @@ impl Admin {
     pub(crate) async fn ring(&self, locate: Option<KeyLocator>) -> Result<RingResponse> {
         let call = async |mut client: Client, request| client.ring(request).await;
         self.query(RingRequest { locate }, call).await
+    }
+
+    /// Fetches its background workers.
+    pub(crate) async fn workers(&self) -> Result<Vec<WorkerStatus>> {
+        let call = async |_, request| self.workers.clone().list_workers(request).await;
+        match self.call(ListWorkersRequest {}, call).await {
+            Ok(response) => Ok(response.workers),
+            Err(status) if status.code() == Code::Unimplemented => Err(Error::Failed(format!(
+                "the release of {} has no call that lists workers: upgrade the node",
+                self.address
+            ))),
+            Err(status) => Err(Error::of_status(&self.address, &status)),
+        }
     }
 
     /// Returns the member entry of this node. Its address may differ from the one used to connect.

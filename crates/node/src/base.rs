@@ -9,6 +9,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectStore, WriteSeq};
 
 use crate::NodeConfig;
+use crate::blocking::Blocking;
 use crate::clock::Clock;
 use crate::hints::Hints;
 use crate::problems::Problems;
@@ -24,6 +25,7 @@ pub(crate) struct Base<T> {
     pub(crate) transport: Arc<T>,
     /// Also knows the operations in progress, for which a membership change waits.
     pub(crate) coordinator: Coordinator<ViewPublisher, T, Hints>,
+    pub(crate) blocking: Blocking,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
 }

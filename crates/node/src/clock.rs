@@ -73,19 +73,16 @@ impl Clock {
         (check.agrees() && (check.heard > 1 || is_alone())).then_some(ms)
     }
 
+    /// Passes the time of day to gossip.
+    pub(crate) fn publish(&self) {
+        let (now, ms) = (Instant::now().into_std(), self.now_ms());
+        self.gossip.with(|gossip| gossip.set_wall_clock(now, ms));
+    }
+
     fn compare(&self, ms: u64, permitted: Duration) -> ClockCheck {
         let now = Instant::now().into_std();
         self.gossip
             .with(|gossip| gossip.check_clock(now, ms, permitted))
-    }
-}
-
-/// Passes the time of day to gossip for as long as the node runs.
-pub(crate) async fn run(clock: &Clock, every: Duration) {
-    loop {
-        let (now, ms) = (Instant::now().into_std(), clock.now_ms());
-        clock.gossip.with(|gossip| gossip.set_wall_clock(now, ms));
-        tokio::time::sleep(every).await;
     }
 }
 

@@ -23,6 +23,7 @@ use crate::problems::Kind;
 use crate::problems::retries::Retries;
 use crate::recipients::{damage, every_owner, send_to_recipients};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// Longest interval between checks for expired hints; a quarter of `hint-age-max-s` if that is
 /// shorter.
@@ -32,7 +33,12 @@ const AGES_EVERY_MAX: Duration = Duration::from_secs(60);
 const ALL: &str = "all hints";
 
 /// Delivers hints for as long as the node runs.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, hints: &Hints, settings: HandoffSettings) {
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    settings: HandoffSettings,
+    worker: &Worker,
+) -> Ended {
     let pauses = Backoff {
         min: settings.delivery.backoff_min,
         max: settings.delivery.backoff_max,
@@ -54,9 +60,13 @@ pub(crate) async fn run<T: Transport>(base: &Base<T>, hints: &Hints, settings: H
         }
         let now = Instant::now();
         while let Some(job) = delivery.poll(now.into_std()) {
-            jobs.push(deliver(base, hints, &settings, &retries, job));
+            jobs.push(
+                base.blocking
+                    .run(deliver(base, hints, &settings, &retries, job)),
+            );
         }
         let wakeup = delivery.next_wakeup(now.into_std());
+        let _idle = jobs.is_empty().then(|| worker.resting());
         tokio::select! {
             biased;
             Some((target, outcome)) = jobs.next() => {
@@ -64,11 +74,13 @@ pub(crate) async fn run<T: Transport>(base: &Base<T>, hints: &Hints, settings: H
                 match outcome {
                     Ok(delivered) => {
                         hints.on_delivered(target, &delivered);
+                        worker.did(delivered.released as u64, "objects");
                         retries.lock().worked(target, ALL);
                         delivery.on_delivered(target, delivered, now);
                     }
                     Err(error) => {
                         hints.on_failed(target, &error);
+                        worker.note(format_args!("{target}: {error}"));
                         retries.lock().failed(target, ALL, &error);
                         delivery.on_failed(target, now);
                     }

@@ -118,11 +118,8 @@ impl Hints {
             .lock()
             .get_mut(&target)
             .and_then(|of| of.pass.take());
-        match pass {
-            Some((objects, _)) => {
-                tracing::info!(%target, objects, %error, "hint delivery interrupted");
-            }
-            None => tracing::debug!(%target, %error, "hints wait"),
+        if let Some((objects, _)) = pass {
+            tracing::info!(%target, objects, %error, "hint delivery interrupted");
         }
     }
 

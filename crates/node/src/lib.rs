@@ -3,6 +3,7 @@
 // The modules by floor, from the lowest up; an empty line begins the next floor. A module imports
 // only from lower floors, which `tests/floors.rs` checks.
 
+mod blocking; // runs work that reads the disk outside of the runtime
 mod config; // settings of a node
 mod metrics; // names of the metrics, and counters of requests
 mod problems; // what does not work, and items that are retried
@@ -18,6 +19,7 @@ mod saved_state; // what a node knows of the cluster across restarts
 mod view; // the current view of the cluster
 
 mod base; // what nearly every part above uses
+mod workers; // paces, restarts and reports the background loops
 
 mod quotas; // limits the keys, bytes and requests of keyspaces
 mod recipients; // sends entries to the nodes that must have them
@@ -45,7 +47,7 @@ mod service; // answers clients, other nodes and operators
 
 mod scrape; // answers Prometheus and probes
 
-mod node; // assembles, starts and stops a node; lists its background tasks
+mod node; // assembles, starts and stops a node; lists its workers
 
 mod deprecated; // former names of public items
 

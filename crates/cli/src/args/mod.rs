@@ -84,6 +84,8 @@ pub(crate) enum Command {
     Transfers(TransfersArgs),
     /// Shows how the copies of a node compare with those of the other owners
     Exchanges(NodeOrAll),
+    /// Shows the background workers of a node, with their progress and last errors
+    Workers(NodeOrAll),
     /// Writes a snapshot of a node's data into its `snapshot-dir`
     Snapshot(SnapshotArgs),
     /// Creates a data directory from a snapshot; then start the node as usual

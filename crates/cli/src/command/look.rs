@@ -7,7 +7,7 @@ use crate::args::{LocateArgs, MembersArgs, NodeOrAll};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect, query_each};
 use crate::output::Screen;
-use crate::view::{Copies, Exchanges, Hints, Located, Members, Ring, Statuses};
+use crate::view::{Copies, Exchanges, Hints, Located, Members, Ring, Statuses, Workers};
 
 pub(super) async fn status(args: &NodeOrAll, screen: &Screen) -> Result<()> {
     let query = async |admin: Admin| admin.status().await;
@@ -76,6 +76,11 @@ pub(super) async fn exchanges(args: &NodeOrAll, screen: &Screen) -> Result<()> {
     };
     let (members, answers) = one_or_each(args, query).await?;
     printed(screen.show(&Exchanges::new(&members, answers)))
+}
+
+pub(super) async fn workers(args: &NodeOrAll, screen: &Screen) -> Result<()> {
+    let (_, answers) = one_or_each(args, async |admin: Admin| admin.workers().await).await?;
+    printed(screen.show(&Workers::new(answers)))
 }
 
 /// Returns all members, and the answers of one node or of each.

@@ -37,6 +37,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Locate(args) => look::locate(&args, screen).await,
         Command::Hints(args) => look::hints(&args, screen).await,
         Command::Exchanges(args) => look::exchanges(&args, screen).await,
+        Command::Workers(args) => look::workers(&args, screen).await,
         Command::Transfers(args) => watch::transfers(&args, screen).await,
         Command::Snapshot(args) => change::snapshot(&args, screen).await,
         Command::Restore(args) => folder::restore(&args, screen),

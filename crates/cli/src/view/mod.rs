@@ -17,6 +17,7 @@ mod status;
 mod tests;
 mod transfers;
 mod value;
+mod workers;
 
 pub(crate) use change::{Ordered, Preview};
 pub(crate) use dropped::DroppedKeyspace;
@@ -33,6 +34,7 @@ pub(crate) use settings::ClusterSettings;
 pub(crate) use status::Statuses;
 pub(crate) use transfers::{Transfer, Transfers};
 pub(crate) use value::{Keys, Read, Wrote};
+pub(crate) use workers::Workers;
 
 use std::fmt::Write as _;
 use std::time::Duration;

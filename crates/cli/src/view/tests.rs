@@ -14,7 +14,7 @@ use dynamokv_rpc::pb::*;
 
 use super::{
     ClusterSettings, Copies, DroppedKeyspace, Exchanges, Hints, Items, Keys, Keyspaces, Load,
-    Located, Members, Ordered, Preview, Read, Ring, Statuses, Transfers, Wrote,
+    Located, Members, Ordered, Preview, Read, Ring, Statuses, Transfers, Workers, Wrote,
 };
 use crate::content::Content;
 use crate::error::Error;
@@ -219,6 +219,33 @@ fn transfers() -> Transfers {
         },
     });
     Transfers::new(&members(), answers)
+}
+
+fn workers() -> Workers {
+    let worker = |name: &str, state: &str, rounds, unit: &str| WorkerStatus {
+        name: name.to_owned(),
+        state: state.to_owned(),
+        rounds,
+        unit: unit.to_owned(),
+        ..WorkerStatus::default()
+    };
+    let workers = vec![
+        WorkerStatus {
+            done: 1_024,
+            total: Some(4_096),
+            ..worker("hash trees", "running", 310, "buckets scrubbed")
+        },
+        WorkerStatus {
+            done: 17,
+            errors: 2,
+            last_error: Some("c47d1180aa92e3f6: connection refused".to_owned()),
+            last_error_ms_ago: Some(4_000),
+            ..worker("hint delivery", "idle", 52, "objects")
+        },
+    ];
+    let mut answers = answers(|_| workers.clone());
+    answers.retain(|(member, _)| member.name != "n2");
+    Workers::new(answers)
 }
 
 fn exchanges() -> Exchanges {
@@ -468,6 +495,7 @@ fn examples() -> Vec<(String, String)> {
     examples.extend(both("hints", &hints()));
     examples.extend(both("transfers", &transfers()));
     examples.extend(both("exchanges", &exchanges()));
+    examples.extend(both("workers", &workers()));
     examples.extend(both("leave", &ordered()));
     examples.extend(both("keyspace list", &keyspaces()));
     examples.extend(both("keyspace drop", &dropped()));

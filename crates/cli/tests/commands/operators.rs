@@ -37,6 +37,16 @@ async fn commands_show_the_cluster() {
     .await;
     let located = shell.json(&["locate", "cart"]).await;
     assert_eq!(located["copies"][0]["copy"]["values"][0]["bytes"], 3);
+    eventually("every node scrubs", async || {
+        let asked = shell.json(&["workers", "--all"]).await;
+        let nodes = asked["nodes"].as_array().unwrap().iter();
+        let workers = nodes.flat_map(|node| node["workers"].as_array().unwrap());
+        workers
+            .filter(|worker| worker["unit"] == "buckets scrubbed")
+            .count()
+            == 3
+    })
+    .await;
     for command in ["hints", "transfers", "exchanges"] {
         let asked = shell.json(&[command]).await;
         assert_eq!(

@@ -149,3 +149,14 @@ async fn a_snapshot_has_no_timeout() {
     let ended = shell(None).await.run(&["snapshot", "monday"]).await;
     assert_eq!(exit(&ended), 0, "{ended:?}");
 }
+
+#[tokio::test]
+async fn workers_says_that_an_older_release_has_no_such_call() {
+    let ended = shell(None).await.run(&["workers"]).await;
+    assert_eq!(exit(&ended), 1, "{ended:?}");
+    let message = String::from_utf8(ended.stderr).unwrap();
+    assert!(
+        message.contains("has no call that lists workers"),
+        "{message}"
+    );
+}

@@ -38,6 +38,7 @@ use crate::hints::Hints;
 use crate::problems::Kind;
 use crate::problems::retries::Retries;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 pub(crate) use answer::{answer, check_may_answer};
 pub(crate) use comparison_stats::ComparisonStats;
@@ -90,7 +91,7 @@ const PAUSES: Backoff = Backoff {
 
 /// Compares this node once an interval with every live owner of its partitions, for as long as the
 /// node runs. A peer with many differences does not delay the others.
-pub(crate) async fn run<T: Transport>(part: Arc<AntiEntropy<T>>) {
+pub(crate) async fn run<T: Transport>(part: Arc<AntiEntropy<T>>, worker: &Worker) -> Ended {
     let of = (Kind::Exchange, "exchange with");
     let rounds = Arc::new(SharedState {
         pace: Mutex::new(RateLimiter::new(part.config.exchange_bytes_per_second)),
@@ -102,22 +103,28 @@ pub(crate) async fn run<T: Transport>(part: Arc<AntiEntropy<T>>) {
     let (mut busy, mut known) = (BTreeSet::new(), BTreeSet::new());
     loop {
         let next = Instant::now() + part.config.exchange_interval();
+        let mut idle = None;
         loop {
+            if busy.is_empty() {
+                idle.get_or_insert_with(|| worker.resting());
+            }
             tokio::select! {
                 biased;
                 Some(ended) = under_way.join_next() => match ended {
-                    Ok(peer) => {
+                    Ok((peer, compared)) => {
                         busy.remove(&peer);
+                        peer::note_outcome(peer, compared, &rounds, worker);
                     }
                     // Tasks are aborted only together with this future.
                     Err(error) => match error.try_into_panic() {
                         Ok(panic) => std::panic::resume_unwind(panic),
-                        Err(_) => return,
+                        Err(_) => return Err(crate::Error::Stopped),
                     },
                 },
                 () = tokio::time::sleep_until(next) => break,
             }
         }
+        drop(idle);
         let peers = peers(&part.cluster.view());
         for gone in known.difference(&peers) {
             rounds.retries.lock().forget(gone);
@@ -136,10 +143,10 @@ async fn compare<T: Transport>(
     part: Arc<AntiEntropy<T>>,
     peer: NodeId,
     rounds: Arc<SharedState>,
-) -> NodeId {
-    let compared = peer::compare(&part, peer, &rounds).await;
-    peer::note_outcome(peer, compared, &rounds);
-    peer
+) -> (NodeId, Result<(), crate::Error>) {
+    let blocking = part.blocking.clone();
+    let compared = async move { peer::compare(&part, peer, &rounds).await };
+    (peer, blocking.run(compared).await)
 }
 
 /// The live members except this node.

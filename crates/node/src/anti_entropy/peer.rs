@@ -19,6 +19,7 @@ use super::{Pair, SharedState, repair};
 use crate::problems::bisection::{Bisection, Blame};
 use crate::problems::retries::PartitionName;
 use crate::transport::Transport;
+use crate::workers::Worker;
 
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -239,14 +240,22 @@ fn may_be_of_one(error: &crate::Error) -> bool {
 }
 
 /// Records the outcome of a comparison.
-pub(super) fn note_outcome(peer: NodeId, compared: Result<(), crate::Error>, rounds: &SharedState) {
+pub(super) fn note_outcome(
+    peer: NodeId,
+    compared: Result<(), crate::Error>,
+    rounds: &SharedState,
+    worker: &Worker,
+) {
     let mut retries = rounds.retries.lock();
     match compared {
-        Ok(()) => retries.worked(peer, ALL),
+        Ok(()) => {
+            worker.did(1, "comparisons");
+            retries.worked(peer, ALL);
+        }
         // The next comparison uses the new view.
         Err(crate::Error::ExchangeOver { .. }) => {}
         Err(error) => {
-            tracing::debug!(%peer, %error, "comparison of replicas failed");
+            worker.note(format_args!("{peer}: {error}"));
             retries.failed(peer, ALL, error);
         }
     }

@@ -21,11 +21,10 @@ use crate::keyspaces::Keyspaces;
 use crate::quotas::Quotas;
 use crate::saved_state;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 const SETTINGS: &str = "cluster/settings";
 
-/// Interval between attempts to save newer settings on a disk that refuses writes.
-const RETRY: Duration = Duration::from_secs(1);
 /// Longest interval between checks whether a feature can be switched on automatically.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
@@ -164,27 +163,18 @@ async fn save<T: Transport>(
 }
 
 /// Applies newer settings from gossip, and switches features on when all members have known them
-/// for long enough. Runs for as long as the node does. Returns the reason why it must stop.
+/// for long enough. Runs for as long as the node does.
 pub(crate) async fn run<T: Transport>(
     base: &Base<T>,
     features: &Features,
     tokens: &ClusterTokens,
-) -> Error {
+    worker: &Worker,
+) -> Ended {
     let mut changes = base.cluster.changes();
     let mut known_since: Option<(Vec<Feature>, Instant)> = None;
     loop {
-        let followed = match follow(base, features).await {
-            Ok(()) => tokens::follow(base, tokens).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = followed {
-            if matches!(error, Error::OlderDisk { .. }) {
-                return error;
-            }
-            tracing::warn!(%error, "cluster settings not saved");
-            tokio::time::sleep(RETRY).await;
-            continue;
-        }
+        follow(base, features).await?;
+        tokens::follow(base, tokens).await?;
         let gossip = base.cluster.gossip();
         let (coming, delay_s, leads) = gossip.with(|gossip| {
             let delay_s = gossip.settings().feature_delay_s();
@@ -201,14 +191,10 @@ pub(crate) async fn run<T: Transport>(
             delay_s.is_some_and(|delay_s| since.elapsed() >= wait(delay_s))
         });
         if leads && !due.is_empty() {
-            switch_on(base, features, &due).await;
+            switch_on(base, features, &due, worker).await;
         }
         known_since = Some((coming, since));
-        tokio::select! {
-            biased;
-            () = changes.changed() => {}
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
+        worker.rest_until(changes.changed(), LOOK_EVERY).await;
     }
 }
 
@@ -241,7 +227,12 @@ pub(crate) async fn follow<T: Transport>(base: &Base<T>, features: &Features) ->
     Ok(())
 }
 
-async fn switch_on<T: Transport>(base: &Base<T>, features: &Features, due: &[Feature]) {
+async fn switch_on<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    due: &[Feature],
+    worker: &Worker,
+) {
     let changes: Vec<_> = due
         .iter()
         .map(|feature| (feature.name(), Some("on")))
@@ -249,6 +240,6 @@ async fn switch_on<T: Transport>(base: &Base<T>, features: &Features, due: &[Fea
     let names: Vec<&str> = due.iter().map(|feature| feature.name()).collect();
     match change(base, features, &changes).await {
         Ok(_) => tracing::info!(?names, "cluster features switched on"),
-        Err(error) => tracing::debug!(?names, %error, "cluster features not switched on"),
+        Err(error) => worker.note(format_args!("{names:?} not switched on: {error}")),
     }
 }

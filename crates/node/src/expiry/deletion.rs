@@ -19,6 +19,7 @@ use super::SKEW;
 use crate::base::Base;
 use crate::keyspaces::Keyspaces;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Greatest number of objects in one step.
@@ -29,15 +30,21 @@ const AT_ONCE: usize = 32;
 const TURN_MS: u64 = 60_000;
 
 /// Deletes expired values for as long as the node runs.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, keyspaces: &Keyspaces, expired: &AtomicU64) {
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    keyspaces: &Keyspaces,
+    expired: &AtomicU64,
+    worker: &Worker,
+) -> Ended {
     let mut after = None;
     loop {
-        let (deleted, next) = step(base, keyspaces, after.as_ref()).await;
+        let (deleted, next) = step(base, keyspaces, after.as_ref(), worker).await?;
+        worker.did(deleted as u64, "keys");
         expired.fetch_add(deleted as u64, Relaxed);
         after = next;
         // Objects that are not for this node must not keep it busy.
         if deleted == 0 || after.is_none() {
-            tokio::time::sleep(EVERY).await;
+            worker.rest(EVERY).await;
         }
     }
 }
@@ -47,30 +54,24 @@ async fn step<T: Transport>(
     base: &Base<T>,
     keyspaces: &Keyspaces,
     after: Option<&Cursor>,
-) -> (usize, Option<Cursor>) {
+    worker: &Worker,
+) -> Result<(usize, Option<Cursor>), crate::Error> {
     let Some(now_ms) = base.clock.confirmed_within(SKEW) else {
-        return (0, None);
+        return Ok((0, None));
     };
     let view = base.cluster.view();
     // Entries of keys that this node does not own may be left from a time when it did.
     let is_wanted = |token, expired_ms| {
         is_turn(&view, token, now_ms - expired_ms) || !view.stores(view.me, token)
     };
-    let found = base.store.expired(now_ms, after, PAGE_ITEMS, is_wanted);
-    let (found, next) = match found {
-        Ok(found) => found,
-        Err(error) => {
-            tracing::warn!(%error, "expired values not readable");
-            return (0, None);
-        }
-    };
+    let (found, next) = base.store.expired(now_ms, after, PAGE_ITEMS, is_wanted)?;
     let due = found
         .into_iter()
         .filter(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
-    let deletes = due.map(|expired| delete(base, keyspaces, expired.key, now_ms));
+    let deletes = due.map(|expired| delete(base, keyspaces, expired.key, now_ms, worker));
     let deleted = stream::iter(deletes).buffer_unordered(AT_ONCE);
     let deleted = deleted.filter(|deleted| std::future::ready(*deleted));
-    (deleted.count().await, next)
+    Ok((deleted.count().await, next))
 }
 
 /// Returns whether it is for this node to delete a value that expired so long ago.
@@ -86,6 +87,7 @@ async fn delete<T: Transport>(
     keyspaces: &Keyspaces,
     key: ObjectKey,
     now_ms: u64,
+    worker: &Worker,
 ) -> bool {
     let Ok(Some(state)) = base.store.get(&key) else {
         return false;
@@ -104,9 +106,7 @@ async fn delete<T: Transport>(
         return false;
     }
     let deleted = base.coordinator.put(request).await;
-    deleted
-        .inspect_err(|error| tracing::debug!(%error, "expired value not deleted"))
-        .is_ok()
+    deleted.inspect_err(|error| worker.note(error)).is_ok()
 }
 
 /// Returns the context of a client that has seen everything but the values that stay. Empty if

@@ -33,6 +33,7 @@ use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
 use crate::tombstone_gc::Delays;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 use crate::{NodeConfig, clock, expiry};
 
 /// Interval between checks.
@@ -61,7 +62,7 @@ pub(crate) struct HealthChecks<T> {
 deref_to_base!(HealthChecks);
 
 /// Checks for as long as the node runs. Logs problems and gossips their kinds.
-pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>) {
+pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>, worker: &Worker) -> Ended {
     loop {
         check(health);
         health.problems.log();
@@ -71,7 +72,7 @@ pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>) {
             .cluster
             .gossip()
             .with(|gossip| gossip.set_kv(KEY_PROBLEMS, own));
-        tokio::time::sleep(CHECK_EVERY).await;
+        worker.rest(CHECK_EVERY).await;
     }
 }
 

@@ -7,6 +7,8 @@ use dynamokv_storage::{Batch, Error, ObjectStore, WriteSeq};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::workers::{Ended, Worker};
+
 /// Interval between checks for other writes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Interval between tests of a store without other writes.
@@ -31,7 +33,7 @@ struct Attempt {
 
 impl StoreProbe {
     /// Tests the store for as long as the node runs, unless other writes show that it works.
-    pub(crate) async fn run(&self, store: &ObjectStore) {
+    pub(crate) async fn run(&self, store: &ObjectStore, worker: &Worker) -> Ended {
         let (mut settled, mut due) = (store.newest_durable(), Instant::now());
         loop {
             let newest = store.newest_durable();
@@ -39,17 +41,17 @@ impl StoreProbe {
                 due = Instant::now() + TRY_EVERY;
             }
             if Instant::now() >= due || !self.is_well() || store.is_full() {
-                self.attempt(store).await;
+                self.attempt(store, worker).await;
                 due = Instant::now() + TRY_EVERY;
             }
             settled = store.newest_durable();
-            tokio::time::sleep(LOOK_EVERY).await;
+            worker.rest(LOOK_EVERY).await;
         }
     }
 
     /// Skipped on a nearly full disk. Entries like this one are still accepted there, and need the
     /// remaining room.
-    async fn attempt(&self, store: &ObjectStore) {
+    async fn attempt(&self, store: &ObjectStore, worker: &Worker) {
         if store.engine().check_room().is_err() {
             return;
         }
@@ -57,6 +59,9 @@ impl StoreProbe {
         self.0.lock().began = Some(Instant::now());
         let read = store.meta_get(ENTRY).err();
         let write = write(store).await.err();
+        read.iter()
+            .chain(&write)
+            .for_each(|error| worker.note(error));
         let write = write.map(|error| (settled, error));
         *self.0.lock() = Attempt {
             began: None,

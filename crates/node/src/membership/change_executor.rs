@@ -26,9 +26,8 @@ use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 use crate::saved_state::{self, SavedMembership};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
-/// Interval between attempts to save the membership on a full disk.
-const ROOM_RETRY: Duration = Duration::from_secs(1);
 /// Longest interval between checks for steps that become due by time alone, such as the replacement
 /// of a member that has been silent for long enough.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -43,6 +42,7 @@ pub(crate) struct ChangeExecutor<T> {
     streaming: watch::Sender<Option<StreamInStatus>>,
     /// What is durable already, so that only differences are written.
     saved: SavedMembership,
+    worker: Arc<Worker>,
 }
 
 impl<T: Transport> ChangeExecutor<T> {
@@ -51,8 +51,8 @@ impl<T: Transport> ChangeExecutor<T> {
         bootstrap: Arc<Bootstrap>,
         features: Arc<Features>,
         registers: Arc<Registers<T>>,
-        saved: SavedMembership,
-        streaming: watch::Sender<Option<StreamInStatus>>,
+        (saved, streaming): (SavedMembership, watch::Sender<Option<StreamInStatus>>),
+        worker: Arc<Worker>,
     ) -> Self {
         let progress = ChangeProgress::new(base.me, saved.mark);
         Self {
@@ -63,20 +63,20 @@ impl<T: Transport> ChangeExecutor<T> {
             progress,
             streaming,
             saved,
+            worker,
         }
     }
 
     /// Runs for as long as the node does. Returns the reason why the node must stop.
-    pub(crate) async fn run(mut self) -> Error {
+    pub(crate) async fn run(mut self) -> Ended {
         let mut changes = self.base.cluster.changes();
         let mut cleaned_up = self.base.cluster.last_cleanup();
         loop {
             changes.mark_seen();
-            match self.advance().await {
-                Err(error) => return error,
-                Ok(true) => continue,
-                Ok(false) => {}
+            if self.advance().await? {
+                continue;
             }
+            let _idle = self.worker.resting();
             tokio::select! {
                 biased;
                 () = changes.changed() => {}
@@ -203,8 +203,9 @@ impl<T: Transport> ChangeExecutor<T> {
                     error @ (dynamokv_storage::Error::DiskFull { .. }
                     | dynamokv_storage::Error::Unsynced { .. }),
                 )) => {
-                    tracing::warn!(%error, "membership state not saved: disk full");
-                    tokio::time::sleep(ROOM_RETRY).await;
+                    self.worker
+                        .failed(format_args!("membership state not saved: {error}"));
+                    self.worker.back_off().await;
                 }
                 saved => {
                     saved?;
@@ -377,6 +378,7 @@ impl<T: Transport> ChangeExecutor<T> {
             self.gossip_stage(step)?;
             self.base.cluster.act_on(Some(step));
         }
+        self.worker.did(1, "stages");
         tracing::debug!(change = %step.change, stage = %step.stage, "stage entered");
         self.base.cluster.gossip().gossip_now();
         Ok(true)
@@ -400,8 +402,9 @@ impl<T: Transport> ChangeExecutor<T> {
                 // A node that joins must know the linearizable keyspaces.
                 let followed = cluster_settings::follow(&self.base, &self.features).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
-                    tracing::warn!(%error, "membership change not prepared");
-                    tokio::time::sleep(ROOM_RETRY).await;
+                    self.worker
+                        .failed(format_args!("membership change not prepared: {error}"));
+                    self.worker.back_off().await;
                     return Ok(false);
                 }
                 Ok(true)

@@ -13,6 +13,7 @@ use crate::recovery::quarantine::{self, Quarantine};
 use crate::recovery::rejoin;
 use crate::saved_state;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// Runs for as long as the node does. Returns the reason why the node must stop.
 ///
@@ -22,20 +23,20 @@ pub(crate) async fn run<T: Transport>(
     quarantine: &Quarantine<T>,
     bootstrap: &Bootstrap,
     mut events: Receiver<Event>,
-) -> Error {
+    worker: &Worker,
+) -> Ended {
     base.cluster.refresh();
     loop {
-        match events.recv().await {
-            Ok(event) => {
-                if let Err(error) = handle_event(base, quarantine, bootstrap, &event) {
-                    return error;
-                }
-            }
+        let idle = worker.resting();
+        let event = events.recv().await;
+        drop(idle);
+        match event {
+            Ok(event) => handle_event(base, quarantine, bootstrap, &event)?,
             // The view is read as a whole and misses nothing, but a reason to stop may be lost.
             Err(RecvError::Lagged(missed)) => {
                 tracing::warn!(missed, "gossip events missed");
             }
-            Err(RecvError::Closed) => return Error::Stopped,
+            Err(RecvError::Closed) => return Err(Error::Stopped),
         }
         if events.is_empty() {
             base.cluster.refresh();

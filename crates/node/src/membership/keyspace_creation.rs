@@ -15,6 +15,7 @@ use crate::base::Base;
 use crate::cluster_settings::{self, Features};
 use crate::registers::{Registers, catch_up};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
@@ -24,15 +25,14 @@ pub(crate) async fn run<T: Transport>(
     base: &Base<T>,
     features: &Features,
     registers: &Registers<T>,
-) {
+    worker: &Worker,
+) -> Ended {
     let mut searched = None;
     loop {
-        tokio::time::sleep(base.config.gossip_interval()).await;
-        if features.keyspaces.has_pending()
-            && let Err(error) = step(base, features, registers, &mut searched).await
-        {
-            tracing::warn!(%error, "new keyspace not checked");
+        if features.keyspaces.has_pending() {
+            step(base, features, registers, &mut searched).await?;
         }
+        worker.rest(base.config.gossip_interval()).await;
     }
 }
 

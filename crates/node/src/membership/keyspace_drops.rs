@@ -21,11 +21,10 @@ use crate::cluster_settings::drops::{PURGED, refuse_writes};
 use crate::cluster_settings::{self, Features};
 use crate::registers::{Registers, local};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
-/// Pause after a failure of the store.
-const RETRY: Duration = Duration::from_secs(1);
 /// Longest interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
@@ -34,19 +33,12 @@ pub(crate) async fn run<T: Transport>(
     base: &Base<T>,
     features: &Features,
     registers: &Registers<T>,
-) {
+    worker: &Worker,
+) -> Ended {
     let mut changes = base.cluster.changes();
     loop {
-        if let Err(error) = carry_out(base, features, registers).await {
-            tracing::warn!(%error, "dropped keyspaces not deleted");
-            tokio::time::sleep(RETRY).await;
-            continue;
-        }
-        tokio::select! {
-            biased;
-            () = changes.changed() => {}
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
+        carry_out(base, features, registers, worker).await?;
+        worker.rest_until(changes.changed(), LOOK_EVERY).await;
     }
 }
 
@@ -54,6 +46,7 @@ async fn carry_out<T: Transport>(
     base: &Base<T>,
     features: &Features,
     registers: &Registers<T>,
+    worker: &Worker,
 ) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     refuse_writes(&base.store, gossip);
@@ -65,6 +58,7 @@ async fn carry_out<T: Transport>(
     for (keyspace, number) in &due {
         let records =
             purge(&base.store, keyspace).await? + local::purge(registers, keyspace).await?;
+        worker.did(records, "records");
         tracing::info!(%keyspace, number, records, "dropped keyspace deleted");
     }
     if !due.is_empty() {
@@ -72,7 +66,7 @@ async fn carry_out<T: Transport>(
         let drain = base.coordinator.drain();
         drain.ended_before(base.cluster.refresh()).await;
         // Copies of earlier writes may still be on their way, and are refused until then.
-        tokio::time::sleep(base.config.operations_ended_after()).await;
+        worker.pause(base.config.operations_ended_after()).await;
     }
     for (keyspace, number) in due {
         let purged = gossip.with(|gossip| gossip.purged_with(keyspace.as_str(), number));

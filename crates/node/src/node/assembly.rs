@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::anti_entropy::AntiEntropy;
 use crate::base::Base;
+use crate::blocking::Blocking;
 use crate::clock::Clock;
 use crate::cluster_settings::Features;
 use crate::cluster_settings::tokens::ClusterTokens;
@@ -69,6 +70,7 @@ pub(super) fn assemble<T: Transport>(
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
         config: config.clone(),
+        blocking: Blocking::new(store.options().sync_mode),
         store,
         cluster,
         clock,
@@ -122,6 +124,7 @@ pub(super) fn assemble<T: Transport>(
         tokens,
         tickets: Default::default(),
         expired: 0.into(),
+        workers: Default::default(),
         address,
         streaming,
         topology: Default::default(),

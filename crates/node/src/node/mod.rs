@@ -3,32 +3,7 @@
 //! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
 //! the state that was saved before and starts gossip, and [`assembly`] hands each part what it uses.
 //! [`process`] runs a node until a signal stops it, and [`standalone`] a raw store without a cluster.
-//!
-//! `tasks.rs` starts these background tasks:
-//!
-//! | task | file |
-//! |---|---|
-//! | gossip events | `membership/gossip_events.rs` |
-//! | quarantine after a start, and liveness records | `recovery/quarantine.rs` |
-//! | time of day for gossip | `clock.rs` |
-//! | gossip | `crates/gossip/src/driver.rs` |
-//! | hash trees | `anti_entropy/hash_trees/mod.rs` |
-//! | pause detector | `crates/coordinator/src/pause.rs` |
-//! | store probe | `health/store_probe.rs` |
-//! | health checks | `health/mod.rs` |
-//! | cluster settings | `cluster_settings/mod.rs` |
-//! | usage of keyspaces with quotas | `quotas/mod.rs` |
-//! | membership changes | `membership/change_executor.rs` |
-//! | hint delivery | `hint_delivery.rs` |
-//! | cleanup after membership changes | `rebalance/cleanup.rs` |
-//! | anti-entropy | `anti_entropy/mod.rs` |
-//! | dropped keyspaces | `membership/keyspace_drops.rs` |
-//! | deletion of expired values | `expiry/deletion.rs` |
-//! | tombstone garbage collection | `tombstone_gc/mod.rs` |
-//! | creation of keyspaces | `membership/keyspace_creation.rs` |
-//! | catch-up and repair of registers | `registers/mod.rs` |
-//!
-//! The last nine are suspended in quarantine. A task that ends unexpectedly stops the node.
+//! [`tasks`] lists the background workers.
 
 mod assembly;
 pub(crate) mod engine;

@@ -288,10 +288,16 @@ impl<T: Transport> Parts<T> {
                 "stopped with operations in progress"
             );
         }
-        // Otherwise the end of the first task would pass for a failure.
         self.stop_reason.set(Error::Stopped);
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
+        // Their exchanges and transfers are cancelled, but may still be reading the store.
+        if tokio::time::timeout(DRAIN_GRACE, self.core.blocking.ended())
+            .await
+            .is_err()
+        {
+            tracing::warn!("stopped with disk reads in progress");
+        }
         let ticket = restart_ticket::leave(&self.core).await;
         let (store, trees) = (&self.core.store, &self.service.anti_entropy.trees);
         Ok(store.close_with(|batch| {

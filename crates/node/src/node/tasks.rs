@@ -1,4 +1,4 @@
-//! The background tasks of a node; `mod.rs` lists them with their files.
+//! The background workers of a node, each with its rules and the parts that it uses.
 
 use std::sync::Arc;
 
@@ -10,18 +10,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::anti_entropy::{self, hash_trees};
+use crate::base::Base;
 use crate::membership::change_executor::ChangeExecutor;
 use crate::membership::{gossip_events, keyspace_creation, keyspace_drops};
 use crate::rebalance::cleanup;
 use crate::rebalance::stream_in::StreamInStatus;
 use crate::recovery::restart_ticket::Ticket;
 use crate::recovery::{incomplete_keys, quarantine};
+use crate::registers::{catch_up, sweep};
 use crate::saved_state::SavedMembership;
 use crate::service::Service;
 use crate::transport::Transport;
-use crate::{
-    Error, clock, cluster_settings, expiry, health, hint_delivery, quotas, registers, tombstone_gc,
-};
+use crate::workers::{Ended, Rules, Worker};
+use crate::{Error, cluster_settings, expiry, health, hint_delivery, quotas, tombstone_gc};
 
 /// Why the node stops. The first reason counts.
 #[derive(Clone)]
@@ -51,22 +52,13 @@ impl StopReason {
     }
 }
 
-/// Stops the node when it is dropped, which happens when its task ends or panics.
-struct CriticalTask {
-    name: &'static str,
-    stop_reason: StopReason,
-}
-
-impl Drop for CriticalTask {
-    fn drop(&mut self) {
-        self.stop_reason.set(Error::PartEnded { part: self.name });
-    }
-}
-
 /// Wraps each task, so that a simulator can suspend them all.
 type Hold<'a> = &'a dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 
-/// Starts all tasks. `events` must be subscribed to before the first gossip message can arrive.
+/// Starts the loop of a worker.
+type Start<T> = Box<dyn FnMut(Arc<Service<T>>, Arc<Worker>) -> BoxFuture<'static, Ended> + Send>;
+
+/// Starts all workers. `events` must be subscribed to before the first gossip message can arrive.
 pub(super) fn spawn<T: Transport>(
     (tasks, hold): (&mut JoinSet<()>, Hold<'_>),
     service: &Arc<Service<T>>,
@@ -75,91 +67,105 @@ pub(super) fn spawn<T: Transport>(
     events: Receiver<Event>,
     stop_reason: &StopReason,
 ) {
-    macro_rules! task {
-        (|$node:ident| $work:expr) => {{
-            let $node = Arc::clone(service);
-            async move { $work.await }
-        }};
-    }
     let core = &service.core;
-    let mut spawn = |name, work: BoxFuture<'static, Option<Error>>| {
-        let guard = CriticalTask {
-            name,
-            stop_reason: stop_reason.clone(),
-        };
+    let mut spawn = |name, rules, mut start: Start<T>| {
+        let (cluster, problems) = (Arc::clone(&core.cluster), Arc::clone(&core.problems));
+        let worker = Arc::new(Worker::new((name, rules), cluster, problems));
+        service.workers.lock().push(Arc::clone(&worker));
+        let (node, stop_reason) = (Arc::clone(service), stop_reason.clone());
         let task = async move {
-            if let Some(reason) = work.await {
-                guard.stop_reason.set(reason);
-            }
+            let start = || start(Arc::clone(&node), Arc::clone(&worker));
+            stop_reason.set(worker.run(&node.core.blocking, start).await);
         };
         tasks.spawn(hold(task.boxed()));
     };
-
-    let events =
-        task!(|n| gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events));
-    spawn("gossip events", events.map(Some).boxed());
-    let quarantine = task!(|n| quarantine::run(&n.health.quarantine, ticket));
-    spawn("quarantine", quarantine.map(Some).boxed());
-    let clock = task!(|n| clock::run(&n.core.clock, n.core.config.gossip_interval()));
-    spawn("wall clock", endless(clock));
-    let gossip = dynamokv_gossip::run(core.cluster.gossip().clone(), Arc::clone(&core.transport));
-    spawn("gossip", endless(gossip));
-    let trees = task!(|n| hash_trees::maintain(&n.core, &n.anti_entropy.trees));
-    spawn("hash trees", endless(trees));
-    spawn("pause detector", endless(task!(|n| n.core.pauses.run())));
-    let probe = task!(|n| n.health.probe.run(&n.core.store));
-    spawn("store probe", endless(probe));
-    spawn("health checks", endless(task!(|n| health::run(&n.health))));
-    let settings = task!(|n| cluster_settings::run(&n.core, &n.core.features, &n.tokens));
-    spawn("cluster settings", settings.map(Some).boxed());
-    let quotas = task!(|n| quotas::run(&n.core, &n.core.features.quotas));
-    spawn("quotas", endless(quotas));
-
-    // Tasks that change data as a member of the ring are suspended during quarantine.
-    let mut spawn_member = |name, mut work: BoxFuture<'static, Option<Error>>| {
-        let core = Arc::clone(core);
-        let work = async move {
-            loop {
-                core.cluster.quarantine_ended().await;
-                tokio::select! {
-                    biased;
-                    () = core.cluster.quarantine_began() => {}
-                    ended = &mut work => return ended,
-                }
-            }
-        };
-        spawn(name, work.boxed());
-    };
-    let changes = ChangeExecutor::new(
-        Arc::clone(&core.base),
-        Arc::clone(&service.health.bootstrap),
-        Arc::clone(&core.features),
-        Arc::clone(&core.registers),
-        saved,
-        streaming,
-    );
-    spawn_member("membership changes", changes.run().map(Some).boxed());
-    let delivery = task!(|n| hint_delivery::run(&n.core, &n.hints, n.core.config.handoff()));
-    spawn_member("hint delivery", endless(delivery));
-    let cleanup = task!(|n| cleanup::run(&n.core, &n.hints, &n.core.registers));
-    spawn_member("cleanup", endless(cleanup));
-    let exchanges = anti_entropy::run(Arc::clone(&service.anti_entropy));
-    spawn_member("anti-entropy", endless(exchanges));
-    let incomplete = task!(|n| incomplete_keys::run(&n.core, &n.core.replica));
-    spawn_member("incomplete keys", endless(incomplete));
-    let drops = task!(|n| keyspace_drops::run(&n.core, &n.core.features, &n.core.registers));
-    spawn_member("keyspace drops", endless(drops));
-    let expiry = task!(|n| expiry::deletion::run(&n.core, &n.core.features.keyspaces, &n.expired));
-    spawn_member("expiry", endless(expiry));
-    let tombstones = task!(|n| tombstone_gc::run(&n.tombstone_gc));
-    spawn_member("tombstone collection", endless(tombstones));
-    let creation = task!(|n| keyspace_creation::run(&n.core, &n.core.features, &n.core.registers));
-    spawn_member("keyspace creation", endless(creation));
-    let registers = task!(|n| registers::run(&n.core.registers));
-    spawn_member("registers", endless(registers));
+    macro_rules! workers {
+        (|$node:ident, $worker:ident| $($name:literal, $rules:ident $(with $own:ident)?: $work:expr;)*) => {$(
+            $(let mut $own = Some($own);)?
+            spawn($name, $rules, Box::new(move |$node, $worker| {
+                // Only critical workers own something, and they are started once.
+                $(let $own = $own.take();)?
+                Box::pin(async move {
+                    $(let $own = $own.ok_or(Error::Stopped)?;)?
+                    $work.await
+                })
+            }));
+        )*};
+    }
+    let progress = (saved, streaming);
+    workers! { |n, w|
+        "gossip events", CRITICAL with events:
+            gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);
+        "quarantine", CRITICAL with ticket: quarantine::run(&n.health.quarantine, ticket, &w);
+        "wall clock", TIMER: publish_clock(&n.core, &w);
+        "gossip", TIMER: endless(dynamokv_gossip::run(
+            n.core.cluster.gossip().clone(), Arc::clone(&n.core.transport)), &w);
+        "hash trees", LOCAL: hash_trees::maintain(&n.core, &n.anti_entropy.trees, &w);
+        "pause detector", TIMER: endless(n.core.pauses.run(), &w);
+        "store probe", LOCAL: n.health.probe.run(&n.core.store, &w);
+        "health checks", LOCAL: health::run(&n.health, &w);
+        "cluster settings", LOCAL:
+            cluster_settings::run(&n.core, &n.core.features, &n.tokens, &w);
+        // A count that is abandoned would leave its partition in the tallies, as empty.
+        "quota counting", CRITICAL: quotas::count(&n.core, &n.core.features.quotas, &w);
+        "quota reports", LOCAL: quotas::report(&n.core, &n.core.features.quotas, &w);
+        "membership changes", CRITICAL_MEMBER with progress: ChangeExecutor::new(
+            Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.features),
+            Arc::clone(&n.core.registers), progress, w).run();
+        "hint delivery", SCHEDULER:
+            hint_delivery::run(&n.core, &n.hints, n.core.config.handoff(), &w);
+        "cleanup", MEMBER: cleanup::run(&n.core, &n.hints, &n.core.registers, &w);
+        "anti-entropy", MEMBER: anti_entropy::run(Arc::clone(&n.anti_entropy), &w);
+        "incomplete keys", MEMBER: incomplete_keys::run(&n.core, &n.core.replica, &w);
+        "keyspace drops", MEMBER:
+            keyspace_drops::run(&n.core, &n.core.features, &n.core.registers, &w);
+        "expiry", MEMBER:
+            expiry::deletion::run(&n.core, &n.core.features.keyspaces, &n.expired, &w);
+        "tombstone collection", MEMBER: tombstone_gc::run(&n.tombstone_gc, &w);
+        "keyspace creation", MEMBER:
+            keyspace_creation::run(&n.core, &n.core.features, &n.core.registers, &w);
+        "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
+        "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
+    }
 }
 
-/// A task that has no reason to stop the node.
-fn endless(work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, Option<Error>> {
-    work.map(|()| None).boxed()
+const LOCAL: Rules = Rules {
+    is_critical: false,
+    is_member: false,
+    may_block: true,
+};
+const MEMBER: Rules = Rules {
+    is_member: true,
+    ..LOCAL
+};
+const CRITICAL: Rules = Rules {
+    is_critical: true,
+    ..LOCAL
+};
+const CRITICAL_MEMBER: Rules = Rules {
+    is_member: true,
+    ..CRITICAL
+};
+/// For a worker that writes of clients wake. Only the jobs that it starts leave the runtime.
+const SCHEDULER: Rules = Rules {
+    may_block: false,
+    ..MEMBER
+};
+/// For workers that measure time, and never touch the disk.
+const TIMER: Rules = Rules {
+    may_block: false,
+    ..CRITICAL
+};
+
+async fn publish_clock<T>(base: &Base<T>, worker: &Worker) -> Ended {
+    loop {
+        base.clock.publish();
+        worker.rest(base.config.gossip_interval()).await;
+    }
+}
+
+/// Runs a loop of another crate, which keeps its own pace.
+async fn endless(work: impl Future<Output = ()>, worker: &Worker) -> Ended {
+    work.await;
+    Err(worker.ended())
 }

@@ -157,6 +157,9 @@ kinds! {
     HintRanges "hint-ranges" Observed after 0:
         "there are more than `hints-max` hints for NODE: whole ranges of keys will be sent"
         => "start the node soon, or `dynamokv remove NODE` if it is gone for good"
+    Worker "worker" Observed after 3:
+        "a background worker fails repeatedly"
+        => "`dynamokv workers` shows its errors; it is tried again automatically"
     Copies "copies" Observed after 8:
         "there are too few members"
         => "start more nodes with `--seed`"

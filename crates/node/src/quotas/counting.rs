@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::Quotas;
 use crate::base::Base;
 use crate::transport::Transport;
+use crate::workers::Worker;
 
 /// Work that is done before the task yields. A record or partition counts as `OVERHEAD_BYTES` more.
 const STEP_BYTES: usize = 1 << 20;
@@ -25,6 +26,7 @@ const OVERHEAD_BYTES: usize = 1 << 10;
 pub(super) async fn count_owned<T: Transport>(
     base: &Base<T>,
     quotas: &Quotas,
+    worker: &Worker,
 ) -> Result<(), Error> {
     let (tallies, view) = (quotas.tallies.load_full(), base.cluster.view());
     if tallies.is_empty() {
@@ -49,8 +51,9 @@ pub(super) async fn count_owned<T: Transport>(
         store: &base.store,
         pace: RateLimiter::new(base.config.exchange_bytes_per_second),
         step_bytes: 0,
+        worker,
     };
-    for range in missing {
+    for (done, &range) in missing.iter().enumerate() {
         // The tallies follow all changes from the moment of the reader's snapshot.
         let lacking = tallies.iter().filter(|(_, tally)| !tally.lock().has(range));
         let lacking: Vec<_> = lacking.collect();
@@ -66,6 +69,7 @@ pub(super) async fn count_owned<T: Transport>(
             }
         }
         counted?;
+        worker.progress(done + 1, missing.len(), "partitions");
     }
     for tally in tallies.values() {
         tally.lock().set_complete(true);
@@ -78,6 +82,7 @@ struct Reader<'a> {
     store: &'a ObjectStore,
     pace: RateLimiter,
     step_bytes: usize,
+    worker: &'a Worker,
 }
 
 impl Reader<'_> {
@@ -119,7 +124,7 @@ impl Reader<'_> {
             let now = Instant::now().into_std();
             let bytes = std::mem::take(&mut self.step_bytes);
             self.pace.reserve(bytes as u64, now);
-            tokio::time::sleep_until(self.pace.free_at(now).into()).await;
+            self.worker.pause(self.pace.free_at(now) - now).await;
         }
     }
 }

@@ -23,13 +23,14 @@ use self::rate::Rate;
 use self::tally::Tally;
 use crate::base::Base;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// The meters of the keyspaces that have a quota.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     tallies: ArcSwap<BTreeMap<String, Arc<Mutex<Tally>>>>,
     rates: ArcSwap<BTreeMap<String, Arc<Mutex<Rate>>>>,
-    /// Wake the two tasks after a change of the settings.
+    /// Wake the two workers after a change of the settings.
     count_now: Notify,
     report_now: Notify,
 }
@@ -109,8 +110,9 @@ impl Quotas {
         self.tallies.load().is_empty() && self.rates.load().is_empty()
     }
 
-    /// Waits for the next round of a task. Without quotas there is none.
-    async fn next_round<T>(&self, base: &Base<T>, wake: &Notify) {
+    /// Waits for the next round of a worker. Without quotas there is none.
+    async fn next_round<T>(&self, base: &Base<T>, wake: &Notify, worker: &Worker) {
+        let _idle = worker.resting();
         tokio::select! {
             biased;
             () = wake.notified() => {}
@@ -119,27 +121,30 @@ impl Quotas {
     }
 }
 
-/// Counts and reports for as long as the node runs.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, quotas: &Quotas) {
-    let count = async {
-        loop {
-            if let Err(error) = counting::count_owned(base, quotas).await {
-                tracing::warn!(%error, "usage of keyspaces not counted");
-            }
-            quotas.next_round(base, &quotas.count_now).await;
+/// Counts owned partitions for as long as the node runs.
+pub(crate) async fn count<T: Transport>(base: &Base<T>, quotas: &Quotas, worker: &Worker) -> Ended {
+    loop {
+        if let Err(error) = counting::count_owned(base, quotas, worker).await {
+            worker.failed(error);
         }
-    };
-    let report = async {
-        loop {
-            exchange_reports(base, quotas);
-            quotas.next_round(base, &quotas.report_now).await;
-        }
-    };
-    tokio::join!(biased; count, report);
+        quotas.next_round(base, &quotas.count_now, worker).await;
+    }
+}
+
+/// Exchanges reports for as long as the node runs.
+pub(crate) async fn report<T: Transport>(
+    base: &Base<T>,
+    quotas: &Quotas,
+    worker: &Worker,
+) -> Ended {
+    loop {
+        exchange_reports(base, quotas)?;
+        quotas.next_round(base, &quotas.report_now, worker).await;
+    }
 }
 
 /// Gives the meters what the other live members report, and gossips this node's reports.
-fn exchange_reports<T: Transport>(base: &Base<T>, quotas: &Quotas) {
+fn exchange_reports<T: Transport>(base: &Base<T>, quotas: &Quotas) -> Result<(), crate::Error> {
     let gossip = base.cluster.gossip();
     let view = base.cluster.view();
     let others = |keyspace: &str| -> Vec<UsageReport> {
@@ -162,7 +167,6 @@ fn exchange_reports<T: Transport>(base: &Base<T>, quotas: &Quotas) {
         report.requests = rate.lock().next_round(&others, Instant::now());
     }
     let own = UsageReport::format_all(&own);
-    if let Err(error) = gossip.with(|gossip| gossip.set_kv(KEY_USAGE, own)) {
-        tracing::warn!(%error, "usage of keyspaces not gossiped");
-    }
+    gossip.with(|gossip| gossip.set_kv(KEY_USAGE, own))?;
+    Ok(())
 }

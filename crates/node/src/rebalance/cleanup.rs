@@ -19,10 +19,11 @@ use crate::recipients::damage;
 use crate::recipients::send_to_recipients;
 use crate::registers::{Registers, local};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 const PAGE_ITEMS: usize = 128;
 const PAGE_BYTES: usize = 1 << 20;
-/// Pauses before a failed object, and before the whole cleanup, is tried again.
+/// Pauses before a failed object is tried again.
 const PAUSES: Backoff = Backoff {
     min: Duration::from_secs(1),
     max: Duration::from_secs(10),
@@ -30,56 +31,41 @@ const PAUSES: Backoff = Backoff {
 
 /// Cleans up after each finished membership change, once at the start, and whenever unowned data is
 /// reported.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, hints: &Hints, registers: &Registers<T>) {
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    registers: &Registers<T>,
+    worker: &Worker,
+) -> Ended {
     let of = (Kind::Strays, "unowned data for");
     let retries = Mutex::new(Retries::new(of, PAUSES, &base.problems));
     let mut changes = base.cluster.changes();
     let mut done_for = None;
-    let mut failures = 0;
     loop {
         let view = base.cluster.view();
         let due =
             view.next.is_none() && view.fence.cluster != 0 && done_for != Some(view.fence.number);
         if due {
-            match clean_up(base, hints, registers, &view, &retries).await {
+            match clean_up(base, hints, registers, &view, &retries, worker).await {
                 Ok(()) => {
                     done_for = Some(view.fence.number);
                     base.cluster.cleanup_done(view.fence.number);
-                    failures = 0;
                 }
+                // Hints are delivered separately, and soon.
+                Err(crate::Error::HintsLeft { .. }) => worker.rest(PAUSES.min).await,
                 Err(error) => {
-                    tracing::debug!(%error, "cleanup failed; will retry");
-                    // Hints are delivered separately, and soon.
-                    failures = match error {
-                        crate::Error::HintsLeft { .. } => 1,
-                        _ => failures + 1,
-                    };
-                    let pause = PAUSES.after(failures);
-                    let news = tokio::time::timeout(pause, live_or_ring_changed(base, &view));
-                    if news.await.is_ok() {
-                        failures = 0;
-                    }
+                    worker.note(error);
+                    worker.back_off().await;
                 }
             }
             continue;
         }
+        let _idle = worker.resting();
         tokio::select! {
             biased;
             () = changes.changed() => {}
             () = hints.unowned() => done_for = None,
         }
-    }
-}
-
-/// Completes when the set of live nodes or the ring has changed.
-async fn live_or_ring_changed<T: Transport>(base: &Base<T>, before: &View) {
-    let mut changes = base.cluster.changes();
-    let is_same = || {
-        let now = base.cluster.view();
-        now.live == before.live && now.fence == before.fence
-    };
-    while is_same() {
-        changes.changed().await;
     }
 }
 
@@ -90,16 +76,19 @@ async fn clean_up<T: Transport>(
     registers: &Registers<T>,
     view: &View,
     retries: &Mutex<Retries>,
+    worker: &Worker,
 ) -> Result<(), crate::Error> {
     let ring = view.current.as_ref();
     let unowned = ring.partition_ids().filter(|id| !ring.owns(base.me, *id));
     // Neighbouring ranges are read together: there may be many partitions with few keys each.
     let unowned = Ranges::union(unowned.map(|id| ring.range_of(id)).collect());
     let mut cleaned_up = local::release_unowned(registers).map_err(Into::into);
-    for range in unowned.iter() {
+    let ranges: Vec<TokenRange> = unowned.iter().collect();
+    for (done, &range) in ranges.iter().enumerate() {
         cleaned_up = clean_up_range(base, hints, ring, range, retries)
             .await
             .and(cleaned_up);
+        worker.progress(done + 1, ranges.len(), "ranges");
     }
     // A node that leaves for good delivers its hints first.
     if !ring.contains(base.me) {

@@ -80,9 +80,10 @@ pub(crate) async fn run<T: Transport>(
         while let Some(pull) = transfer.poll(now.into_std()) {
             let (partition, source) = (pull.partition, pull.source);
             let (base, page_bytes) = (Arc::clone(base), config.page_bytes.get());
-            fetches.spawn(
-                async move { (partition, source, fetch_page(&base, pull, page_bytes).await) },
-            );
+            let blocking = base.blocking.clone();
+            let fetch =
+                async move { (partition, source, fetch_page(&base, pull, page_bytes).await) };
+            fetches.spawn(async move { blocking.run(fetch).await });
             if planted::is(Bug::TransferConfirmedEarly) {
                 transfer.on_page(partition, source, None, 0, 0, now.into_std());
             }

@@ -11,12 +11,17 @@ use crate::hints::Hints;
 use crate::recipients::damage;
 use crate::transport::Transport;
 use crate::view::ViewPublisher;
+use crate::workers::{Ended, Worker};
 
 /// Pause after an owner has not answered. Also finds keys that repairs have replaced.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Completes such keys for as long as the node runs.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, replica: &Replica<ViewPublisher, Hints>) {
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    replica: &Replica<ViewPublisher, Hints>,
+    worker: &Worker,
+) -> Ended {
     loop {
         for key in base.store.incomplete_keys() {
             let view = base.cluster.view();
@@ -27,14 +32,10 @@ pub(crate) async fn run<T: Transport>(base: &Base<T>, replica: &Replica<ViewPubl
             };
             match completed {
                 Ok(()) => tracing::info!(%key, "damaged record complete again"),
-                Err(error) => tracing::warn!(%key, %error, "damaged record not completed"),
+                Err(error) => worker.failed(format_args!("{key}: {error}")),
             }
         }
-        tokio::select! {
-            biased;
-            () = replica.damage_replaced() => {}
-            () = tokio::time::sleep(RETRY) => {}
-        }
+        worker.rest_until(replica.damage_replaced(), RETRY).await;
     }
 }
 

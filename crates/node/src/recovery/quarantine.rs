@@ -27,6 +27,7 @@ use crate::recovery::restart_ticket::{self, Ticket};
 use crate::registers::Registers;
 use crate::saved_state::{self, LivenessRecord, SavedMembership};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// How far heartbeats may run ahead of the saved limit. A copy of the disk that is older than this
 /// is recognised. On a disk that refuses writes, a node can send heartbeats for this long.
@@ -35,8 +36,6 @@ const AHEAD_MAX: Duration = Duration::from_secs(3600);
 const NOTE_EVERY_MAX: Duration = Duration::from_secs(60);
 /// Interval between checks whether the start is accepted.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Interval between attempts to write the liveness record on a disk that refuses writes.
-const RETRY: Duration = Duration::from_secs(1);
 /// Added to generation and heartbeats by a start that follows a later one. Greater than the
 /// milliseconds since the Unix epoch, which `restore` uses, and than any count.
 const LATER: u64 = 1 << 41;
@@ -224,31 +223,31 @@ pub(crate) fn begin<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Erro
 
 /// Ends each quarantine when the other members have accepted the start, and writes liveness
 /// records, for as long as the node runs. Returns the reason why the node must stop.
-pub(crate) async fn run<T: Transport>(quarantine: &Quarantine<T>, ticket: Option<Ticket>) -> Error {
+pub(crate) async fn run<T: Transport>(
+    quarantine: &Quarantine<T>,
+    ticket: Option<Ticket>,
+    worker: &Worker,
+) -> Ended {
     let mut unproven = (quarantine.store.opened() == Opened::Clean).then_some(ticket);
     loop {
         if quarantine.cluster.is_quarantined() {
-            if let Err(error) = accepted(quarantine).await {
-                return error;
-            }
+            accepted(quarantine).await?;
             // Its data must not travel before it knows which keyspaces were dropped.
             match cluster_settings::follow(quarantine, &quarantine.features).await {
                 Ok(()) => {}
-                Err(error @ Error::OlderDisk { .. }) => return error,
+                Err(error @ Error::OlderDisk { .. }) => return Err(error),
                 Err(error) => {
-                    tracing::warn!(%error, "cluster settings not saved");
-                    tokio::time::sleep(RETRY).await;
+                    worker.failed(error);
+                    worker.back_off().await;
                     continue;
                 }
             }
-            match adopt_later_start_if_reused(quarantine, unproven.take()).await {
-                Ok(true) => continue,
-                Ok(false) => {}
-                Err(error) => return error,
+            if adopt_later_start_if_reused(quarantine, unproven.take()).await? {
+                continue;
             }
-            while !refresh_liveness(quarantine).await {
-                tracing::warn!("liveness not saved; nothing is served until it is");
-                tokio::time::sleep(RETRY).await;
+            // Nothing is served until it is saved.
+            while !refresh_liveness(quarantine, worker).await {
+                worker.back_off().await;
             }
             // A refusal or an id conflict may have arrived meanwhile.
             let accepted = quarantine
@@ -260,18 +259,16 @@ pub(crate) async fn run<T: Transport>(quarantine: &Quarantine<T>, ticket: Option
             }
             continue;
         }
+        let idle = worker.resting();
         tokio::select! {
             biased;
-            () = quarantine.cluster.quarantine_began() => {}
-            () = liveness_due(quarantine) => {
-                if !refresh_liveness(quarantine).await {
-                    tokio::time::sleep(RETRY).await;
-                }
-                if let Err(error) = adopt_later_start_if_reused(quarantine, None).await {
-                    return error;
-                }
-            }
+            () = quarantine.cluster.quarantine_began() => continue,
+            () = liveness_due(quarantine) => drop(idle),
         }
+        if !refresh_liveness(quarantine, worker).await {
+            worker.back_off().await;
+        }
+        adopt_later_start_if_reused(quarantine, None).await?;
     }
 }
 
@@ -420,7 +417,7 @@ async fn liveness_due<T: Transport>(quarantine: &Quarantine<T>) {
 
 /// Writes a liveness record, which allows further heartbeats if another member has accepted this
 /// start. Returns whether it succeeded.
-async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>) -> bool {
+async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>, worker: &Worker) -> bool {
     let (made, nodes, is_confirmed) = quarantine.cluster.gossip().with(|gossip| {
         let made = gossip.heartbeats(quarantine.me).unwrap_or_default();
         (made, gossip.memory(), gossip.is_accepted_by_another())
@@ -435,7 +432,7 @@ async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>) -> bool {
     let kept = saved_state::save_liveness(&quarantine.store, record, &nodes).await;
     match &kept {
         Ok(()) => adopt_record(quarantine, record, is_confirmed),
-        Err(error) => tracing::debug!(%error, "liveness not saved"),
+        Err(error) => worker.failed(format_args!("liveness not saved: {error}")),
     }
     kept.is_ok()
 }

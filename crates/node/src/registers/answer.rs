@@ -20,10 +20,15 @@ pub(crate) async fn encoded<T: Transport>(
 ) -> Result<Bytes, ReplicaError> {
     let request =
         Request::decode(request).map_err(|error| ReplicaError::Failed(error.to_string()))?;
-    Ok(answer(registers, fence, &request)
-        .await?
-        .encode_to_vec()
-        .into())
+    let answered = answer(registers, fence, &request);
+    let response = match request.action {
+        // Boxed, so that the future of a vote stays small.
+        Some(Action::Survey(_) | Action::Forget(_)) => {
+            Box::pin(registers.blocking.run(answered)).await?
+        }
+        _ => answered.await?,
+    };
+    Ok(response.encode_to_vec().into())
 }
 
 /// Answers once everything that the response tells is synced, in every durability mode.

@@ -18,21 +18,21 @@ use super::peers::{epoch, sorted_owners};
 use super::survey::{Survey, groups};
 use crate::problems::Kind;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 const RETRY: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
-pub(super) async fn run<T: Transport>(registers: &Registers<T>) {
+pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker) -> Ended {
     loop {
-        registers.cluster.quarantine_ended().await;
         let view = registers.cluster.view();
         if has_registers(registers)
             && let Err(error) = catch_up(registers, &view, behind(registers, &view)).await
         {
-            tracing::debug!(%error, "registers not caught up");
+            worker.note(error);
         }
-        tokio::time::sleep(registers.config.gossip_interval()).await;
+        worker.rest(registers.config.gossip_interval()).await;
     }
 }
 

@@ -17,7 +17,7 @@ mod peers;
 mod proposer;
 pub(crate) mod requests;
 mod survey;
-mod sweep;
+pub(crate) mod sweep;
 
 use std::sync::Arc;
 
@@ -58,11 +58,6 @@ impl<T> Registers<T> {
             features,
         })
     }
-}
-
-/// Catches up and sweeps for as long as the node runs.
-pub(crate) async fn run<T: Transport>(registers: &Registers<T>) {
-    tokio::join!(biased; catch_up::run(registers), sweep::run(registers));
 }
 
 /// Returns whether this node is a member of a cluster with registers.

@@ -13,6 +13,7 @@ use super::has_registers;
 use super::survey::{Page, Survey, TIMEOUT, groups};
 use crate::expiry;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// Gossip intervals between two sweeps.
 const EVERY: u32 = 5;
@@ -21,9 +22,11 @@ const EVERY: u32 = 5;
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 
-pub(super) async fn run<T: Transport>(registers: &Registers<T>) {
+pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker) -> Ended {
     loop {
-        tokio::time::sleep(registers.config.gossip_interval() * EVERY).await;
+        worker
+            .rest(registers.config.gossip_interval() * EVERY)
+            .await;
         if !has_registers(registers) {
             continue;
         }
@@ -33,17 +36,24 @@ pub(super) async fn run<T: Transport>(registers: &Registers<T>) {
             view.next.is_none()
                 && owners.find(|node| view.live.contains(node)) == Some(&registers.me)
         });
-        for group in groups(&view, led) {
-            let swept = async { sweep(Survey::new(registers, &view, &group).await?).await };
+        let groups = groups(&view, led);
+        let (mut done, total) = (0, groups.iter().map(Vec::len).sum());
+        for group in groups {
+            let swept = async { sweep(Survey::new(registers, &view, &group).await?, worker).await };
             if let Err(error) = swept.await {
-                tracing::debug!(%error, "registers not compared");
+                worker.failed(format_args!("registers not compared: {error}"));
             }
-            tokio::time::sleep(PARTITION_PAUSE * group.len() as u32).await;
+            done += group.len();
+            worker.progress(done, total, "partitions");
+            worker.pause(PARTITION_PAUSE * group.len() as u32).await;
         }
     }
 }
 
-async fn sweep<T: Transport>(mut survey: Survey<'_, T>) -> Result<(), ReplicaError> {
+async fn sweep<T: Transport>(
+    mut survey: Survey<'_, T>,
+    worker: &Worker,
+) -> Result<(), ReplicaError> {
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
@@ -56,13 +66,15 @@ async fn sweep<T: Transport>(mut survey: Survey<'_, T>) -> Result<(), ReplicaErr
         let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
         let idle = page.keys.len() - due.len() - forget(&survey, &page).await;
         if let Err(error) = survey.rewrite(due).await {
-            tracing::debug!(%error, "register not repaired");
+            worker.failed(format_args!("register not repaired: {error}"));
         }
         after = page.next;
         if after.is_none() {
             return Ok(());
         }
-        tokio::time::sleep(PAGE_PAUSE * idle as u32 / page.keys.len().max(1) as u32).await;
+        worker
+            .pause(PAGE_PAUSE * idle as u32 / page.keys.len().max(1) as u32)
+            .await;
     }
 }
 

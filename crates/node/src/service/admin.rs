@@ -281,7 +281,9 @@ impl<T: Transport> AdminService for Service<T> {
         &self,
         request: pb::KeyspaceSizeRequest,
     ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
-        keyspace_size::estimate(&self.core, &self.core.features.keyspaces, &request.keyspace).await
+        let size =
+            keyspace_size::estimate(&self.core, &self.core.features.keyspaces, &request.keyspace);
+        self.core.blocking.run(size).await
     }
 
     async fn create_token(

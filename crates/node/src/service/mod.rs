@@ -35,6 +35,7 @@ use crate::rebalance::stream_in::StreamInStatus;
 use crate::request::Gate;
 use crate::tombstone_gc::TombstoneGc;
 use crate::transport::Transport;
+use crate::workers::Worker;
 
 /// The services of one node.
 pub struct Service<T> {
@@ -49,6 +50,7 @@ pub struct Service<T> {
     pub(crate) tickets: Mutex<()>,
     /// Number of keys whose expired values this node has deleted.
     pub(crate) expired: AtomicU64,
+    pub(crate) workers: Mutex<Vec<Arc<Worker>>>,
     pub(crate) address: String,
     pub(crate) streaming: watch::Receiver<Option<StreamInStatus>>,
     pub(crate) topology: ArcSwap<topology::CachedTopology>,
@@ -72,13 +74,15 @@ impl<T: Transport> Service<T> {
         let tokens = Some(Arc::clone(&self.tokens.valid));
         let guard = Arc::new(Guard { tokens, ..guard });
         let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
+        let workers = self.workers.lock().clone();
         let builder = ServerBuilder::new(self.core.config.server());
         let builder = builder
             .close_after_pauses(Arc::clone(&self.core.pauses))
             .guard(guard)
             .store(self.front_end())
             .peer(Arc::clone(&self))
-            .admin(Arc::clone(&self));
+            .admin(Arc::clone(&self))
+            .workers(move || workers.iter().map(|worker| worker.report()).collect());
         let readiness = follow_health(self, builder.health());
         RunningServer::spawn(builder, listener, readiness)
     }

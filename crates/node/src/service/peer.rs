@@ -101,7 +101,7 @@ impl<T: Transport> PeerService for Service<T> {
         let view = self.admit(&fence)?;
         let owned = |entry: &Entry| view.stores(self.core.me, entry.key.token());
         let taken = entries.iter().filter(|entry| owned(entry));
-        if let Some(newest) = self.core.join_all(taken).await? {
+        if let Some(newest) = self.core.blocking.run(self.core.join_all(taken)).await? {
             self.core.store.wait_fsync(newest).await?;
         }
         Ok(entries.iter().map(owned).collect())
@@ -113,7 +113,8 @@ impl<T: Transport> PeerService for Service<T> {
         request: CollectRequest,
     ) -> Result<Vec<bool>, ReplicaError> {
         self.admit(&fence)?;
-        tombstone_gc::answer(&self.tombstone_gc, fence, request).await
+        let answer = tombstone_gc::answer(&self.tombstone_gc, fence, request);
+        self.core.blocking.run(answer).await
     }
 
     async fn fetch_hints(&self, fence: Fence, request: HintRequest) -> Result<Page, ReplicaError> {
@@ -127,7 +128,8 @@ impl<T: Transport> PeerService for Service<T> {
             held_before_ms: None,
         };
         let (hints, after) = (&self.hints, request.after.as_ref());
-        Ok(hints.page(request.target, after, &limits)?.page)
+        let page = async { hints.page(request.target, after, &limits) };
+        Ok(self.core.blocking.run(page).await?.page)
     }
 
     /// Only a current owner sends a partition, and only while writes go to both rings. Everything
@@ -149,10 +151,13 @@ impl<T: Transport> PeerService for Service<T> {
             items: PAGE_ITEMS_MAX,
             bytes: request.bytes_max.min(PAGE_BYTES_MAX),
         };
-        match request.asker {
-            Some(heir) => stream_out::read_for(core, &self.hints, heir, ring, wanted).await,
-            None => Ok(stream_out::read(core, ring, &wanted)?),
-        }
+        let page = async {
+            match request.asker {
+                Some(heir) => stream_out::read_for(core, &self.hints, heir, ring, wanted).await,
+                None => Ok(stream_out::read(core, ring, &wanted)?),
+            }
+        };
+        core.blocking.run(page).await
     }
 
     async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
@@ -162,7 +167,12 @@ impl<T: Transport> PeerService for Service<T> {
 
     async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
         let view = self.admit(&fence)?;
-        items::scan(&self.core, &view, &scan)
+        let read = || items::scan(&self.core, &view, &scan);
+        if scan.repair {
+            self.core.blocking.run(async { read() }).await
+        } else {
+            read()
+        }
     }
 
     async fn exchange_trees(
@@ -171,7 +181,8 @@ impl<T: Transport> PeerService for Service<T> {
         question: ExchangeRequest<Entry>,
     ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
         let view = self.admit(&fence)?;
-        anti_entropy::answer(&self.anti_entropy, &view, question).await
+        let answer = anti_entropy::answer(&self.anti_entropy, &view, question);
+        self.core.blocking.run(answer).await
     }
 
     fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {

@@ -26,6 +26,7 @@ use crate::cluster_settings::Features;
 use crate::hints::Hints;
 use crate::recipients::{accepted_by_all, by_recipient};
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 use crate::{NodeConfig, expiry};
 
 /// Greatest number of tombstones in one message.
@@ -76,21 +77,22 @@ impl Delays {
 }
 
 /// Collects tombstones for as long as the node runs.
-pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>) {
+pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>, worker: &Worker) -> Ended {
     let mut first_seen = FirstSeen::default();
     let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
     loop {
-        tokio::time::sleep(interval).await;
+        worker.rest(interval).await;
         let view = gc.cluster.view();
         let mut round = Round {
             all_members: all_members(gc, &view),
             gc,
+            worker,
             view,
             delays: BTreeMap::new(),
         };
         match round.run(&mut first_seen).await {
             Ok(()) => first_seen.end_round(),
-            Err(error) => tracing::debug!(%error, "tombstones wait"),
+            Err(error) => worker.note(error),
         }
         let delays = round.delays;
         gc.delays.replace(delays);
@@ -189,6 +191,7 @@ impl Page {
 /// One scan of the tombstones of all partitions of which this node is the first owner.
 struct Round<'a, T> {
     gc: &'a TombstoneGc<T>,
+    worker: &'a Worker,
     view: Arc<View>,
     all_members: Vec<NodeId>,
     delays: BTreeMap<NodeId, String>,
@@ -207,6 +210,8 @@ impl<T: Transport> Round<'_, T> {
         let (gc, ring) = (self.gc, Arc::clone(&self.view.current));
         let (mut unproven, mut due) = (Page::default(), Page::default());
         for partition in ring.partition_ids() {
+            let (done, total) = (partition.0 as usize + 1, ring.partitions() as usize);
+            self.worker.progress(done, total, "partitions");
             if ring.owners_of(partition).first() != Some(&gc.me) {
                 continue;
             }
@@ -229,7 +234,8 @@ impl<T: Transport> Round<'_, T> {
                 let (found, next) = match found {
                     Ok(found) => found,
                     Err(error) => {
-                        tracing::warn!(%partition, %error, "tombstones not readable");
+                        self.worker
+                            .failed(format_args!("partition {partition}: {error}"));
                         break;
                     }
                 };
@@ -237,12 +243,12 @@ impl<T: Transport> Round<'_, T> {
                     match self.lacks(&key, proof, now_ms) {
                         Lacks::Confirmation if self.is_ripe(first_seen, hash) => {
                             if let Some(page) = unproven.push(key, hash) {
-                                unless_unreachable(self.confirm(page).await)?;
+                                unless_unreachable(self.worker, self.confirm(page).await)?;
                             }
                         }
                         Lacks::Nothing => {
                             if let Some(page) = due.push(key, hash) {
-                                unless_unreachable(self.delete_confirmed(page).await)?;
+                                unless_unreachable(self.worker, self.delete_confirmed(page).await)?;
                             }
                         }
                         Lacks::Confirmation | Lacks::Time => {}
@@ -255,8 +261,8 @@ impl<T: Transport> Round<'_, T> {
                 tokio::task::yield_now().await;
             }
         }
-        unless_unreachable(self.confirm(unproven.found).await)?;
-        unless_unreachable(self.delete_confirmed(due.found).await)
+        unless_unreachable(self.worker, self.confirm(unproven.found).await)?;
+        unless_unreachable(self.worker, self.delete_confirmed(due.found).await)
     }
 
     fn lacks(&self, key: &ObjectKey, proof: Option<TombstoneConfirmation>, now_ms: u64) -> Lacks {
@@ -398,11 +404,11 @@ impl<T: Transport> Round<'_, T> {
 
 /// Continues after a failure with the other tombstones, unless a member cannot be reached: they
 /// would fail as well.
-fn unless_unreachable(done: Result<(), crate::Error>) -> Result<(), crate::Error> {
+fn unless_unreachable(worker: &Worker, done: Result<(), crate::Error>) -> Result<(), crate::Error> {
     match done {
         Err(error @ crate::Error::Peer(ReplicaError::Unreachable(_))) => Err(error),
         Err(error) => {
-            tracing::debug!(%error, "confirmation of tombstones failed");
+            worker.note(error);
             Ok(())
         }
         Ok(()) => Ok(()),

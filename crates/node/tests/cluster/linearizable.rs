@@ -413,3 +413,23 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
     }
     println!("{} turns, {kills} kills", lines.len() / 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sweep_that_keeps_failing_is_a_problem_until_it_works() {
+    let mut nodes = cluster(3).await;
+    locks(&nodes).await;
+    let client = nodes[0].client();
+    let is_reported = async || {
+        let problems = client.status().await.problems;
+        let mut of_workers = problems.iter().filter(|problem| problem.kind == "worker");
+        of_workers.any(|problem| problem.subject == "register sweep")
+    };
+    for node in &mut nodes[1..] {
+        node.kill().await;
+    }
+    eventually("the sweep is reported", &is_reported).await;
+    for node in &mut nodes[1..] {
+        node.restart().await.unwrap();
+    }
+    eventually("the sweep works", async || !is_reported().await).await;
+}

@@ -3,7 +3,11 @@
 
 use std::fs::{self, File};
 
-use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest, StatusRequest};
+use dynamokv::rpc::endpoint;
+use dynamokv::rpc::pb::workers_client::WorkersClient;
+use dynamokv::rpc::pb::{
+    CreateTokenRequest, ListWorkersRequest, RevokeTokenRequest, StatusRequest,
+};
 use dynamokv_security::Token;
 use rcgen::{CertificateParams, KeyPair};
 use tonic::Request;
@@ -193,6 +197,13 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
     let other = Token::create(7).unwrap();
 
+    let channel = certificates
+        .nobody()
+        .channel(&endpoint(&node.node.address).unwrap());
+    let workers = WorkersClient::new(channel)
+        .list_workers(ListWorkersRequest {})
+        .await;
+    assert_eq!(workers.unwrap_err().code(), tonic::Code::Unauthenticated);
     let mut nobody = raw(&certificates.nobody(), &node.node.address).admin();
     let mut send = async |token: &str| {
         let mut request = Request::new(StatusRequest {});

@@ -18,6 +18,7 @@ use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
+use crate::pb::workers_server::SERVICE_NAME as WORKERS;
 use crate::status::{denied, with_code};
 use crate::{RequestId, status_of};
 
@@ -40,7 +41,7 @@ fn need(path: &str) -> Need {
     let method = path.rsplit('/').next().unwrap_or_default();
     if serves(path, PEERS) {
         Need::Role(Role::Node)
-    } else if serves(path, CLIENTS) {
+    } else if serves(path, CLIENTS) || serves(path, WORKERS) {
         Need::Identity
     } else if serves(path, RAW) {
         Need::Role(Role::Write)

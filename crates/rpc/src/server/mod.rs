@@ -15,6 +15,7 @@ mod raw;
 mod replication;
 mod running;
 mod traced;
+mod workers;
 
 use std::future::{Future, pending};
 use std::sync::Arc;
@@ -188,6 +189,21 @@ impl ServerBuilder {
         self.routes
             .add_service(AdminServer::new(admin::Handler::new(service)));
         self.services.push(pb::admin_server::SERVICE_NAME);
+        self
+    }
+
+    /// Serves `Workers`, whose responses have what `list` returns. The limit of requests does not
+    /// apply.
+    #[must_use]
+    pub fn workers(
+        mut self,
+        list: impl Fn() -> Vec<pb::WorkerStatus> + Send + Sync + 'static,
+    ) -> Self {
+        self.routes
+            .add_service(pb::workers_server::WorkersServer::new(workers::Handler(
+                list,
+            )));
+        self.services.push(pb::workers_server::SERVICE_NAME);
         self
     }
 

@@ -18,6 +18,7 @@ use crate::base::Base;
 use crate::problems::Kind;
 use crate::problems::retries::Retries;
 use crate::transport::Transport;
+use crate::workers::{Ended, Worker};
 
 /// The generation of the store that has saved the trees.
 const SAVED_BY: &str = "trees/saved-by";
@@ -73,7 +74,11 @@ const SCRUB_BYTES_PER_SECOND: u64 = 1 << 20;
 const SCRUB_ROUND: u32 = 16;
 
 /// Rebuilds the trees that need it, and scrubs all of them slowly, for as long as the node runs.
-pub(crate) async fn maintain<T: Transport>(base: &Base<T>, trees: &HashTrees) {
+pub(crate) async fn maintain<T: Transport>(
+    base: &Base<T>,
+    trees: &HashTrees,
+    worker: &Worker,
+) -> Ended {
     let began = Instant::now();
     let interval = base.config.exchange_interval();
     let mut pace = RateLimiter::new(base.config.exchange_bytes_per_second);
@@ -105,13 +110,16 @@ pub(crate) async fn maintain<T: Transport>(base: &Base<T>, trees: &HashTrees) {
                 // One of the buckets cannot be read. The others are rebuilt.
                 Err(_) if count > 1 => buckets_a_step = count / 2,
                 Err(error) => {
+                    worker.note(&error);
                     unreadable.insert(first);
                     retries.failed(base.me, bucket(trees, first), error);
                 }
             }
+            let (ready, buckets) = trees.ready_share();
+            worker.progress(ready, buckets, "buckets rebuilt");
             let now = Instant::now();
             match pace.free_at(now.into_std()) {
-                at if at > now.into_std() => tokio::time::sleep_until(at.into()).await,
+                at if at > now.into_std() => worker.pause(at - now.into_std()).await,
                 _ => tokio::task::yield_now().await,
             }
             continue;
@@ -123,9 +131,9 @@ pub(crate) async fn maintain<T: Transport>(base: &Base<T>, trees: &HashTrees) {
         }
         let now = Instant::now();
         if scrub.due <= now {
-            scrub.due = now + scrub.step(base, trees, interval);
+            scrub.due = now + scrub.step(base, trees, interval, worker);
         }
-        tokio::time::sleep(interval).await;
+        worker.rest(interval).await;
     }
 }
 
@@ -150,10 +158,12 @@ impl Scrub {
         base: &Base<T>,
         trees: &HashTrees,
         interval: Duration,
+        worker: &Worker,
     ) -> Duration {
         let first = self.at % trees.buckets();
         let end = (first + self.buckets).min(trees.buckets());
         self.at = end;
+        worker.progress(end, trees.buckets(), "buckets scrubbed");
         match recount(&base.store, trees, first..end) {
             Ok((recounted, bytes)) => {
                 self.buckets = fitting(end - first, bytes);
@@ -166,7 +176,7 @@ impl Scrub {
                 share.max(Duration::from_millis(reading))
             }
             Err(error) => {
-                tracing::warn!(%error, "scrub of the hash trees failed");
+                worker.failed(format_args!("scrub: {error}"));
                 Duration::ZERO
             }
         }
