@@ -166,7 +166,8 @@ impl<T: Transport> Scan for Reading<'_, T> {
         };
         Box::pin(async move {
             if node == view.me {
-                return scan(self.core, view, &wanted);
+                let own = async { scan(self.core, view, &wanted) };
+                return self.core.blocking.run(own).await;
             }
             self.core
                 .transport

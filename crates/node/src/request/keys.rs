@@ -203,7 +203,10 @@ impl<T: Transport> Scan for Listing<'_, T> {
         };
         Box::pin(async move {
             if node == view.me {
-                return scan(self.core, view, &wanted);
+                // The scan blocks this task, so the requests to the other owners are sent first.
+                tokio::task::yield_now().await;
+                let own = async { scan(self.core, view, &wanted) };
+                return self.core.blocking.run(own).await;
             }
             self.core
                 .transport

@@ -162,17 +162,14 @@ impl<T: Transport> PeerService for Service<T> {
 
     async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
         let view = self.admit(&fence)?;
-        keys::scan(&self.core, &view, &scan)
+        let page = async { keys::scan(&self.core, &view, &scan) };
+        self.core.blocking.run(page).await
     }
 
     async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
         let view = self.admit(&fence)?;
-        let read = || items::scan(&self.core, &view, &scan);
-        if scan.repair {
-            self.core.blocking.run(async { read() }).await
-        } else {
-            read()
-        }
+        let page = async { items::scan(&self.core, &view, &scan) };
+        self.core.blocking.run(page).await
     }
 
     async fn exchange_trees(
