@@ -175,11 +175,19 @@ impl From<&Error> for Failure {
             Error::VersionDiffers { present } => Some(*present),
             _ => None,
         };
+        let message = match error {
+            // Clients know the field by this name.
+            Error::Timeout { value, limit } => {
+                let (value, limit) = (value.as_millis(), limit.as_millis());
+                format!("timeout_ms: {value}, but must be 1 to {limit}")
+            }
+            _ => error.to_string(),
+        };
         Self {
             limit,
             present_version,
             answers: error.answers().to_vec(),
-            ..Self::new(error.kind(), reason, error.to_string())
+            ..Self::new(error.kind(), reason, message)
         }
     }
 }
