@@ -1,4 +1,7 @@
 //! A list of small values that uses the heap only for more than `N` of them.
+//!
+//! A `SmallVec` in its place would make the public clocks invariant in their actor type, and their
+//! `clone` would take twice as many instructions.
 
 use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
