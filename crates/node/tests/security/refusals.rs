@@ -200,9 +200,10 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     let channel = certificates
         .nobody()
         .channel(&endpoint(&node.node.address).unwrap());
-    let workers = WorkersClient::new(channel)
-        .list_workers(ListWorkersRequest {})
-        .await;
+    let mut request = Request::new(ListWorkersRequest {});
+    let header = format!("Bearer {}", revoked.token).parse().unwrap();
+    request.metadata_mut().insert("authorization", header);
+    let workers = WorkersClient::new(channel).list_workers(request).await;
     assert_eq!(workers.unwrap_err().code(), tonic::Code::Unauthenticated);
     let mut nobody = raw(&certificates.nobody(), &node.node.address).admin();
     let mut send = async |token: &str| {
