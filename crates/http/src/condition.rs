@@ -1,8 +1,7 @@
 //! Conditional writes: the version of a linearizable key is its entity tag.
 
-use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::Response;
 
 use crate::problem::Problem;
 
@@ -21,15 +20,6 @@ pub(crate) fn of_request(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
         );
         Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
     })
-}
-
-/// Adds the entity tag of a version to a response, if the key has one.
-pub(crate) fn tagged(mut response: Response, version: Option<u64>) -> Response {
-    let tag = version.filter(|version| *version > 0);
-    if let Some(tag) = tag.and_then(|version| format!("\"{version}\"").parse().ok()) {
-        response.headers_mut().insert(ETAG, tag);
-    }
-    response
 }
 
 fn version_in(tag: &HeaderValue) -> Option<u64> {

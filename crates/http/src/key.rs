@@ -19,7 +19,7 @@ use crate::backend::Backend;
 use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
-use crate::{condition, context};
+use crate::{condition, context, etag};
 
 /// Which replicas count towards the quorum.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -104,7 +104,7 @@ pub(crate) async fn get_key(
             context::add_to(response.headers_mut(), &reply.context);
             Ok(response)
         }
-        1 => Ok(condition::tagged(
+        1 => Ok(etag::tagged(
             one(reply.values.swap_remove(0), &reply.context),
             reply.version,
         )),
@@ -156,7 +156,7 @@ pub(crate) async fn put_key(
     // The time for the body counts towards the timeout.
     request.charge(received.elapsed())?;
     let reply: Values = backend.send(request).await?;
-    Ok(condition::tagged(written(&reply.context), reply.version))
+    Ok(etag::tagged(written(&reply.context), reply.version))
 }
 
 /// Delete a key.

@@ -9,6 +9,7 @@ mod codec;
 mod condition;
 mod context;
 mod deprecated;
+mod etag;
 mod items;
 mod key;
 mod keys;

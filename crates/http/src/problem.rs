@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use dynamokv_api::{ErrorKind as Kind, Failure, Reason};
 use serde::Serialize;
 
-use crate::condition;
+use crate::etag;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -111,7 +111,7 @@ impl IntoResponse for Problem {
         let header = match status {
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => (RETRY_AFTER, "1"),
             StatusCode::UNSUPPORTED_MEDIA_TYPE => (ACCEPT_ENCODING, "identity"),
-            _ => return condition::tagged(response, self.present_version),
+            _ => return etag::tagged(response, self.present_version),
         };
         let (name, value) = header;
         response
