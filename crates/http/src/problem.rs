@@ -80,7 +80,7 @@ impl Problem {
     }
 
     pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, detail)
+        Failure::malformed(detail).into()
     }
 }
 

@@ -193,7 +193,7 @@ async fn errors_name_the_invalid_field() {
             "limit: 1001, but must be 1 to 1000",
         ),
         ("GET", list("after=%3F"), &[], 400, "after: "),
-        ("GET", list("r=1"), &[], 400, "unknown field `r`"),
+        ("GET", list("w=1"), &[], 400, "unknown field `w`"),
         ("PUT", KEYS.to_owned(), &[], 405, "PUT"),
         ("GET", at("r=many"), &[], 400, "r: invalid digit"),
         ("GET", at("r=-1"), &[], 400, "r: "),
@@ -242,6 +242,8 @@ async fn errors_name_the_invalid_field() {
         let detail = answer.json()["detail"].as_str().unwrap().to_owned();
         assert_eq!(answer.status, status, "{method} {path}: {detail}");
         assert!(detail.contains(words), "{method} {path}: {detail}");
+        let has_reason = answer.json()["reason"].is_string();
+        assert_eq!(has_reason, status == 400, "{method} {path}");
     }
     let not_allowed = call(&router, "POST", &milk, &[], "").await;
     for method in ["GET", "HEAD", "PUT", "DELETE"] {
