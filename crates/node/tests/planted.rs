@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dynamokv::coordinator::{GetRequest, Options};
+use dynamokv::coordinator::{Error, GetRequest, Options};
 use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::rpc::{AdminService, KvService, PeerService};
 use dynamokv::storage::planted::{self, Bug};
 use dynamokv::storage::{
-    Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, SyncMode, visible_values,
+    Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, visible_values,
 };
 use dynamokv::vclock::CausalContext;
 use network::{Network, members, put, set_keyspace, until};
