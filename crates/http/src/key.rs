@@ -174,12 +174,25 @@ pub(crate) async fn delete_key(
     }
     let path = KeyPath::of_object(&uri)?;
     let write = options.write(&headers)?;
-    if write.context.is_empty() && write.if_version.is_none() {
-        let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read";
-        return Err(Failure::new(ErrorKind::Invalid, Reason::ContextRequired, detail).into());
+    let is_blind = write.context.is_empty() && write.if_version.is_none();
+    match backend.send::<Values>(options.request(path, write)).await {
+        Ok(reply) => Ok(written(&reply.context)),
+        // Nodes of earlier releases name no reason.
+        Err(failure)
+            if is_blind
+                && failure.kind == ErrorKind::Invalid
+                && matches!(failure.reason, Reason::ContextRequired | Reason::Other) =>
+        {
+            Err(context_required().into())
+        }
+        Err(failure) => Err(failure.into()),
     }
-    let reply: Values = backend.send(options.request(path, write)).await?;
-    Ok(written(&reply.context))
+}
+
+/// The failure of a delete without a context, in the terms of HTTP.
+pub(crate) fn context_required() -> Failure {
+    let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read";
+    Failure::new(ErrorKind::Invalid, Reason::ContextRequired, detail)
 }
 
 impl WriteOptions {

@@ -54,7 +54,9 @@ pub(crate) async fn list_keys(
     let limit = options.limit.unwrap_or(LIMIT_MAX);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let detail = format!("limit: {limit}, but must be 1 to {LIMIT_MAX}");
-        return Err(Failure::beyond(Reason::Count, LIMIT_MAX.into(), detail).into());
+        return Err(
+            Failure::beyond(Reason::Count, limit.clamp(1, LIMIT_MAX).into(), detail).into(),
+        );
     }
     let path = KeyPath {
         keyspace: keyspace(&uri)?,

@@ -37,7 +37,7 @@ impl Listing {
     {
         let (keyspace, start) = (&self.keyspace, &self.after);
         let limit = self.limit.unwrap_or(usize::MAX);
-        let scan_limit = if self.prefix.is_empty() {
+        let mut scan_limit = if self.prefix.is_empty() {
             limit.min(PAGE_KEYS)
         } else {
             PAGE_KEYS
@@ -69,7 +69,8 @@ impl Listing {
             {
                 break Some(next);
             }
-            after = Some(end);
+            // Keys of other keyspaces count towards the limit of a scan, so a small one may find none.
+            (after, scan_limit) = (Some(end), PAGE_KEYS);
         };
         Ok(KeyPage { keys: found, next })
     }

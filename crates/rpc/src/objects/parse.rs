@@ -89,7 +89,11 @@ fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure
     let limit = range.limit.unwrap_or(ITEMS_MAX);
     if !(1..=ITEMS_MAX).contains(&limit) {
         let message = format!("limit: {limit}, but must be 1 to {ITEMS_MAX}");
-        return Err(Failure::beyond(Reason::Count, ITEMS_MAX.into(), message));
+        return Err(Failure::beyond(
+            Reason::Count,
+            limit.clamp(1, ITEMS_MAX).into(),
+            message,
+        ));
     }
     Ok(Call::Range(ItemsRequest {
         key,

@@ -4,7 +4,7 @@ mod front_ends;
 
 use dynamokv::NodeConfig;
 use dynamokv::api::{
-    Get, ListKeys, Method, Operation, Range, Reason, Request, Response, Store, Trusted, Write,
+    Get, Keys, ListKeys, Method, Operation, Range, Reason, Request, Response, Store, Trusted, Write,
 };
 use dynamokv::rpc::pb::CreateTokenRequest;
 use dynamokv::vclock::{ActorId, CausalContext, ContextToken, Dot, Epoch};
@@ -256,6 +256,39 @@ async fn every_operation_by_every_front_end_meets_every_rule() {
         );
     });
     join_all(degraded).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_ordinary_keyspace_needs_the_context_of_a_delete() {
+    let setup = Setup::new(|_| {}).await;
+    for front_end in setup.of_node.iter().chain(&setup.of_gateway) {
+        for (keyspace, expected) in [
+            ("default", Err((Reason::ContextRequired, None))),
+            ("registers", Ok(())),
+        ] {
+            let mut request = Request::new(keyspace, "key", Write::default());
+            request.timeout = Some(PATIENCE);
+            let verdict = front_end.send(request, None).await;
+            assert_eq!(verdict, expected, "{keyspace} by {}", front_end.name());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_limit_does_not_make_many_empty_pages() {
+    let nodes = cluster_with(3, |_, _| memory()).await;
+    nodes[0].client().fill(300).await;
+    let (service, mut list) = (nodes[0].running().parts().service(), ListKeys::default());
+    list.limit = Some(1);
+    // On a busy machine a page may end by its time limit.
+    for _ in 0..10 {
+        let request = Request::new("empty", "", list.clone());
+        let page: Keys = service.send(&Trusted, request).await.unwrap();
+        assert!(page.keys.is_empty());
+        let Some(cursor) = page.cursor else { return };
+        list.cursor = cursor;
+    }
+    panic!("an empty keyspace has more than ten pages");
 }
 
 #[tokio::test(flavor = "multi_thread")]
