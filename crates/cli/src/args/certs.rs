@@ -52,6 +52,9 @@ pub(crate) struct ClientCertArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) roles: Roles,
+    /// For the role `gateway`: names and addresses at which other programs reach it
+    #[arg(long = "host", value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
     #[command(flatten)]
     pub(crate) folder: Folder,
     /// Time for which the certificate is valid

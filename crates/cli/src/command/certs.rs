@@ -81,11 +81,14 @@ fn client(args: &ClientCertArgs) -> Result<Certificates> {
     let client = Identity::new(&args.name, args.roles.grants()?).map_err(wrong)?;
     let authority = Authority::open(&args.folder.path).map_err(no_authority)?;
     // A gateway is a server too.
-    let hosts = if client.has(Role::Gateway) {
-        LOCAL.map(str::to_owned).to_vec()
-    } else {
-        Vec::new()
-    };
+    let mut hosts = args.hosts.clone();
+    if client.has(Role::Gateway) {
+        hosts.extend(LOCAL.map(str::to_owned));
+    } else if !hosts.is_empty() {
+        return Err(Error::Usage(
+            "--host: only a certificate with the role `gateway` has hosts".to_owned(),
+        ));
+    }
     let issued = authority.issue(&client, &hosts, valid_for(args.expires));
     Ok(Certificates {
         authority: None,

@@ -41,11 +41,27 @@ async fn certificates_are_made_by_two_commands_and_can_be_used() {
         assert_eq!(loaded.identity().unwrap().to_string(), identity);
     }
 
+    let gateway = [
+        "certs", "client", "gw", "--role", "gateway", "--host", "kv.test", "--dir", dir,
+    ];
+    shell.json(&gateway).await;
+    let pem = std::fs::read_to_string(certs.join("gw.crt")).unwrap();
+    let encoded: String = pem
+        .lines()
+        .skip(1)
+        .take_while(|line| !line.starts_with('-'))
+        .collect();
+    let der = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, encoded).unwrap();
+    assert!(der.windows(7).any(|bytes| bytes == b"kv.test"));
+
     let again = shell.run(&["certs", "create", "--dir", dir]).await;
     assert_eq!(exit(&again), 1, "an authority is never replaced: {again:?}");
     for wrong in [
         &["certs", "node", "two names", "--dir", dir][..],
         &["certs", "client", "shop", "--role", "admin", "--dir", dir],
+        &[
+            "certs", "client", "app", "--role", "read", "--host", "a.test", "--dir", dir,
+        ],
         &[
             "certs",
             "client",
