@@ -224,10 +224,13 @@ impl Admin {
         let call = async |_, request| self.workers.clone().list_workers(request).await;
         match self.call(ListWorkersRequest {}, call).await {
             Ok(response) => Ok(response.workers),
-            Err(status) if status.code() == Code::Unimplemented => Err(Error::Failed(format!(
-                "the release of {} has no call that lists workers: upgrade the node",
-                self.address
-            ))),
+            Err(status) if status.code() == Code::Unimplemented => {
+                let message = format!(
+                    "the release of {} has no call that lists workers",
+                    self.address
+                );
+                Err(Error::Failed(message).with_hint("upgrade the node"))
+            }
             Err(status) => Err(Error::of_status(&self.address, &status)),
         }
     }
