@@ -27,7 +27,7 @@ const CATCHING: [(Bug, [u64; 3]); 27] = [
     (Bug::LogRemovedEarly, [10, 13, 15]),
     (Bug::VoteNotSynced, [3, 11, 13]),
     (Bug::LearnerCounted, [63, 186, 194]),
-    (Bug::CatchUpSkipped, [6, 10, 11]),
+    (Bug::CatchUpSkipped, [13, 15, 19]),
     (Bug::NextRingIgnored, [1, 2, 3]),
     (Bug::UndecidedValueRead, [9, 18, 20]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
@@ -35,7 +35,7 @@ const CATCHING: [(Bug, [u64; 3]); 27] = [
     (Bug::RegisterCopied, [1, 3, 4]),
 ];
 
-/// Tests of the root package catch these, which need an accident too rare for a seed.
+/// Tests of the node catch these, which need an accident too rare for a seed.
 const CAUGHT_ELSEWHERE: [Bug; 5] = [
     Bug::FloorNotRaised,
     Bug::GenerationIgnored,
