@@ -17,9 +17,9 @@ impl From<&Answer> for pb::Answer {
             _ => (pb::AnswerKind::Unspecified, None, Some(answer.to_string())),
         };
         Self {
-            node: node_text(answer.node),
+            node: answer.node.to_string(),
             kind: kind.into(),
-            stands_for: stands_for.copied().map(node_text).unwrap_or_default(),
+            stands_for: stands_for.map(NodeId::to_string).unwrap_or_default(),
             reason: reason.unwrap_or_default(),
         }
     }
@@ -56,13 +56,6 @@ pub(crate) fn known_answers(answers: Vec<pb::Answer>) -> Vec<Answer> {
         .collect()
 }
 
-/// As `to_string`, without the cost of formatting: each response has several ids.
-pub(crate) fn node_text(node: NodeId) -> String {
-    let digit = |at: usize| b"0123456789abcdef"[(node.0 >> (60 - 4 * at)) as usize & 15];
-    let digits: [u8; 16] = std::array::from_fn(digit);
-    str::from_utf8(&digits).unwrap_or_default().to_owned()
-}
-
 fn node_from(field: &'static str, text: &str) -> Result<NodeId> {
     text.parse().map_err(|error| Error::field(field, error))
 }
@@ -95,18 +88,6 @@ impl From<pb::ErrorKind> for ErrorKind {
             pb::ErrorKind::Damaged => Self::Damaged,
             pb::ErrorKind::Internal => Self::Internal,
             pb::ErrorKind::Denied => Self::Denied,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_text_of_an_id_is_its_usual_one() {
-        for node in [0, 10, 0x0123_4567_89ab_cdef, u64::MAX].map(NodeId) {
-            assert_eq!(node_text(node), node.to_string());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use dynamokv_api::{HybridTime, Item, Items, Keys, NodeId, Value, Values};
 
-use crate::convert::{known_answers, node_text};
+use crate::convert::known_answers;
 use crate::pb;
 
 fn all<A, B: From<A>>(list: Vec<A>) -> Vec<B> {
@@ -43,7 +43,7 @@ macro_rules! values {
                 Self {
                     context: values.context,
                     answers: values.answers.iter().map(Into::into).collect(),
-                    coordinator: node_text(values.coordinator),
+                    coordinator: values.coordinator.to_string(),
                     $($field: values.$field,)*
                     $($list: all(values.$list),)*
                 }
