@@ -1,8 +1,8 @@
 //! Runs work that reads the disk, or computes for long, outside of the runtime's worker threads.
 //!
 //! The thread that polls such work first hands its other tasks to a thread of the blocking pool
-//! ([`block_in_place`]). Unlike a job in a queue, the work begins at once, so a check of the view or
-//! of pauses just before it is still valid; and it ends with the task that awaits it.
+//! ([`block_in_place`]). Unlike a job in a queue, the work begins at once, so a check of the view
+//! or of pauses just before it is still valid; and it ends with the task that awaits it.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! The modules of the node stand on floors, which `lib.rs` lists. None imports from its own floor or a
-//! higher one, so there are no cycles among them.
+//! The modules of the node stand on floors, which `lib.rs` lists. None imports from its own floor
+//! or a higher one, so there are no cycles among them.
 
 use std::collections::BTreeMap;
 use std::fs;

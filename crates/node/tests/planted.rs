@@ -60,8 +60,8 @@ async fn a_ticket_is_redeemed_once() -> bool {
     !ticket(true).await
 }
 
-/// Returns whether an acknowledged linearizable write is there after its two owners were cut off, an
-/// operator has ordered their removal, and the network was mended.
+/// Returns whether an acknowledged linearizable write is there after its two owners were cut off,
+/// an operator has ordered their removal, and the network was mended.
 async fn a_register_outlasts_removals() -> bool {
     let network = Network::default();
     let nodes: [_; 5] = members(3, &network).await;

@@ -11,8 +11,8 @@ use futures_util::future::BoxFuture;
 
 use crate::{KvRequest, pb};
 
-/// Serves reads and writes of keys in protobuf messages. A node does so itself; a [`Proxy`] forwards
-/// to the nodes.
+/// Serves reads and writes of keys in protobuf messages. A node does so itself; a [`Proxy`]
+/// forwards to the nodes.
 ///
 /// A failure states what is known of the effect: `Unknown` if a write may have been applied.
 #[deprecated(note = "use `dynamokv_api::Store`")]

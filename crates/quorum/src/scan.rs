@@ -59,8 +59,8 @@ impl<A> ScanOp<A> {
     /// Starts a scan with R = `quorum`. Each partition comes with its owners, in the order in which
     /// they are asked.
     ///
-    /// Where `leader` is the first owner, the others are asked after it has answered or is slow. They
-    /// then need not send what it has.
+    /// Where `leader` is the first owner, the others are asked after it has answered or is slow.
+    /// They then need not send what it has.
     pub fn new(
         partitions: impl IntoIterator<Item = (PartitionId, Vec<NodeId>)>,
         quorum: usize,

@@ -1,4 +1,5 @@
-//! The version of a key in an error message, where nodes without the field `present_version` have it.
+//! The version of a key in an error message, where nodes without the field `present_version` have
+//! it.
 
 /// Precedes the version in the message of [`Error::VersionDiffers`](crate::Error::VersionDiffers).
 /// Programs rely on it.

@@ -271,9 +271,9 @@ impl Acceptor {
         }
     }
 
-    /// Deletes a register unless it has promised or accepted another ballot since it was listed. The
-    /// same batch raises the floor above it, so its versions never fall, and a late message cannot
-    /// revive it.
+    /// Deletes a register unless it has promised or accepted another ballot since it was listed.
+    /// The same batch raises the floor above it, so its versions never fall, and a late message
+    /// cannot revive it.
     pub fn forget(&self, ring: &dyn Placement, listed: &Listed) -> Result<()> {
         let key = ObjectKey::decode(&listed.key)?;
         self.locked(ring.partition_of(key.token()), |partition| {

@@ -82,7 +82,8 @@ impl Server {
         loop {
             let stream = match listener.accept().await {
                 Ok(stream) => stream,
-                // Usually a lack of file descriptors, so an immediate retry would only use CPU time.
+                // Usually a lack of file descriptors, so an immediate retry would only use CPU
+                // time.
                 Err(error) => {
                     warn!(%error, "accepting a connection failed");
                     tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -69,8 +69,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         }
     }
 
-    /// Returns the owners of each partition. Live ones that are not being refilled come first, among
-    /// them this node.
+    /// Returns the owners of each partition. Live ones that are not being refilled come first,
+    /// among them this node.
     fn owners(&self, view: &View, tokens: TokenRange) -> Vec<(PartitionId, Vec<NodeId>)> {
         let (ring, mut ranks) = (view.read_ring(), BTreeMap::new());
         let mut rank = |owner: &NodeId| {

@@ -1,5 +1,5 @@
-//! Dropped keyspaces, as the store and gossip must know them. `membership/keyspace_drops.rs` has the
-//! steps of a drop.
+//! Dropped keyspaces, as the store and gossip must know them. `membership/keyspace_drops.rs` has
+//! the steps of a drop.
 
 use dynamokv_gossip::GossipHandle;
 use dynamokv_storage::{Keyspace, ObjectStore};

@@ -83,8 +83,8 @@ async fn carry_out<T: Transport>(
     Ok(())
 }
 
-/// Deletes all records of the keyspace, and returns their number. Hints without a record are deleted
-/// by the next delivery.
+/// Deletes all records of the keyspace, and returns their number. Hints without a record are
+/// deleted by the next delivery.
 async fn purge(store: &ObjectStore, keyspace: &Keyspace) -> Result<u64, Error> {
     // Writes that began before the store refused them.
     store.barrier();

@@ -1,9 +1,9 @@
 //! Starts and stops a node.
 //!
 //! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
-//! the state that was saved before and starts gossip, and [`assembly`] hands each part what it uses.
-//! [`process`] runs a node until a signal stops it, and [`standalone`] a raw store without a cluster.
-//! [`tasks`] lists the background workers.
+//! the state that was saved before and starts gossip, and [`assembly`] hands each part what it
+//! uses. [`process`] runs a node until a signal stops it, and [`standalone`] a raw store without a
+//! cluster. [`tasks`] lists the background workers.
 
 mod assembly;
 pub(crate) mod engine;

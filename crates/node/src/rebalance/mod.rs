@@ -1,8 +1,8 @@
 //! Data movement during and after a membership change.
 //!
 //! A new owner streams its partitions in from the previous owners ([`stream_in`], [`stream_out`]),
-//! before it enters the stage *streamed*. When the change has finished, each node sends data that it no longer owns
-//! to the owners, and deletes its own copy ([`cleanup`]).
+//! before it enters the stage *streamed*. When the change has finished, each node sends data that
+//! it no longer owns to the owners, and deletes its own copy ([`cleanup`]).
 //!
 //! Rule: nothing is deleted before every owner has acknowledged exactly that state, synced.
 //!

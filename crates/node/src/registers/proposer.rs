@@ -125,7 +125,8 @@ impl<'a, T: Transport> Proposer<'a, T> {
                 }
             }
             // A client whose round this attempt has interrupted needs time for a whole new one. On
-            // busy nodes that is longer than any pause, and the two would outbid each other in turn.
+            // busy nodes that is longer than any pause, and the two would outbid each other in
+            // turn.
             sleep_until(self.deadline.min(Instant::now() + began.elapsed() * 2)).await;
             self.pause().await?;
         }

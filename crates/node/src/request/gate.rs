@@ -129,7 +129,8 @@ impl<T: Transport> Gate<T> {
 }
 
 impl<T: Transport> Admitted<'_, T> {
-    /// Reads or writes in the way of the keyspace. Each way begins with a permit of the coordinator.
+    /// Reads or writes in the way of the keyspace. Each way begins with a permit of the
+    /// coordinator.
     pub(super) async fn run(self) -> Result<Reply, Error> {
         let (core, keyspace) = (self.core, &self.keyspace);
         Ok(match self.call {

@@ -22,7 +22,8 @@ use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
 
 /// Returns a page of the existing keys, in the order of their tokens. A key whose state is the same
-/// on R owners is taken from them; any other key is read. The timeout holds for each of these reads.
+/// on R owners is taken from them; any other key is read. The timeout holds for each of these
+/// reads.
 ///
 /// # Errors
 /// As for a read, if too few owners of a partition answer.

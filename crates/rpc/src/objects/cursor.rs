@@ -1,8 +1,8 @@
 //! The cursor of a listing: an encoded key of the listed keyspace, which every release accepts.
 //!
-//! The keys of all keyspaces lie mixed on the ring, so a scan usually stops at a key that the caller
-//! may not read. Its token must stay hidden too, because a short key can be guessed from it. The
-//! cursor is therefore a key that the caller was given, or a made-up key at a round token.
+//! The keys of all keyspaces lie mixed on the ring, so a scan usually stops at a key that the
+//! caller may not read. Its token must stay hidden too, because a short key can be guessed from it.
+//! The cursor is therefore a key that the caller was given, or a made-up key at a round token.
 
 use bytes::Bytes;
 use dynamokv_ring::Token;

@@ -69,7 +69,8 @@ impl Listing {
             {
                 break Some(next);
             }
-            // Keys of other keyspaces count towards the limit of a scan, so a small one may find none.
+            // Keys of other keyspaces count towards the limit of a scan, so a small one may find
+            // none.
             (after, scan_limit) = (Some(end), PAGE_KEYS);
         };
         Ok(KeyPage { keys: found, next })

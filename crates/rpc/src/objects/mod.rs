@@ -1,5 +1,5 @@
-//! Translates between the requests of clients and the objects of a store: keys are checked, contexts
-//! opened and sealed, values cut into pages.
+//! Translates between the requests of clients and the objects of a store: keys are checked,
+//! contexts opened and sealed, values cut into pages.
 //!
 //! The node and the adapter of [`KvService`](crate::KvService) share it. It is no public interface.
 
