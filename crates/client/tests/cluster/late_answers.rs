@@ -4,13 +4,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use dynamokv::api::{Caller, NodeId, Outcomes, Store, Values, concurrently};
+use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
 use dynamokv_client::{Cause, Grpc, Request, Transport};
 use dynamokv_proto::pb::GetRequest;
-use dynamokv_testkit::{PATIENCE, cluster};
+use dynamokv_testkit::PATIENCE;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+
+/// A store without keys. A whole node would not do: on a busy machine the burst of this test delays
+/// its pause detector, and it closes its connections by design.
+struct Empty;
+
+impl Store for Empty {
+    fn call<'a>(&'a self, _: &'a dyn Caller, batch: Vec<dynamokv::api::Request>) -> Outcomes<'a> {
+        concurrently(batch, |_| async {
+            Ok(Values::new("context".into(), Vec::new(), NodeId(1)).into())
+        })
+    }
+}
 
 /// Carries connections to the node; what it answers waits while the line is held.
 async fn line(
@@ -40,17 +54,16 @@ async fn line(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_answers_leave_the_connection_open() {
-    let nodes = cluster(3).await;
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let node = port.local_addr().unwrap().to_string();
+    let front_end = KvFrontEnd::new(Arc::new(Empty), || Ok(Arc::new(Topology::of_proxy(1))));
+    let server = ServerBuilder::new(ServerConfig::default()).store(front_end);
+    let _server = RunningServer::spawn(server, port, async {});
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (hold, held) = watch::channel(false);
     let connections = Arc::new(AtomicUsize::new(0));
-    tokio::spawn(line(
-        listener,
-        nodes[0].address().to_owned(),
-        held,
-        Arc::clone(&connections),
-    ));
+    tokio::spawn(line(listener, node, held, Arc::clone(&connections)));
 
     let grpc = Grpc::new(PATIENCE, 1 << 20);
     let get = |timeout| {
