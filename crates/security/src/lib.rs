@@ -42,4 +42,4 @@ pub use mode::TlsMode;
 pub use server::ServerStream;
 pub use settings::SecuritySettings;
 pub use token::{Token, TokenHash, TokenRecord};
-pub use tokens::Tokens;
+pub use tokens::{Tokens, serial_number};

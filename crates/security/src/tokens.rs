@@ -1,32 +1,41 @@
-//! The tokens of a cluster, as one node knows them.
+//! The tokens of a cluster and the certificates that it denies, as one node knows them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
-use crate::{Identity, Token, TokenRecord};
+use crate::{Error, Identity, Result, Token, TokenRecord};
 
-/// The tokens that identify callers. Checking one costs a hash and a lookup.
+/// The tokens that identify callers, and the certificates that do not. Checking a token costs a
+/// hash and a lookup, without a lock.
 #[derive(Debug)]
 pub struct Tokens {
-    known: ArcSwap<Known>,
-    changes: watch::Sender<()>,
+    cluster: AtomicU64,
+    /// A change copies one shard, and wakes only the streams of its tokens.
+    shards: Box<[Shard]>,
+    denied: watch::Sender<BTreeSet<String>>,
+    is_current: AtomicBool,
 }
 
+type Records = BTreeMap<u64, Arc<TokenRecord>>;
+
 #[derive(Debug, Default)]
-struct Known {
-    cluster: u64,
-    records: BTreeMap<u64, TokenRecord>,
+struct Shard {
+    records: ArcSwap<Records>,
+    changes: watch::Sender<()>,
 }
 
 impl Default for Tokens {
     fn default() -> Self {
         Self {
-            known: ArcSwap::default(),
-            changes: watch::Sender::new(()),
+            cluster: AtomicU64::new(0),
+            shards: (0..SHARDS).map(|_| Shard::default()).collect(),
+            denied: watch::Sender::default(),
+            is_current: AtomicBool::new(true),
         }
     }
 }
@@ -34,17 +43,66 @@ impl Default for Tokens {
 impl Tokens {
     /// The cluster whose tokens these are; 0 if none was set.
     pub fn cluster(&self) -> u64 {
-        self.known.load().cluster
+        self.cluster.load(Ordering::Acquire)
     }
 
     /// Replaces all records.
     pub fn replace(&self, cluster: u64, records: impl IntoIterator<Item = TokenRecord>) {
-        let records = records
-            .into_iter()
-            .map(|record| (record.id, record))
-            .collect();
-        self.known.store(Arc::new(Known { cluster, records }));
-        self.changes.send_replace(());
+        let mut parts = vec![Records::new(); SHARDS];
+        for record in records {
+            parts[shard_of(record.id)].insert(record.id, Arc::new(record));
+        }
+        self.cluster.store(cluster, Ordering::Release);
+        for (shard, records) in self.shards.iter().zip(parts) {
+            shard.records.store(Arc::new(records));
+            shard.changes.send_replace(());
+        }
+    }
+
+    /// Inserts or replaces the records with these ids, or removes them for `None`. One change
+    /// copies a 128th of the pointers to all records.
+    pub fn apply(
+        &self,
+        cluster: u64,
+        changes: impl IntoIterator<Item = (u64, Option<TokenRecord>)>,
+    ) {
+        let mut parts: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        for (id, record) in changes {
+            let part = parts.entry(shard_of(id)).or_default();
+            part.push((id, record.map(Arc::new)));
+        }
+        self.cluster.store(cluster, Ordering::Release);
+        for (at, part) in parts {
+            let shard = &self.shards[at];
+            shard.records.rcu(|records| {
+                let mut records = Records::clone(records);
+                for (id, record) in &part {
+                    match record {
+                        Some(record) => records.insert(*id, Arc::clone(record)),
+                        None => records.remove(id),
+                    };
+                }
+                records
+            });
+            shard.changes.send_replace(());
+        }
+    }
+
+    /// Replaces the serial numbers of the denied certificates, each as [`serial_number`] returns
+    /// it.
+    pub fn deny(&self, serials: impl IntoIterator<Item = String>) {
+        let serials: BTreeSet<String> = serials.into_iter().collect();
+        self.denied.send_if_modified(|denied| {
+            let differs = *denied != serials;
+            *denied = serials;
+            differs
+        });
+    }
+
+    /// States whether the records are those of the cluster, as they are by default. While they are
+    /// not, each token is refused as one to send again later.
+    pub fn set_current(&self, is_current: bool) {
+        self.is_current.store(is_current, Ordering::Release);
     }
 
     /// Returns the identity of a token.
@@ -52,15 +110,15 @@ impl Tokens {
     /// # Errors
     /// What is wrong with it.
     pub fn check(&self, text: &str) -> Result<Identity, String> {
-        let token: Token = text
-            .parse()
-            .map_err(|error: crate::Error| error.to_string())?;
-        let known = self.known.load();
-        if token.cluster() != known.cluster {
+        let token: Token = text.parse().map_err(|error: Error| error.to_string())?;
+        if !self.is_current.load(Ordering::Acquire) {
+            return Err(NOT_CURRENT.to_owned());
+        }
+        if token.cluster() != self.cluster() {
             return Err("the token belongs to another cluster".to_owned());
         }
-        let record = known.records.get(&token.id());
-        let record = record.ok_or("the token is unknown")?;
+        let records = self.shards[shard_of(token.id())].records.load();
+        let record = records.get(&token.id()).ok_or("the token is unknown")?;
         match record.hash {
             None => Err("the token was revoked".to_owned()),
             Some(hash) if hash != token.hash() => Err("the token is unknown".to_owned()),
@@ -71,19 +129,55 @@ impl Tokens {
 
     /// Completes when a token that was valid is not valid any more.
     pub async fn ended(self: Arc<Self>, text: String) {
-        let mut changes = self.changes.subscribe();
-        while self.check(&text).is_ok() {
-            let id = text
-                .parse()
-                .map(|token: Token| token.id())
-                .unwrap_or_default();
-            let left = self.known.load().records.get(&id).map(remaining);
+        let Ok(token) = text.parse::<Token>() else {
+            return;
+        };
+        let (shard, hash) = (&self.shards[shard_of(token.id())], Some(token.hash()));
+        let mut changes = shard.changes.subscribe();
+        loop {
+            let record = shard.records.load().get(&token.id()).cloned();
+            let record = record.filter(|record| record.hash == hash);
+            let left = record.as_deref().map(remaining).unwrap_or_default();
+            if left.is_zero() || token.cluster() != self.cluster() {
+                return;
+            }
             tokio::select! {
                 _ = changes.changed() => {}
-                () = tokio::time::sleep(left.unwrap_or_default()) => {}
+                () = tokio::time::sleep(left) => {}
             }
         }
     }
+}
+
+/// Returns the serial number of a certificate in lower-case hexadecimal digits without leading
+/// zeros. `text` may have either case, colons, and `serial=` or `0x` in front.
+///
+/// ```
+/// # use dynamokv_security::serial_number;
+/// assert_eq!(serial_number("serial=0A1B")?, "a1b");
+/// assert_eq!(serial_number("00:0a:1b")?, "a1b");
+/// assert!(serial_number("shop").is_err());
+/// # Ok::<(), dynamokv_security::Error>(())
+/// ```
+///
+/// # Errors
+/// [`Error::Text`] if it is not such a number.
+pub fn serial_number(text: &str) -> Result<String> {
+    let lower = text.trim().to_ascii_lowercase();
+    let digits = lower.strip_prefix("serial=").unwrap_or(&lower);
+    let digits = digits.strip_prefix("0x").unwrap_or(digits).replace(':', "");
+    let number = digits.trim_start_matches('0');
+    let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if !is_hex || number.len() > SERIAL_DIGITS_MAX {
+        let rule = "a serial number has 1 to 64 hexadecimal digits, as `certs show` prints it";
+        return Err(Error::text(text, rule));
+    }
+    Ok(if number.is_empty() { "0" } else { number }.to_owned())
+}
+
+/// Ids are random, so the shards have about the same size.
+fn shard_of(id: u64) -> usize {
+    usize::from(id.to_le_bytes()[0]) % SHARDS
 }
 
 fn remaining(record: &TokenRecord) -> Duration {
@@ -92,3 +186,8 @@ fn remaining(record: &TokenRecord) -> Duration {
         .unwrap_or_default();
     Duration::from_secs(record.expires_s).saturating_sub(now)
 }
+
+const SHARDS: usize = 128;
+/// RFC 5280 allows 40; some authorities exceed that.
+const SERIAL_DIGITS_MAX: usize = 64;
+const NOT_CURRENT: &str = "this node has not caught up with the tokens of the cluster; retry later";
