@@ -1,6 +1,11 @@
 //! The program on whose behalf a request is served.
 
+use std::sync::Arc;
+
 use crate::{Failure, Request};
+
+/// The headers by which a proxy names a caller to a node, each with its name.
+pub type Credential = Arc<[(&'static str, String)]>;
 
 /// The sender of a request, as a server has identified it.
 pub trait Caller: Send + Sync {
@@ -10,9 +15,8 @@ pub trait Caller: Send + Sync {
     /// A failure of the kind `Denied`, which names the role.
     fn authorize(&self, request: &Request) -> Result<(), Failure>;
 
-    /// Returns the header by which a proxy names this caller to a node; `None` if the proxy acts in
-    /// its own name.
-    fn credential(&self) -> Option<(&'static str, String)> {
+    /// Returns how a proxy names this caller to a node; `None` if the proxy acts in its own name.
+    fn credential(&self) -> Option<Credential> {
         None
     }
 }

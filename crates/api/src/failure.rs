@@ -49,8 +49,10 @@ macro_rules! reasons {
 reasons! {
     /// Only kind and message tell more: the cause has no name in this release or that of the node.
     Other "other"
-    /// The caller has no identity, or not the role.
+    /// The caller does not have the role.
     Denied "denied"
+    /// The caller has no valid certificate or token.
+    Unauthenticated "unauthenticated"
     /// A field is malformed.
     Malformed "malformed"
     /// A key, value, media type or idempotency key is empty or too long. Limit: bytes.

@@ -6,7 +6,7 @@ mod request;
 mod response;
 mod store;
 
-pub use caller::{Caller, Trusted};
+pub use caller::{Caller, Credential, Trusted};
 pub use failure::{Failure, Reason};
 pub use request::{Get, ListKeys, Method, Operation, Range, Request, Write};
 pub use response::{Item, Items, Keys, Response, Value, Values};

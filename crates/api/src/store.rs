@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt};
 use futures_util::{FutureExt, stream};
 
@@ -20,6 +21,12 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// Dropping the stream abandons the requests; a write may still be applied.
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a>;
+
+    /// Checks that the cluster accepts a caller, before it is given an answer that needs no
+    /// request. Only a store that leaves the check of its callers to the nodes has to ask them.
+    fn confirm<'a>(&'a self, _caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
+        ready(Ok(())).boxed()
+    }
 
     /// Runs a batch of one request. `R` is the type of its response, or [`Response`].
     fn send<R>(
@@ -42,6 +49,10 @@ pub trait Store: Send + Sync + 'static {
 impl<S: Store + ?Sized> Store for Arc<S> {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         S::call(self, caller, requests)
+    }
+
+    fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
+        S::confirm(self, caller)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Connections to the admin service of nodes.
 
 use std::future::Future;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -88,6 +88,7 @@ impl Connect {
             return Ok(loaded.clone());
         }
         let loaded = self.security.load()?;
+        warn_if_exposed(&loaded, self.nodes().map(String::as_str));
         Ok(self.loaded.get_or_init(|| loaded).clone())
     }
 
@@ -120,6 +121,7 @@ impl Connect {
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
         let endpoint = endpoint.connect_timeout(timeout).tcp_nodelay(true);
         let security = self.security().map_err(|error| error.to_string())?;
+        warn_if_exposed(&security, [address]);
         let channel = security.connect(&endpoint).await;
         let channel = channel.map_err(|error| reason(&error))?;
         Ok(Admin {
@@ -130,6 +132,21 @@ impl Connect {
             client: AdminClient::new(channel)
                 .max_decoding_message_size(ClientConfig::default().message_bytes_max),
         })
+    }
+}
+
+/// Warns once if the token may reach one of these nodes in plain text.
+pub(crate) fn warn_if_exposed<'a>(
+    security: &ClientSecurity,
+    addresses: impl IntoIterator<Item = &'a str>,
+) {
+    static WARNED: Once = Once::new();
+    let mut addresses = addresses.into_iter();
+    if let Some(address) = addresses.find(|address| security.exposes_token_to(address)) {
+        let advice = "use --tls-ca, and require TLS";
+        WARNED.call_once(|| {
+            eprintln!("warning: the token may travel to {address} in plain text; {advice}");
+        });
     }
 }
 

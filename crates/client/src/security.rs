@@ -1,7 +1,7 @@
 //! How the client connects and identifies itself. Without the feature `tls` it does neither by more
 //! than an address.
 
-use dynamokv_api::{Caller, Outcome};
+use dynamokv_api::{Caller, Failure};
 #[cfg(feature = "tls")]
 pub use dynamokv_security::{ClientSecurity, ClientSettings, Credentials, Files, TlsMode, Token};
 
@@ -13,10 +13,10 @@ pub(crate) fn is_forwarded() -> bool {
 
 /// Sends a request in the name of its caller. [`Transport`](crate::Transport) has no argument for
 /// that, so the credential goes with the task.
-pub(crate) async fn on_behalf_of(
+pub(crate) async fn on_behalf_of<T>(
     caller: &dyn Caller,
-    send: impl Future<Output = Outcome>,
-) -> Outcome {
+    send: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     match caller.credential() {
         None => send.await,
         // Boxed, so that the future is not held twice.
@@ -25,7 +25,7 @@ pub(crate) async fn on_behalf_of(
             Box::pin(dynamokv_security::Access::forwarding(credential).scope(send)).await
         }
         #[cfg(not(feature = "tls"))]
-        Some(_) => Err(dynamokv_api::Failure::new(
+        Some(_) => Err(Failure::new(
             crate::ErrorKind::Denied,
             crate::Reason::Denied,
             "the client cannot name a caller without its feature `tls`",

@@ -5,6 +5,7 @@ use dynamokv_api::{
 };
 use dynamokv_proto::KvRequest;
 use dynamokv_ring::Token;
+use futures_util::future::BoxFuture;
 
 use crate::prepare::Prepared;
 use crate::retry::Kind;
@@ -25,6 +26,10 @@ impl<T: Transport> Store for Client<T> {
             caller.authorize(&request)?;
             on_behalf_of(caller, self.forward(request)).await
         })
+    }
+
+    fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(on_behalf_of(caller, async { Ok(self.ping().await?) }))
     }
 }
 

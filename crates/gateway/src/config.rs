@@ -2,6 +2,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dynamokv_client::ClientConfig;
+use dynamokv_http::AllowedHosts;
 use dynamokv_rpc::{AddressError, ServerConfig, host_port};
 use dynamokv_security::{Guard, SecuritySettings, TlsMode};
 use dynamokv_settings::{Invalid, Settings};
@@ -36,6 +37,13 @@ pub struct GatewayConfig {
     pub tls_nodes: Option<TlsMode>,
     /// TLS and identities of clients. By default `required` with a certificate, and `off` without.
     pub tls_clients: Option<TlsMode>,
+    /// Roles of certificates that state none, by their DNS names: `NAME=ROLE`, such as
+    /// `*.shop.example.org=write/carts`.
+    pub tls_roles: Vec<String>,
+    /// Host names under which the HTTP ports are reached, beside `localhost` and IP addresses. If
+    /// set, a port that does not require identities refuses other names, as a page in a browser
+    /// would use them.
+    pub allowed_hosts: Vec<String>,
     /// State that ports beyond this machine are open to everyone on purpose. There is no warning
     /// then.
     pub insecure: bool,
@@ -72,6 +80,8 @@ impl Default for GatewayConfig {
             tls_ca: None,
             tls_nodes: None,
             tls_clients: None,
+            tls_roles: Vec::new(),
+            allowed_hosts: Vec::new(),
             insecure: false,
             timeout_ms: 2_000,
             in_flight_max: 4_096,
@@ -95,6 +105,7 @@ impl Settings for GatewayConfig {
             ));
         }
         self.clone().with_plain_addresses()?;
+        self.hosts()?;
         let secured = self.security().check();
         secured.map_err(|(key, reason)| Invalid::new(key, reason))
     }
@@ -129,8 +140,13 @@ impl GatewayConfig {
             authority: self.tls_ca.clone(),
             nodes: self.tls_nodes,
             clients: self.tls_clients,
-            roles: Vec::new(),
+            roles: self.tls_roles.clone(),
         }
+    }
+
+    pub(crate) fn hosts(&self) -> Result<AllowedHosts, Invalid> {
+        let hosts = AllowedHosts::new(&self.allowed_hosts);
+        hosts.map_err(|reason| Invalid::new("allowed-hosts", reason))
     }
 
     /// Returns the settings and addresses of ports that other machines reach, and that do not ask

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv_http::{Router, Server as HttpServer};
 use dynamokv_rpc::{KvFrontEnd, PauseDetector, RunningServer, ServerBuilder, machine_clock};
-use dynamokv_security::{Guard, Role};
+use dynamokv_security::{Guard, Role, TlsMode};
 use dynamokv_settings::{Invalid, Schema};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -82,6 +82,16 @@ impl Gateway {
             let help = "set `tls-cert`, or `insecure = true` if that is meant";
             tracing::warn!(port, address, help, "port open to everyone");
         }
+        let forwards_plainly = guard.clients != TlsMode::Off && guard.nodes != TlsMode::Required;
+        if forwards_plainly
+            && config
+                .seeds
+                .iter()
+                .any(|seed| guard.leaves_open(seed, true))
+        {
+            let help = "set `tls-nodes` to `required`";
+            tracing::warn!(help, "tokens may travel in plain text");
+        }
         let guard = Arc::new(guard);
         let (upstream, connecting) = Upstream::new(config.client(), security, config.seeds.clone());
         let pauses = Arc::new(PauseDetector::default());
@@ -108,13 +118,22 @@ impl Gateway {
             routes,
             connections_max,
             pause_detector,
-            &guard,
+            (&guard, &config),
         )
         .await?;
         let admin = match &config.admin_listen {
             Some(address) => {
                 let routes = dynamokv_http::operators(scrape);
-                Some(serve_http(address, routes, ADMIN_CONNECTIONS_MAX, None, &guard).await?)
+                Some(
+                    serve_http(
+                        address,
+                        routes,
+                        ADMIN_CONNECTIONS_MAX,
+                        None,
+                        (&guard, &config),
+                    )
+                    .await?,
+                )
             }
             None => None,
         };
@@ -175,13 +194,16 @@ impl Grpc {
         let (listener, local) = bind.await.map_err(|reason| listen(address, reason))?;
         let builder = ServerBuilder::new(config.grpc())
             .close_after_pauses(pauses)
-            .guard(guard);
+            .guard(Arc::clone(&guard));
         let (store, known) = (Arc::new(upstream.clone()), upstream.clone());
         let builder = builder.store(KvFrontEnd::new(store, move || known.topology()));
         let health = builder.health();
         let server = RunningServer::spawn(builder, listener, async move {
             upstream.connected().await;
-            health.set_ready(true);
+            loop {
+                health.set_ready(!guard.has_expired());
+                tokio::time::sleep(CHECK_EVERY).await;
+            }
         });
         Ok(Self {
             address: local,
@@ -195,11 +217,12 @@ async fn serve_http(
     routes: Router,
     connections_max: usize,
     pauses: Option<Arc<PauseDetector>>,
-    guard: &Arc<Guard>,
+    (guard, config): (&Arc<Guard>, &GatewayConfig),
 ) -> Result<HttpServer, Error> {
-    let guard = Arc::clone(guard);
-    let server = HttpServer::start_guarded(address, routes, connections_max, pauses, guard).await;
-    server.map_err(|reason| listen(address, reason))
+    let (guard, hosts) = (Arc::clone(guard), config.hosts()?);
+    let server =
+        HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);
+    server.await.map_err(|reason| listen(address, reason))
 }
 
 fn listen(address: &str, reason: std::io::Error) -> Error {
@@ -211,4 +234,5 @@ fn listen(address: &str, reason: std::io::Error) -> Error {
 
 /// Only monitoring tools connect to the admin port.
 const ADMIN_CONNECTIONS_MAX: usize = 64;
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(5);

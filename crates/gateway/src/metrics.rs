@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
+use dynamokv_api::{Store, Trusted};
 use dynamokv_client::Stats;
 use dynamokv_http::{AdminTarget, Metric, Page};
 use dynamokv_security::Guard;
@@ -24,8 +24,25 @@ pub(crate) struct Scrape {
 
 impl AdminTarget for Scrape {
     async fn ready(&self) -> Result<(), String> {
-        let answered = tokio::time::timeout(READINESS_TIMEOUT, self.upstream.ping()).await;
-        answered.unwrap_or_else(|_| Err(format!("no node answered within {READINESS_TIMEOUT:?}")))
+        if self.guard.has_expired() {
+            return Err(self.warnings().concat());
+        }
+        let answered = self.upstream.confirm(&Trusted).await;
+        answered.map_err(|failure| failure.message)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let problem = self
+            .guard
+            .credentials
+            .iter()
+            .filter_map(|own| own.problem());
+        let sentence = |what| format!("the certificate of this gateway needs attention: {what}");
+        problem.map(sentence).collect()
+    }
+
+    fn confirming(&self) -> Option<&dyn Store> {
+        Some(&self.upstream)
     }
 
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
@@ -70,7 +87,7 @@ metrics! {
     BUILD: Gauge "build" "Always 1; the label has the release of the gateway"
     UPTIME: Gauge "uptime_seconds" "Seconds since the gateway was started"
     OPEN_PORTS: Gauge "open_ports" "Ports that other machines reach and that do not ask who calls; 0 if `insecure` states that this is meant"
-    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this gateway expires; missing without TLS"
+    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this gateway expires, or one of its chain; missing without TLS"
     NODES: Gauge "nodes" "Known members of the cluster; 0 until the gateway has connected"
     NODES_AVOIDED: Gauge "nodes_avoided" "Known members that failed recently; they are used only if no other is left"
     REQUESTS: Counter "requests" "Requests forwarded by the gateway, by operation and outcome"
@@ -78,6 +95,3 @@ metrics! {
     RETRIES: Counter "retries" "Requests that the gateway repeated"
     HEDGES: Counter "hedges" "Reads that were also sent to another replica because the first was slow"
 }
-
-/// Shorter than the usual timeout of an orchestrator's readiness probe.
-const READINESS_TIMEOUT: Duration = Duration::from_millis(800);

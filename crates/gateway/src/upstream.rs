@@ -1,5 +1,6 @@
 //! The cluster behind the gateway: a client, once a seed has answered.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,16 +69,6 @@ impl Upstream {
         let _ = client.wait_for(Option::is_some).await;
     }
 
-    /// Checks that a node answers. Returns the reason if none does.
-    pub(crate) async fn ping(&self) -> Result<(), String> {
-        let connected = self.client().map_err(|failure| failure.message)?;
-        connected
-            .client
-            .ping()
-            .await
-            .map_err(|error| error.to_string())
-    }
-
     pub(crate) fn stats(&self) -> Stats {
         let client = self.client.borrow();
         client
@@ -110,7 +101,27 @@ impl Store for Upstream {
             outcome
         })
     }
+
+    fn confirm<'a>(
+        &'a self,
+        caller: &'a dyn Caller,
+    ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send + 'a>> {
+        Box::pin(async move {
+            let connected = self.client()?;
+            let answered = tokio::time::timeout(CONFIRM_MAX, connected.client.confirm(caller));
+            answered.await.unwrap_or_else(|_| {
+                let message = format!("no node answered within {CONFIRM_MAX:?}");
+                Err(Failure::new(
+                    ErrorKind::NotApplied,
+                    Reason::Unavailable,
+                    message,
+                ))
+            })
+        })
+    }
 }
 
 /// Time between attempts to connect.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Shorter than the usual timeout of an orchestrator's readiness probe.
+const CONFIRM_MAX: Duration = Duration::from_millis(800);

@@ -2,13 +2,16 @@
 
 use std::fmt;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
+use dynamokv_api::Store;
+use dynamokv_security::Access;
 
 use crate::metrics::{self, Page};
+use crate::problem::Problem;
 
 /// A node or gateway that the admin port reports on.
 pub trait AdminTarget: Clone + Send + Sync + 'static {
@@ -18,6 +21,12 @@ pub trait AdminTarget: Clone + Send + Sync + 'static {
     /// Problems that do not prevent serving, one line each.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// The store that [confirms](Store::confirm) the callers of `/metrics`, if the server cannot
+    /// check them by itself.
+    fn confirming(&self) -> Option<&dyn Store> {
+        None
     }
 
     /// Writes the metrics. May read from a disk.
@@ -60,7 +69,15 @@ async fn readyz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, String)
     }
 }
 
-async fn scrape<W: AdminTarget>(State(target): State<W>) -> Response {
+async fn scrape<W: AdminTarget>(
+    State(target): State<W>,
+    caller: Option<Extension<Access>>,
+) -> Response {
+    if let Some((store, Extension(caller))) = target.confirming().zip(caller)
+        && let Err(failure) = caller.confirmed_by(store).await
+    {
+        return Problem::from(failure).into_response();
+    }
     let write = move || metrics::text(move |page| target.metrics(page));
     match tokio::task::spawn_blocking(write).await {
         Ok(Ok(page)) => ([(header::CONTENT_TYPE, OPENMETRICS)], page).into_response(),

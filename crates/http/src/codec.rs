@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
+use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
-use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_api::{ErrorKind, Failure, Reason, RequestId};
 use dynamokv_proto::request_id;
-use dynamokv_security::Need;
+use dynamokv_security::{Need, TlsMode, audit};
 use dynamokv_serve::{Codec, Connection, Limit, Session};
 use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
@@ -21,6 +21,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
+use crate::AllowedHosts;
 use crate::activity::Activity;
 use crate::problem::Problem;
 use crate::stream::Stream;
@@ -28,6 +29,7 @@ use crate::unread_body::UnreadBody;
 
 pub(crate) struct Http {
     pub(crate) routes: Router,
+    pub(crate) hosts: AllowedHosts,
 }
 
 impl Codec for Http {
@@ -40,7 +42,7 @@ impl Codec for Http {
             let under_way = activity.begin();
             let request = request.map(UnreadBody::of);
             let rest = request.body().clone();
-            authorized(&session, &routes, request).map(|answer| {
+            authorized(&session, &self.hosts, &routes, request).map(|answer| {
                 rest.discard(under_way);
                 answer.map(without_caching)
             })
@@ -67,6 +69,7 @@ const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
 /// extensions; keys are checked where they are served.
 fn authorized(
     session: &Session,
+    hosts: &AllowedHosts,
     routes: &TowerToHyperService<Router>,
     mut request: Request<UnreadBody>,
 ) -> BoxFuture<'static, Result<Response, Infallible>> {
@@ -76,21 +79,30 @@ fn authorized(
     } else {
         Need::Identity
     };
+    let named = || {
+        let method = format!("{} {path}", request.method());
+        (method, request_id(request.headers()))
+    };
+    if need != Need::Nothing
+        && session.guard().clients != TlsMode::Required
+        && let Err(reason) = hosts.check(request.headers())
+    {
+        let (method, id) = named();
+        let id = id.as_ref().map(RequestId::as_str);
+        audit(session.caller(), None, id, &method, reason);
+        let failure = Failure::new(ErrorKind::Denied, Reason::Denied, reason);
+        return Box::pin(std::future::ready(Ok(
+            Problem::from(failure).into_response()
+        )));
+    }
     let header = |name: &'static str| request.headers().get(name)?.to_str().ok();
     let access = match session.authorize(need, header) {
         Ok(access) => access,
         Err(refusal) => {
-            let method = format!("{} {path}", request.method());
-            let id = request_id(request.headers());
+            let (method, id) = named();
             return Box::pin(async move {
                 let denied = refusal.report(&method, id).await;
-                let status = if denied.is_known {
-                    StatusCode::FORBIDDEN
-                } else {
-                    StatusCode::UNAUTHORIZED
-                };
-                let failure = Failure::new(ErrorKind::Denied, Reason::Denied, denied.reason);
-                Ok(Problem::of(status, failure).into_response())
+                Ok(Problem::from(Failure::from(denied)).into_response())
             });
         }
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -215,19 +215,14 @@ impl WriteOptions {
 }
 
 fn one(value: Value, context: &[u8]) -> Response {
-    let media_type = HeaderValue::from_str(content_type(&value)).ok();
-    let expires_ms = value.expires_ms;
-    let mut response = Body::from(value.bytes).into_response();
-    let headers = response.headers_mut();
-    if let Some(media_type) = media_type {
-        headers.insert(CONTENT_TYPE, media_type);
-    }
-    if let Some(expires_ms) = expires_ms {
+    let mut headers = HeaderMap::new();
+    siblings::describe(&mut headers, content_type(&value));
+    if let Some(expires_ms) = value.expires_ms {
         headers.insert(EXPIRES_HEADER, expires_ms.into());
     }
-    // Browsers must not guess the type of data that another client wrote.
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    context::add_to(headers, context);
+    context::add_to(&mut headers, context);
+    let mut response = Body::from(value.bytes).into_response();
+    *response.headers_mut() = headers;
     response
 }
 

@@ -1,6 +1,6 @@
 //! Errors as responses in the format of RFC 9457, with the outcome of the request.
 
-use axum::http::header::{ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use dynamokv_api::{ErrorKind as Kind, Failure, Reason};
@@ -89,6 +89,7 @@ impl From<Failure> for Problem {
         let status = match failure.kind {
             _ if failure.reason == Reason::VersionDiffers => StatusCode::PRECONDITION_FAILED,
             _ if failure.reason == Reason::ContextRequired => StatusCode::PRECONDITION_REQUIRED,
+            _ if failure.reason == Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
             Kind::Invalid => StatusCode::BAD_REQUEST,
             Kind::Precondition => StatusCode::CONFLICT,
             Kind::NotApplied => StatusCode::SERVICE_UNAVAILABLE,
@@ -111,6 +112,7 @@ impl IntoResponse for Problem {
         let header = match status {
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => (RETRY_AFTER, "1"),
             StatusCode::UNSUPPORTED_MEDIA_TYPE => (ACCEPT_ENCODING, "identity"),
+            StatusCode::UNAUTHORIZED => (WWW_AUTHENTICATE, "Bearer realm=\"dynamokv\""),
             _ => return etag::tagged(response, self.present_version),
         };
         let (name, value) = header;

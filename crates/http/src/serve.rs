@@ -9,6 +9,7 @@ use dynamokv_security::Guard;
 use dynamokv_serve::{PauseDetector, Running};
 use tokio::net::TcpListener;
 
+use crate::AllowedHosts;
 use crate::codec::Http;
 
 /// A running HTTP server. Dropping it closes all connections.
@@ -57,12 +58,29 @@ impl Server {
         pauses: Option<Arc<PauseDetector>>,
         guard: Arc<Guard>,
     ) -> io::Result<Self> {
+        let any = AllowedHosts::default();
+        Self::start_for_hosts(address, routes, connections_max, pauses, guard, any).await
+    }
+
+    /// Like [`start_guarded`](Self::start_guarded). Unless `guard` requires identities, requests
+    /// for other names than `hosts` are refused.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub async fn start_for_hosts(
+        address: &str,
+        routes: Router,
+        connections_max: usize,
+        pauses: Option<Arc<PauseDetector>>,
+        guard: Arc<Guard>,
+        hosts: AllowedHosts,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?.to_string();
         let server = dynamokv_serve::Server::new(connections_max)
             .close_after_pauses(pauses)
             .guard(guard);
-        let running = Running::spawn(|stop| server.serve(listener, Http { routes }, stop));
+        let running = Running::spawn(|stop| server.serve(listener, Http { routes, hosts }, stop));
         Ok(Self { address, running })
     }
 

@@ -1,7 +1,7 @@
 //! Several values in one response body.
 
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -51,14 +51,29 @@ pub(crate) fn answer(form: Format, reply: Values) -> Response {
     };
     let mut response = (StatusCode::MULTIPLE_CHOICES, body).into_response();
     let headers = response.headers_mut();
-    if let Ok(value) = HeaderValue::try_from(content_type) {
-        headers.insert(CONTENT_TYPE, value);
-    }
+    describe(headers, &content_type);
     context::add_to(headers, &context);
     if more {
         headers.insert(context::MORE_HEADER, HeaderValue::from_static("true"));
     }
     response
+}
+
+/// Sets the media type of a body that clients wrote. A browser neither guesses another type, nor
+/// runs the body as a page of this server.
+pub(crate) fn describe(headers: &mut HeaderMap, media_type: &str) {
+    if let Ok(value) = HeaderValue::from_str(media_type) {
+        headers.insert(CONTENT_TYPE, value);
+    }
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    // Compared as a whole: of `text/plain, text/html`, a browser takes the last.
+    if !matches!(
+        media_type,
+        "application/octet-stream" | "application/json" | "text/plain"
+    ) {
+        let inert = HeaderValue::from_static("sandbox; default-src 'none'");
+        headers.insert(CONTENT_SECURITY_POLICY, inert);
+    }
 }
 
 impl From<Value> for Sibling {

@@ -52,7 +52,11 @@ impl From<pb::Failure> for Failure {
 /// Returns the status of a failed read or write. UNKNOWN means that the write may be applied. The
 /// metadata contains the failure without its message, which the status has.
 pub fn status_of(mut failure: pb::Failure) -> Status {
-    let code = code_of(failure.kind().into());
+    let code = if failure.reason == Reason::Unauthenticated.name() {
+        Code::Unauthenticated
+    } else {
+        code_of(failure.kind().into())
+    };
     let message = std::mem::take(&mut failure.message);
     let mut metadata = MetadataMap::new();
     metadata.insert_bin(
@@ -72,6 +76,10 @@ pub fn failure_in(status: &Status) -> Option<pb::Failure> {
         .ok()?;
     let mut failure = pb::Failure::decode(bytes).ok()?;
     failure.message = status.message().to_owned();
+    // Earlier releases tell this by the code alone.
+    if status.code() == Code::Unauthenticated {
+        failure.reason = Reason::Unauthenticated.name().to_owned();
+    }
     Some(failure)
 }
 

@@ -11,14 +11,9 @@ pub(crate) fn invalid(error: impl ToString) -> pb::Failure {
     Failure::malformed(error.to_string()).into()
 }
 
-/// Returns the failure of a caller that lacks an identity or a role.
+/// Returns the failure of a caller that lacks a role.
 pub(crate) fn denied(reason: impl Into<String>) -> pb::Failure {
     Failure::new(ErrorKind::Denied, Reason::Denied, reason).into()
-}
-
-/// Returns the status with another code.
-pub(crate) fn with_code(status: &Status, code: Code) -> Status {
-    Status::with_metadata(code, status.message(), status.metadata().clone())
 }
 
 pub(crate) fn of_storage(error: dynamokv_storage::Error) -> Status {

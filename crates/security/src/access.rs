@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use dynamokv_api::{ErrorKind, Failure, Reason, Request, RequestId};
+use dynamokv_api::{Credential, ErrorKind, Failure, Reason, Request, RequestId, Store};
 
 use crate::{Caller, Identity, Role, audit};
 
@@ -16,10 +16,8 @@ use crate::{Caller, Identity, Role, audit};
 pub struct Access {
     pub(crate) caller: Caller,
     pub(crate) identity: Option<Arc<Identity>>,
-    /// The token, where a gateway forwards it.
-    pub(crate) token: Option<Arc<str>>,
-    /// The header that names the caller, where a client sends its request.
-    pub(crate) credential: Option<(&'static str, String)>,
+    /// The headers that name the caller, where a gateway forwards its request.
+    pub(crate) credential: Option<Credential>,
 }
 
 tokio::task_local! {
@@ -47,15 +45,16 @@ impl dynamokv_api::Caller for Access {
         })
     }
 
-    fn credential(&self) -> Option<(&'static str, String)> {
-        self.headers().next()
+    fn credential(&self) -> Option<Credential> {
+        let named = || Some(naming(self.identity()?, None));
+        self.credential.clone().or_else(named)
     }
 }
 
 impl Access {
     /// Returns the access within whose [`scope`](Self::scope) a client names a caller by its
     /// [credential](dynamokv_api::Caller::credential).
-    pub fn forwarding(credential: (&'static str, String)) -> Self {
+    pub fn forwarding(credential: Credential) -> Self {
         Self {
             credential: Some(credential),
             ..Self::default()
@@ -70,10 +69,13 @@ impl Access {
     /// Returns whether the current task serves a caller that has an identity or a token, which a
     /// gateway passes on.
     pub fn is_forwarded() -> bool {
-        let has_any = |access: &Self| {
-            access.identity.is_some() || access.token.is_some() || access.credential.is_some()
-        };
+        let has_any = |access: &Self| access.identity.is_some() || access.credential.is_some();
         CURRENT.try_with(has_any).unwrap_or_default()
+    }
+
+    /// Returns the headers that name the caller of the current task.
+    pub(crate) fn current_credential() -> Option<Credential> {
+        CURRENT.try_with(dynamokv_api::Caller::credential).ok()?
     }
 
     /// Runs `work` for this caller.
@@ -96,6 +98,21 @@ impl Access {
         self.identity.as_deref()
     }
 
+    /// Has a gateway's `store` ask the nodes whether they accept this caller, before an answer that
+    /// the gateway gives by itself. A certificate counts while no node answers; a token does not.
+    ///
+    /// # Errors
+    /// The refusal of a node, or why a token could not be checked.
+    pub async fn confirmed_by(&self, store: &dyn Store) -> Result<(), Failure> {
+        if self.credential.is_none() {
+            return Ok(());
+        }
+        match store.confirm(self).await {
+            Err(failure) if failure.kind != ErrorKind::Denied && self.identity.is_some() => Ok(()),
+            confirmed => confirmed,
+        }
+    }
+
     /// Checks that the current caller has a role for a key, or for all keys with the prefix `key`.
     ///
     /// # Errors
@@ -108,12 +125,10 @@ impl Access {
 
     /// Returns the headers by which a gateway names this caller to a node.
     pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let token = self.token.as_ref().map(|token| bearer(token));
-        let identity = self
-            .identity
-            .as_ref()
-            .map(|identity| (CALLER_HEADER, identity.to_string()));
-        self.credential.clone().or(token).or(identity).into_iter()
+        let credential = dynamokv_api::Caller::credential(self);
+        credential
+            .map_or_else(Vec::new, |headers| headers.to_vec())
+            .into_iter()
     }
 }
 
@@ -128,11 +143,29 @@ fn check(identity: &Identity, role: Role, keyspace: &str, key: &[u8]) -> Result<
 }
 
 /// Returns the header that contains a token.
-pub(crate) fn bearer(token: &str) -> (&'static str, String) {
-    (TOKEN_HEADER, format!("Bearer {token}"))
+pub(crate) fn bearer(token: &str) -> Credential {
+    Arc::new([(TOKEN_HEADER, format!("Bearer {token}"))])
+}
+
+/// Returns the token in such a header.
+pub(crate) fn token_in(header: &str) -> Option<&str> {
+    let (scheme, token) = header.split_at_checked("Bearer ".len())?;
+    let is_bearer = scheme.eq_ignore_ascii_case("Bearer ");
+    is_bearer.then(|| token.trim_ascii_start())
+}
+
+/// Returns the headers that name the caller with a certificate. A node takes only its roles for
+/// keys from them, and one of an earlier release would refuse a role that it does not know.
+pub(crate) fn naming(identity: &Identity, serials: Option<String>) -> Credential {
+    let named = (CALLER_HEADER, identity.clone().for_keys().to_string());
+    let serials = serials.map(|serials| (SERIALS_HEADER, serials));
+    std::iter::once(named).chain(serials).collect()
 }
 
 /// HTTP header and gRPC metadata key of a token.
 pub(crate) const TOKEN_HEADER: &str = "authorization";
 /// Header by which a gateway names the caller that has a certificate.
 pub(crate) const CALLER_HEADER: &str = "x-dynamokv-caller";
+/// Header with the serial numbers of that certificate and of further gateways on the way, separated
+/// by commas. Only nodes know which are denied.
+pub(crate) const SERIALS_HEADER: &str = "x-dynamokv-serials";

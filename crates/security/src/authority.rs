@@ -10,7 +10,7 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
 
-use crate::files::AUTHORITY;
+use crate::files::{AUTHORITY, read_key};
 use crate::{Error, Identity, Result, Role};
 
 /// When a certificate becomes valid, and for how long.
@@ -66,7 +66,7 @@ impl Authority {
     /// [`Error::File`] if there is none, or [`Error::Certificate`] if its key is invalid.
     pub fn open(folder: &Path) -> Result<Self> {
         let path = folder.join(KEY);
-        let key = fs::read_to_string(&path).map_err(|reason| Error::file(&path, &reason))?;
+        let key = read_key(&path)?;
         let key = KeyPair::from_pem(&key).map_err(|error| Error::certificate(&path, error))?;
         Ok(Self {
             folder: folder.to_owned(),

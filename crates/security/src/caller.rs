@@ -2,8 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use dynamokv_api::Credential;
+use tokio::sync::SetOnce;
 
 use crate::Identity;
+use crate::access::naming;
+use crate::presented::Presented;
 
 /// The client of a connection: its address, and its certificate after a TLS handshake. Cheap to
 /// clone; all clones belong to the same connection.
@@ -13,8 +19,19 @@ pub struct Caller(Arc<Connection>);
 #[derive(Debug, Default)]
 struct Connection {
     address: Option<SocketAddr>,
-    /// The result of the handshake; unset before it and without TLS.
-    tls: OnceLock<Option<Arc<Identity>>>,
+    /// Unset before the handshake, and without TLS.
+    tls: SetOnce<Handshake>,
+    /// Made once, for all requests that a gateway forwards.
+    credential: OnceLock<Credential>,
+}
+
+/// The result of a TLS handshake.
+#[derive(Debug, Default)]
+pub(crate) struct Handshake {
+    pub(crate) identity: Option<Arc<Identity>>,
+    pub(crate) presented: Option<Presented>,
+    /// The end of the certificate that the server has presented.
+    pub(crate) own_not_after: Option<SystemTime>,
 }
 
 impl Caller {
@@ -22,7 +39,7 @@ impl Caller {
     pub fn at(address: Option<SocketAddr>) -> Self {
         Self(Arc::new(Connection {
             address,
-            tls: OnceLock::new(),
+            ..Connection::default()
         }))
     }
 
@@ -38,13 +55,37 @@ impl Caller {
 
     /// The identity in the client's certificate.
     pub fn certificate(&self) -> Option<&Arc<Identity>> {
-        self.0.tls.get()?.as_ref()
+        self.0.tls.get()?.identity.as_ref()
     }
 
     /// Records a TLS handshake. A transport that is secure by itself, as that of a simulator, can
     /// call it too.
     pub fn set_encrypted(&self, certificate: Option<Identity>) {
+        self.set_handshake(Handshake {
+            identity: certificate.map(Arc::new),
+            ..Handshake::default()
+        });
+    }
+
+    pub(crate) fn set_handshake(&self, handshake: Handshake) {
         // A connection has one handshake.
-        let _ = self.0.tls.set(certificate.map(Arc::new));
+        let _ = self.0.tls.set(handshake);
+    }
+
+    /// Waits for the handshake, which a connection without TLS never has.
+    pub(crate) async fn handshake(&self) -> &Handshake {
+        self.0.tls.wait().await
+    }
+
+    pub(crate) fn presented(&self) -> Option<&Presented> {
+        self.0.tls.get()?.presented.as_ref()
+    }
+
+    /// Returns the headers that name the identity of the certificate to a node.
+    pub(crate) fn credential(&self) -> Option<Credential> {
+        let identity = self.certificate()?;
+        let serial = || self.presented().map(|presented| presented.number.clone());
+        let credential = self.0.credential.get_or_init(|| naming(identity, serial()));
+        Some(Arc::clone(credential))
     }
 }

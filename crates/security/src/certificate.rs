@@ -1,12 +1,15 @@
 //! What a certificate says: its validity and its identity.
 
+use std::path::Path;
 use std::time::SystemTime;
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Reader, SliceReader, Tag};
 use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use webpki::EndEntityCert;
 
+use crate::files::read_pem;
 use crate::{CertificateRole, Error, Identity};
 
 /// The validity and the identity of a certificate.
@@ -19,6 +22,20 @@ pub struct CertificateInfo {
     pub not_before: SystemTime,
     /// The last moment at which it is valid.
     pub not_after: SystemTime,
+    /// The serial number, as `openssl x509 -serial` prints it.
+    pub serial: String,
+}
+
+impl CertificateInfo {
+    /// Reads the first certificate of a file in PEM format, without verifying it.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has no certificate.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let first = CertificateDer::from_pem_slice(read_pem(path)?.as_bytes());
+        let first = first.map_err(|_| Error::certificate(path, NO_CERTIFICATE))?;
+        certificate_info(&first, &[]).map_err(|error| Error::certificate(path, error))
+    }
 }
 
 /// Reads a certificate without verifying it. `roles` give roles to its DNS names.
@@ -29,12 +46,13 @@ pub fn certificate_info(
     certificate: &CertificateDer<'_>,
     roles: &[CertificateRole],
 ) -> Result<CertificateInfo, Error> {
-    let (not_before, not_after) =
-        validity(certificate).map_err(|_| Error::Handshake(UNREADABLE.to_owned()))?;
+    let (serial, not_before, not_after) =
+        serial_and_validity(certificate).map_err(|_| Error::Handshake(UNREADABLE.to_owned()))?;
     Ok(CertificateInfo {
         identity: identity_of(certificate, roles),
         not_before,
         not_after,
+        serial,
     })
 }
 
@@ -57,7 +75,7 @@ pub(crate) fn identity_of(
 }
 
 /// The verifier checks these dates, but does not return them.
-fn validity(certificate: &[u8]) -> der::Result<(SystemTime, SystemTime)> {
+fn serial_and_validity(certificate: &[u8]) -> der::Result<(String, SystemTime, SystemTime)> {
     let whole: AnyRef<'_> = SliceReader::new(certificate)?.decode()?;
     let signed: AnyRef<'_> = SliceReader::new(whole.value())?.decode()?;
     let mut fields = SliceReader::new(signed.value())?;
@@ -65,11 +83,17 @@ fn validity(certificate: &[u8]) -> der::Result<(SystemTime, SystemTime)> {
     if Tag::peek(&fields)?.is_context_specific() {
         fields.decode::<AnyRef<'_>>()?;
     }
-    for _serial_algorithm_issuer in 0..3 {
+    let serial = match fields.decode::<AnyRef<'_>>()?.value() {
+        // This byte only keeps the number positive.
+        [0, rest @ ..] if !rest.is_empty() => rest,
+        whole => whole,
+    };
+    let serial = serial.iter().map(|byte| format!("{byte:02X}")).collect();
+    for _algorithm_issuer in 0..2 {
         fields.decode::<AnyRef<'_>>()?;
     }
     let validity: AnyRef<'_> = fields.decode()?;
-    validity.sequence(|dates| Ok((time(dates)?, time(dates)?)))
+    validity.sequence(|dates| Ok((serial, time(dates)?, time(dates)?)))
 }
 
 fn time<'a>(reader: &mut SliceReader<'a>) -> der::Result<SystemTime> {
@@ -80,4 +104,5 @@ fn time<'a>(reader: &mut SliceReader<'a>) -> der::Result<SystemTime> {
     }
 }
 
+pub(crate) const NO_CERTIFICATE: &str = "has no certificate in PEM format";
 const UNREADABLE: &str = "the certificate cannot be decoded";

@@ -14,6 +14,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::access::bearer;
+use crate::exposure::is_local;
 use crate::{Access, ClientStream, Credentials, Role, TlsMode, Token, connect};
 
 /// How a client connects to servers, and identifies itself. By default without TLS and identity.
@@ -63,8 +64,24 @@ impl ClientSecurity {
         self.tls.as_ref().map(|tls| &tls.credentials)
     }
 
+    /// Returns whether a token is sent to `address`, `host:port`, on another machine, and TLS is
+    /// not required.
+    pub fn exposes_token_to(&self, address: &str) -> bool {
+        let mode = self.tls.as_ref().map(|tls| tls.mode);
+        self.token.is_some() && mode != Some(TlsMode::Required) && !is_local(address)
+    }
+
+    fn warn_if_exposed(&self, endpoint: &Endpoint) {
+        let address = endpoint.uri().authority().map(|address| address.as_str());
+        if let Some(address) = address.filter(|address| self.exposes_token_to(address)) {
+            let help = "set `tls-ca`, and require TLS";
+            tracing::warn!(address, help, "token may travel in plain text");
+        }
+    }
+
     /// Returns a channel to `endpoint`, which connects at its first use.
     pub fn channel(&self, endpoint: &Endpoint) -> Channel {
+        self.warn_if_exposed(endpoint);
         match &self.tls {
             None => endpoint.connect_lazy(),
             Some(tls) => endpoint.connect_with_connector_lazy(Connector(tls.clone())),
@@ -76,6 +93,7 @@ impl ClientSecurity {
     /// # Errors
     /// The failure of the connection or of the TLS handshake.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
+        self.warn_if_exposed(endpoint);
         match &self.tls {
             None => endpoint.connect().await,
             Some(tls) => {
@@ -89,13 +107,15 @@ impl ClientSecurity {
     /// Adds the identity to a request: that of the caller for whom a gateway sends it, or else the
     /// own token.
     pub fn identify(&self, metadata: &mut MetadataMap) {
-        let own = self.token.as_ref().map(|token| bearer(token.secret()));
-        let header = Access::current().headers().next().or(own);
-        let value = header
-            .and_then(|(name, value)| Some((name, AsciiMetadataValue::try_from(value).ok()?)));
-        if let Some((name, mut value)) = value {
-            value.set_sensitive(true);
-            metadata.insert(name, value);
+        let own = || self.token.as_ref().map(|token| bearer(token.secret()));
+        let Some(credential) = Access::current_credential().or_else(own) else {
+            return;
+        };
+        for (name, value) in credential.iter() {
+            if let Ok(mut value) = AsciiMetadataValue::try_from(value.as_str()) {
+                value.set_sensitive(true);
+                metadata.insert(*name, value);
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::certificate::identity_of;
+use crate::presented::Presented;
 use crate::replay::Replay;
-use crate::{Credentials, Error, Role, TlsMode};
+use crate::{Credentials, Error, Role, TlsMode, Tokens};
 
 /// A connection to a server, with or without TLS.
 pub enum ClientStream<S> {
@@ -27,7 +28,8 @@ pub enum ClientStream<S> {
 /// Connects to the server at `address`, `host:port`. `open` makes the transport connection; with
 /// [`TlsMode::Optional`] it is called again if the server does not support TLS.
 ///
-/// With a role, the server's certificate must have it.
+/// With a role, the server's certificate must have it. Writes fail once that certificate has
+/// expired.
 ///
 /// # Errors
 /// The failure of `open`, or [`Error::Handshake`] as the inner error.
@@ -53,9 +55,9 @@ where
     let client = TlsConnector::from(credentials.current().client.clone());
     match client.connect(name, stream).await {
         Ok(stream) => {
-            check_role(&stream, credentials, role)?;
+            let server = Server::of(&stream, credentials, role)?;
             let stream = confirm(stream).await?;
-            Ok(ClientStream::Tls(Box::new(stream)))
+            Ok(ClientStream::Tls(Box::new(Confirmed(stream, server))))
         }
         Err(error) if mode == TlsMode::Optional && is_plain_server(&error) => {
             Ok(ClientStream::Plain(open().await?))
@@ -65,13 +67,55 @@ where
 }
 
 /// A connection whose server has verified the client.
-pub struct Confirmed<S>(Replay<TlsStream<S>>);
+pub struct Confirmed<S>(Replay<TlsStream<S>>, Server);
+
+/// The certificate of a server. It is checked before each write: a server whose key was lost would
+/// not end the connection by itself.
+struct Server {
+    presented: Presented,
+    tokens: Arc<OnceLock<Arc<Tokens>>>,
+}
+
+impl Server {
+    fn of<S>(stream: &TlsStream<S>, own: &Credentials, role: Option<Role>) -> io::Result<Self> {
+        let (_, connection) = stream.get_ref();
+        let chain = connection.peer_certificates().unwrap_or_default();
+        let presented = Presented::of(chain, &own.files().roles);
+        let presented = presented.ok_or_else(|| wrong_certificate("it cannot be decoded"))?;
+        let identity = presented.info.identity.as_ref();
+        if let Some(role) = role.filter(|role| !identity.is_some_and(|of| of.has(*role))) {
+            let role = role.name();
+            return Err(handshake(format!(
+                "the certificate of the server does not have the role `{role}`"
+            )));
+        }
+        let tokens = Arc::clone(&own.tokens);
+        let server = Self { presented, tokens };
+        server.check()?;
+        Ok(server)
+    }
+
+    fn check(&self) -> io::Result<()> {
+        let tokens = self.tokens.get();
+        if tokens.is_some_and(|tokens| tokens.denies(&self.presented.number)) {
+            Err(wrong_certificate("it is denied"))
+        } else if self.presented.has_expired() {
+            Err(wrong_certificate("it has expired"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn wrong_certificate(reason: &str) -> io::Error {
+    handshake(format!("certificate of the server: {reason}"))
+}
 
 /// Waits for the first byte of the server. With TLS 1.3 it verifies the certificate after the
 /// client has finished the handshake, and the protocol above would not pass its reason on.
 async fn confirm<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: TlsStream<S>,
-) -> io::Result<Confirmed<S>> {
+) -> io::Result<Replay<TlsStream<S>>> {
     let mut first = [0];
     let first = match timeout(CONFIRM_MAX, stream.read(&mut first)).await {
         Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -80,30 +124,11 @@ async fn confirm<S: AsyncRead + AsyncWrite + Unpin>(
         // Some proxies wait for the client.
         Err(_) => None,
     };
-    Ok(Confirmed(Replay {
+    Ok(Replay {
         first,
         stream,
         silent: None,
-    }))
-}
-
-fn check_role<S>(
-    stream: &TlsStream<S>,
-    credentials: &Credentials,
-    role: Option<Role>,
-) -> io::Result<()> {
-    let Some(role) = role else { return Ok(()) };
-    let (_, connection) = stream.get_ref();
-    let chain = connection.peer_certificates();
-    let first = chain.and_then(|chain| chain.first());
-    let identity = first.and_then(|first| identity_of(first, &credentials.files().roles));
-    if identity.is_some_and(|identity| identity.has(role)) {
-        return Ok(());
-    }
-    let role = role.name();
-    Err(handshake(format!(
-        "the certificate of the server does not have the role `{role}`"
-    )))
+    })
 }
 
 fn handshake(reason: String) -> io::Error {
@@ -217,7 +242,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Self::Tls(stream) => Pin::new(&mut stream.0).poll_write(context, bytes),
+            Self::Tls(stream) => {
+                stream.1.check()?;
+                Pin::new(&mut stream.0).poll_write(context, bytes)
+            }
         }
     }
 
@@ -228,7 +256,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
-            Self::Tls(stream) => Pin::new(&mut stream.0).poll_write_vectored(context, slices),
+            Self::Tls(stream) => {
+                stream.1.check()?;
+                Pin::new(&mut stream.0).poll_write_vectored(context, slices)
+            }
         }
     }
 

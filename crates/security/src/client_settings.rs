@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::chain::Purpose;
 use crate::{ClientSecurity, Credentials, Error, Files, Result, TlsMode, Token};
 
 /// Paths, mode and token as the settings of a client have them. By default there is neither TLS nor
@@ -54,7 +55,13 @@ impl ClientSettings {
             (None, None) => None,
         };
         let security = match (files, self.mode.unwrap_or_default()) {
-            (Some(files), mode) => ClientSecurity::tls(Arc::new(Credentials::load(files)?), mode),
+            (Some(files), mode) => {
+                let purpose = Purpose {
+                    calls: true,
+                    ..Purpose::default()
+                };
+                ClientSecurity::tls(Arc::new(Credentials::load_for(files, purpose)?), mode)
+            }
             (None, mode) if self.mode.is_some() && mode != TlsMode::Off => {
                 let reason = "needs a certificate, or that of an authority";
                 return Err(Error::text("tls", reason));

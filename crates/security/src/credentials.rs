@@ -1,7 +1,6 @@
 //! Certificates in use, replaced when their files change.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use arc_swap::ArcSwap;
@@ -9,14 +8,16 @@ use parking_lot::Mutex;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ServerSessionMemoryCache, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use crate::certificate::{CertificateInfo, certificate_info};
+use crate::certificate::NO_CERTIFICATE;
+use crate::chain::{Chain, Purpose, Trust};
+use crate::files::{read_key, read_pem};
 use crate::verify::ServerVerifier;
-use crate::{Error, Files, Identity, Result};
+use crate::{Error, Files, Identity, Result, Tokens, serial_number};
 
 /// The protocol over TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,16 +35,18 @@ pub enum Protocol {
 /// watch them. A change affects new connections.
 pub struct Credentials {
     files: Files,
+    purpose: Purpose,
     current: ArcSwap<Loaded>,
     look: Mutex<Look>,
+    /// Knows the denied certificates; set on a node only. Its connections to servers share it.
+    pub(crate) tokens: Arc<OnceLock<Arc<Tokens>>>,
 }
 
 /// The last look at the files.
 struct Look {
     at: Instant,
+    /// The contents in use.
     contents: Contents,
-    /// Why these contents cannot be used, if they cannot.
-    unusable: Option<Error>,
     /// Why the present files are not in use, and whether that was logged.
     refused: Option<(Error, bool)>,
 }
@@ -53,7 +56,23 @@ pub(crate) struct Loaded {
     http2: Option<Arc<ServerConfig>>,
     http1: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
-    own: Option<CertificateInfo>,
+    pub(crate) clients: Arc<dyn ClientCertVerifier>,
+    pub(crate) own: Option<Chain>,
+}
+
+impl Loaded {
+    /// Returns the configuration of a server; `None` without a certificate.
+    pub(crate) fn server(&self, protocol: Protocol) -> Option<Arc<ServerConfig>> {
+        match protocol {
+            Protocol::Http2 => self.http2.clone(),
+            Protocol::Http1 => self.http1.clone(),
+        }
+    }
+
+    fn lacks(&self, purpose: Purpose) -> Vec<String> {
+        let own = self.own.as_ref();
+        own.map(|own| own.lacks(purpose)).unwrap_or_default()
+    }
 }
 
 impl Credentials {
@@ -63,6 +82,11 @@ impl Credentials {
     /// The first file that cannot be used: it is missing, malformed or expired, the key does not
     /// match, or the certificate was not signed by an authority in the same configuration.
     pub fn load(files: Files) -> Result<Self> {
+        Self::load_for(files, Purpose::default())
+    }
+
+    /// Like [`load`](Self::load). No later certificate is used that serves the purpose less well.
+    pub(crate) fn load_for(files: Files, purpose: Purpose) -> Result<Self> {
         let contents = Contents::read(&files)?;
         let loaded = contents.load(&files)?;
         Ok(Self {
@@ -70,10 +94,11 @@ impl Credentials {
             look: Mutex::new(Look {
                 at: Instant::now(),
                 contents,
-                unusable: None,
                 refused: None,
             }),
             files,
+            purpose,
+            tokens: Arc::default(),
         })
     }
 
@@ -84,28 +109,49 @@ impl Credentials {
 
     /// The own identity, if the certificate states one.
     pub fn identity(&self) -> Option<Identity> {
-        self.current().own.as_ref()?.identity.clone()
+        self.current().own.as_ref()?.own.identity.clone()
     }
 
-    /// The last moment at which the own certificate is valid.
+    /// The last moment at which the own certificate is valid, and all on which it depends: the
+    /// intermediate ones, and that of its authority.
     pub fn not_after(&self) -> Option<SystemTime> {
-        Some(self.current().own.as_ref()?.not_after)
+        Some(self.current().own.as_ref()?.not_after())
     }
 
-    /// Returns how long the own certificate is still valid; zero once it has expired.
+    /// Returns the time until [`not_after`](Self::not_after); zero from then on.
     pub fn expires_in(&self) -> Option<Duration> {
         let left = self.not_after()?.duration_since(SystemTime::now());
         Some(left.unwrap_or_default())
     }
 
-    /// Returns whether the own certificate should have been replaced already: it has less than 30
-    /// days left, and less than a third of its lifetime.
+    /// Returns whether a certificate of the own chain should have been replaced already: it has
+    /// less than 30 days left, and less than a third of its lifetime.
     pub fn expires_soon(&self) -> bool {
-        let (loaded, left) = (self.current(), self.expires_in());
-        loaded.own.as_ref().zip(left).is_some_and(|(own, left)| {
-            let lifetime = own.not_after.duration_since(own.not_before);
-            left < REPLACE_BEFORE.min(lifetime.unwrap_or_default() / 3)
-        })
+        let loaded = self.current();
+        loaded.own.as_ref().and_then(Chain::overdue).is_some()
+    }
+
+    /// Returns whether every TLS handshake fails, because the own certificate or an intermediate
+    /// one has expired.
+    pub fn has_expired(&self) -> bool {
+        let until = self.current().own.as_ref().map(Chain::accepted_until);
+        until.is_some_and(|until| until < SystemTime::now())
+    }
+
+    /// Describes what an operator must correct about the own certificate, if anything.
+    pub fn problem(&self) -> Option<String> {
+        let (refused, loaded) = (self.refused(), self.current());
+        let own = loaded.own.as_ref()?;
+        let serial = serial_number(&own.own.serial).unwrap_or_default();
+        let is_denied = self
+            .tokens
+            .get()
+            .is_some_and(|tokens| tokens.denies(&serial));
+        let mut problems = own.lacks(self.purpose);
+        problems.extend(is_denied.then(|| "it is denied".to_owned()));
+        problems.extend(own.overdue());
+        problems.extend(refused.map(|reason| format!("the new one is not used: {reason}")));
+        (!problems.is_empty()).then(|| problems.join("; "))
     }
 
     /// Returns why the present files are not in use, if they are not.
@@ -114,15 +160,6 @@ impl Credentials {
         let look = self.look.lock();
         let (error, _) = look.refused.as_ref()?;
         Some(error.to_string())
-    }
-
-    /// Returns the configuration of a server; `None` without a certificate.
-    pub(crate) fn server(&self, protocol: Protocol) -> Option<Arc<ServerConfig>> {
-        let loaded = self.current();
-        match protocol {
-            Protocol::Http2 => loaded.http2.clone(),
-            Protocol::Http1 => loaded.http1.clone(),
-        }
     }
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
@@ -139,15 +176,8 @@ impl Credentials {
             return;
         }
         look.at = Instant::now();
-        let failure = match Contents::read(&self.files) {
-            Ok(found) if found == look.contents => look.unusable.clone(),
-            Ok(found) => {
-                look.unusable = self.replace(&found).err();
-                look.contents = found;
-                look.unusable.clone()
-            }
-            Err(error) => Some(error),
-        };
+        // Refused files are tried at each look: a certificate may become valid.
+        let failure = self.replace(&mut look.contents).err();
         let before = look.refused.take();
         look.refused = failure.map(|error| {
             // Not logged at the first look: the files are replaced one after the other.
@@ -159,10 +189,22 @@ impl Credentials {
         });
     }
 
-    fn replace(&self, contents: &Contents) -> Result<()> {
-        let loaded = contents.load(&self.files)?;
+    fn replace(&self, in_use: &mut Contents) -> Result<()> {
+        let found = Contents::read(&self.files)?;
+        if found == *in_use {
+            return Ok(());
+        }
+        let loaded = found.load(&self.files)?;
+        let lacked = self.current.load().lacks(self.purpose);
+        let mut lacks = loaded.lacks(self.purpose).into_iter();
+        let lost = lacks.find(|lack| !lacked.contains(lack));
+        if let Some((lost, path)) = lost.zip(self.files.certificate()) {
+            return Err(Error::certificate(path, lost));
+        }
+        let serial = loaded.own.as_ref().map(|chain| chain.own.serial.clone());
         self.current.store(Arc::new(loaded));
-        tracing::info!("certificate replaced");
+        *in_use = found;
+        tracing::info!(serial, "certificate replaced");
         Ok(())
     }
 }
@@ -175,28 +217,33 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// The bytes of the files.
+/// The texts of the files.
 #[derive(PartialEq, Eq)]
 struct Contents {
-    authority: Vec<u8>,
-    own: Option<(Vec<u8>, Vec<u8>)>,
+    authority: String,
+    own: Option<(String, String)>,
 }
 
 impl Contents {
     fn read(files: &Files) -> Result<Self> {
-        let read = |path: &Path| std::fs::read(path).map_err(|reason| Error::file(path, &reason));
         let own = files.own.as_ref();
-        let own = own.map(|(certificate, key)| Ok((read(certificate)?, read(key)?)));
+        let own = own.map(|(certificate, key)| Ok((read_pem(certificate)?, read_key(key)?)));
         Ok(Self {
-            authority: read(&files.authority)?,
+            authority: read_pem(&files.authority)?,
             own: own.transpose()?,
         })
     }
 
     fn load(&self, files: &Files) -> Result<Loaded> {
         let provider = Arc::new(provider());
-        let roots = Arc::new(self.roots(files)?);
         let of_authority = |reason| Error::certificate(&files.authority, reason);
+        let authorities = certificates(&self.authority).map_err(of_authority)?;
+        let mut roots = RootCertStore::empty();
+        for authority in &authorities {
+            let added = roots.add(authority.clone());
+            added.map_err(|error| of_authority(error.to_string()))?;
+        }
+        let roots = Arc::new(roots);
         let names =
             WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider.clone())
                 .build()
@@ -207,10 +254,17 @@ impl Contents {
             .build()
             .map_err(|error| of_authority(error.to_string()))?;
         let own = self.own(files)?;
-        if let (Some(own), Some((path, _))) = (&own, &files.own) {
-            check_own(own, &names, clients.as_ref())
-                .map_err(|error| Error::certificate(path, error))?;
-        }
+        let trust = Trust {
+            authorities: &authorities,
+            servers: &names,
+            clients: clients.as_ref(),
+            provider: &provider,
+        };
+        let verified = own.as_ref().zip(files.certificate()).map(|(own, path)| {
+            let verified = Chain::verify(&own.chain, &trust, &files.roles);
+            verified.map_err(|reason| Error::certificate(path, reason))
+        });
+        let verified = verified.transpose()?;
         let servers = Arc::new(ServerVerifier {
             names,
             roles: files.roles.clone(),
@@ -225,7 +279,12 @@ impl Contents {
             Some(Own { chain, key, .. }) => {
                 let path = files.certificate().unwrap_or(&files.authority);
                 let wrong = |error| Error::certificate(path, format!("{error}"));
-                let server = server(provider, clients, chain.clone(), key.clone_key());
+                let server = server(
+                    provider,
+                    Arc::clone(&clients),
+                    chain.clone(),
+                    key.clone_key(),
+                );
                 let client = client.with_client_auth_cert(chain, key).map_err(wrong)?;
                 (client, Some(server.map_err(wrong)?))
             }
@@ -240,44 +299,19 @@ impl Contents {
             http2: over(HTTP2),
             http1: over(HTTP1),
             client: Arc::new(client),
-            own: self.info(files)?,
+            clients,
+            own: verified,
         })
-    }
-
-    fn roots(&self, files: &Files) -> Result<RootCertStore> {
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(&self.authority) {
-            let added = certificate
-                .map_err(|error| error.to_string())
-                .and_then(|certificate| roots.add(certificate).map_err(|error| error.to_string()));
-            added.map_err(|reason| Error::certificate(&files.authority, reason))?;
-        }
-        if roots.is_empty() {
-            return Err(Error::certificate(&files.authority, NO_CERTIFICATE));
-        }
-        Ok(roots)
     }
 
     fn own(&self, files: &Files) -> Result<Option<Own>> {
         let (Some((certificate, key)), Some((path, key_path))) = (&self.own, &files.own) else {
             return Ok(None);
         };
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate).collect();
-        let chain = chain.map_err(|error| Error::certificate(path, error))?;
-        if chain.is_empty() {
-            return Err(Error::certificate(path, NO_CERTIFICATE));
-        }
-        let key = PrivateKeyDer::from_pem_slice(key)
+        let chain = certificates(certificate).map_err(|reason| Error::certificate(path, reason))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| Error::certificate(key_path, "has no private key in PEM format"))?;
         Ok(Some(Own { chain, key }))
-    }
-
-    fn info(&self, files: &Files) -> Result<Option<CertificateInfo>> {
-        let own = self.own(files)?;
-        let first = own.as_ref().and_then(|own| own.chain.first());
-        first
-            .map(|certificate| certificate_info(certificate, &files.roles))
-            .transpose()
     }
 }
 
@@ -286,41 +320,14 @@ struct Own {
     key: PrivateKeyDer<'static>,
 }
 
-/// Checks the own certificate as the other parties will: they trust the same authorities.
-fn check_own(
-    own: &Own,
-    names: &WebPkiServerVerifier,
-    clients: &dyn ClientCertVerifier,
-) -> Result<(), String> {
-    use rustls::client::danger::ServerCertVerifier;
-    let Some((first, rest)) = own.chain.split_first() else {
+/// Returns the certificates of a file; at least one.
+fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    let all = all.map_err(|error| error.to_string())?;
+    if all.is_empty() {
         return Err(NO_CERTIFICATE.to_owned());
-    };
-    let (now, any) = (
-        UnixTime::now(),
-        ServerName::try_from("any").map_err(|error| error.to_string())?,
-    );
-    let wrong = match names.verify_server_cert(first, rest, &any, &[], now) {
-        Err(rustls::Error::InvalidCertificate(
-            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-        ))
-        | Ok(_) => return Ok(()),
-        Err(error) => error,
-    };
-    // A certificate may be for clients only. Then the server's verifier says only that.
-    match clients.verify_client_cert(first, rest, now) {
-        Ok(_) => Ok(()),
-        Err(error) if is_for_others(&wrong) => Err(crate::client::explain_certificate(&error)),
-        Err(_) => Err(crate::client::explain_certificate(&wrong)),
     }
-}
-
-fn is_for_others(error: &rustls::Error) -> bool {
-    use CertificateError::{InvalidPurpose, InvalidPurposeContext};
-    let rustls::Error::InvalidCertificate(reason) = error else {
-        return false;
-    };
-    matches!(reason, InvalidPurpose | InvalidPurposeContext { .. })
+    Ok(all)
 }
 
 /// rustls advises against ring because it lacks post-quantum key exchange. The alternative takes
@@ -344,10 +351,7 @@ fn server(
     Ok(server)
 }
 
-/// Much-used tools renew certificates when a third of their lifetime is left.
-const REPLACE_BEFORE: Duration = Duration::from_secs(30 * 24 * 3_600);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SESSIONS_MAX: usize = 4_096;
 const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
-const NO_CERTIFICATE: &str = "has no certificate in PEM format";

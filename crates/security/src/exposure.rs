@@ -14,7 +14,7 @@ impl Guard {
     }
 }
 
-fn is_local(address: &str) -> bool {
+pub(crate) fn is_local(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let ip = address.parse().map(|address: SocketAddr| address.ip());
     let is_loopback = ip.is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());

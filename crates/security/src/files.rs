@@ -96,5 +96,28 @@ impl FromStr for CertificateRole {
     }
 }
 
+/// Returns the text of a file without byte-order marks, which some editors write. Files that were
+/// joined have them in the middle too.
+pub(crate) fn without_marks(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace('\u{feff}', "")
+}
+
+/// Reads a file in PEM format.
+pub(crate) fn read_pem(path: &Path) -> Result<String> {
+    let bytes = std::fs::read(path).map_err(|reason| Error::file(path, &reason))?;
+    Ok(without_marks(&bytes))
+}
+
+/// Reads a private key in PEM format.
+pub(crate) fn read_key(path: &Path) -> Result<String> {
+    let pem = read_pem(path)?;
+    // The label of PKCS #8, and the header of the older formats.
+    if pem.contains("BEGIN ENCRYPTED") || pem.contains("4,ENCRYPTED") {
+        let reason = "the key is encrypted; write it without a passphrase, by `openssl pkey`";
+        return Err(Error::certificate(path, reason));
+    }
+    Ok(pem)
+}
+
 /// The name of the file with the authorities, in the folder of a certificate.
 pub(crate) const AUTHORITY: &str = "ca.crt";

@@ -3,13 +3,14 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::access::{CALLER_HEADER, TOKEN_HEADER};
+use crate::access::{CALLER_HEADER, SERIALS_HEADER, TOKEN_HEADER, bearer, naming, token_in};
 use crate::failures::Failures;
-use crate::{
-    Access, Caller, Credentials, Grant, Identity, Protocol, Role, ServerStream, TlsMode, Tokens,
-};
+use crate::presented::DENIED;
+use crate::tokens::NOT_CURRENT;
+use crate::{Access, Caller, Credentials, Identity, Protocol, Role, ServerStream, TlsMode, Tokens};
 
 /// What a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,27 @@ pub struct Denied {
     pub is_known: bool,
     /// What is missing.
     pub reason: String,
+}
+
+impl Denied {
+    /// Returns whether the server cannot check the token yet, so that the same request may succeed
+    /// later or elsewhere.
+    pub fn is_temporary(&self) -> bool {
+        self.reason == NOT_CURRENT
+    }
+}
+
+impl From<Denied> for Failure {
+    fn from(denied: Denied) -> Self {
+        let (kind, reason) = if denied.is_temporary() {
+            (ErrorKind::NotApplied, Reason::Unavailable)
+        } else if denied.is_known {
+            (ErrorKind::Denied, Reason::Denied)
+        } else {
+            (ErrorKind::Denied, Reason::Unauthenticated)
+        };
+        Self::new(kind, reason, denied.reason)
+    }
 }
 
 /// The rules of one server: the certificates that it uses, and which callers must identify
@@ -84,6 +106,23 @@ impl Default for Guard {
 }
 
 impl Guard {
+    /// Checks callers by these tokens and denied certificates. Connections to servers that use the
+    /// same [`Credentials`] refuse those certificates too.
+    #[must_use]
+    pub fn with_tokens(self, tokens: Arc<Tokens>) -> Self {
+        if let Some(credentials) = &self.credentials {
+            credentials.tokens.get_or_init(|| Arc::clone(&tokens));
+        }
+        let tokens = Some(tokens);
+        Self { tokens, ..self }
+    }
+
+    /// Returns whether TLS is used, and [fails](Credentials::has_expired) for all callers.
+    pub fn has_expired(&self) -> bool {
+        let credentials = self.credentials.as_ref();
+        !self.is_open() && credentials.is_some_and(|own| own.has_expired())
+    }
+
     /// Returns whether there is nothing to check.
     pub fn is_open(&self) -> bool {
         self.nodes == TlsMode::Off && self.clients == TlsMode::Off
@@ -122,15 +161,18 @@ impl Guard {
             ));
         }
         let identified = self.identify(caller, header);
-        if identified.is_err() || header(TOKEN_HEADER).is_some() {
-            self.attempts.record(caller, identified.is_ok());
+        match &identified {
+            Err(denied) if denied.is_temporary() => {}
+            Err(_) => self.attempts.record(caller, false),
+            Ok(_) if header(TOKEN_HEADER).is_some() => self.attempts.record(caller, true),
+            Ok(_) => {}
         }
         let access = identified?;
         match (&access.identity, need) {
             (Some(identity), Need::Role(role)) if !identity.has_for_all(role) => {
                 Err(lacks(identity, role))
             }
-            (None, _) if mode == TlsMode::Required && access.token.is_none() => Err(unknown(
+            (None, _) if mode == TlsMode::Required && access.credential.is_none() => Err(unknown(
                 "the caller has no valid identity: use a certificate of the cluster that states a role, or a token",
             )),
             _ => Ok(access),
@@ -140,9 +182,23 @@ impl Guard {
     /// Returns a future that completes when the token in a header is not valid any more; `None` if
     /// this server does not check tokens.
     pub fn ended(&self, header: &str) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        let token = header.strip_prefix("Bearer ")?.to_owned();
+        let token = token_in(header)?.to_owned();
         let tokens = Arc::clone(self.tokens.as_ref()?);
         Some(Box::pin(tokens.ended(token)))
+    }
+
+    /// Returns the name of the caller that a request claims to come from, if that is not the one of
+    /// the connection's certificate. It is for the audit event of a refusal.
+    pub fn claimed_name<'a>(
+        &self,
+        caller: &Caller,
+        header: impl Fn(&'static str) -> Option<&'a str>,
+    ) -> Option<String> {
+        if let Some(token) = header(TOKEN_HEADER) {
+            return self.tokens.as_ref()?.name(token_in(token)?);
+        }
+        caller.certificate().filter(|own| own.has(Role::Gateway))?;
+        Some(forwarded(header(CALLER_HEADER)?).ok()?.name().to_owned())
     }
 
     fn identify<'a>(
@@ -150,48 +206,55 @@ impl Guard {
         caller: &Caller,
         header: impl Fn(&'static str) -> Option<&'a str>,
     ) -> Result<Access, Denied> {
-        if let Some(token) = header(TOKEN_HEADER) {
-            let token = token.strip_prefix("Bearer ");
+        let serial = caller.presented().map(|of| of.number.as_str());
+        self.check_serials(serial)?;
+        let (identity, credential) = if let Some(token) = header(TOKEN_HEADER) {
+            let token = token_in(token);
             let token =
                 token.ok_or_else(|| unknown("authorization: must be `Bearer` and a token"))?;
-            let mut access = Access {
-                caller: caller.clone(),
-                ..Access::default()
-            };
             match &self.tokens {
-                Some(tokens) => {
-                    access.identity = Some(Arc::new(tokens.check(token).map_err(unknown)?));
-                }
-                None => access.token = Some(token.into()),
+                Some(tokens) => (Some(Arc::new(tokens.check(token).map_err(unknown)?)), None),
+                None => (None, Some(bearer(token))),
             }
-            return Ok(access);
-        }
-        let identity = caller.certificate().cloned();
-        let named = header(CALLER_HEADER);
-        let identity = match (named, identity) {
-            (Some(named), Some(gateway)) if gateway.has(Role::Gateway) => Some(forwarded(named)?),
-            // Its own roles may exceed those of the caller.
-            (Some(_), Some(other)) => return Err(lacks(&other, Role::Gateway)),
-            (_, identity) => identity,
+        } else {
+            match (header(CALLER_HEADER), caller.certificate()) {
+                (Some(named), Some(gateway)) if gateway.has(Role::Gateway) => {
+                    let (identity, before) = (forwarded(named)?, header(SERIALS_HEADER));
+                    self.check_serials(before.into_iter().flat_map(|all| all.split(',')))?;
+                    let credential = self.tokens.is_none().then(|| {
+                        let serials: Vec<_> = before.into_iter().chain(serial).collect();
+                        naming(&identity, Some(serials.join(",")))
+                    });
+                    (Some(Arc::new(identity)), credential)
+                }
+                // Its own roles may exceed those of the caller.
+                (Some(_), Some(other)) => return Err(lacks(other, Role::Gateway)),
+                (_, own) if self.tokens.is_none() => (own.cloned(), caller.credential()),
+                (_, own) => (own.cloned(), None),
+            }
         };
         Ok(Access {
             caller: caller.clone(),
             identity,
-            ..Access::default()
+            credential,
         })
+    }
+
+    fn check_serials<'a>(&self, serials: impl IntoIterator<Item = &'a str>) -> Result<(), Denied> {
+        match &self.tokens {
+            Some(tokens) if serials.into_iter().any(|serial| tokens.denies(serial)) => {
+                Err(unknown(DENIED))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
 /// Returns the caller that a gateway names. It can have roles for keys only, so that a gateway is
 /// no way to the nodes and the operators' requests.
-fn forwarded(named: &str) -> Result<Arc<Identity>, Denied> {
+fn forwarded(named: &str) -> Result<Identity, Denied> {
     let wrong = |error: crate::Error| unknown(format!("{CALLER_HEADER}: {error}"));
-    let named: Identity = named.parse().map_err(wrong)?;
-    let of_keys = |grant: &&Grant| !grant.allows(Role::Operate) && !grant.allows(Role::Gateway);
-    let grants = named.grants().iter().filter(of_keys).cloned().collect();
-    Ok(Arc::new(
-        Identity::new(named.name(), grants).map_err(wrong)?,
-    ))
+    Ok(named.parse::<Identity>().map_err(wrong)?.for_keys())
 }
 
 fn lacks(identity: &Identity, role: Role) -> Denied {
@@ -200,10 +263,15 @@ fn lacks(identity: &Identity, role: Role) -> Denied {
     } else {
         ""
     };
+    let above = if role == Role::Maintain {
+        "`operate` or "
+    } else {
+        ""
+    };
     let (name, role) = (identity.name(), role.name());
     Denied {
         is_known: true,
-        reason: format!("{name} does not have the role `{role}`{limited}"),
+        reason: format!("{name} does not have the role {above}`{role}`{limited}"),
     }
 }
 
@@ -354,7 +422,10 @@ mod tests {
             )
         };
         assert_eq!(named("gw gateway", "shop write/carts"), "shop write/carts");
-        assert_eq!(named("gw gateway", "thief node operate read"), "thief read");
+        assert_eq!(
+            named("gw gateway", "thief node operate maintain read"),
+            "thief read"
+        );
         assert_eq!(
             named("shop write", "reader read"),
             "shop does not have the role `gateway`"

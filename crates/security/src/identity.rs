@@ -15,16 +15,31 @@ pub enum Role {
     Read,
     /// Read, write and delete keys.
     Write,
-    /// Change the cluster: members, settings, tokens and snapshots.
+    /// Change the cluster: members, settings, tokens and snapshots. Its tokens can read and write
+    /// all keys.
     Operate,
     /// Forward requests, and name the callers that sent them.
     Gateway,
     /// Be a node. This includes all other roles, because a node has all data.
     Node,
+    /// Run the cluster without reaching its data: what [`Operate`](Self::Operate) may do, except
+    /// granting access, and dropping or clearing a keyspace.
+    Maintain,
 }
 
 impl Role {
     /// All roles.
+    pub const EVERY: &'static [Self] = &[
+        Self::Read,
+        Self::Write,
+        Self::Maintain,
+        Self::Operate,
+        Self::Gateway,
+        Self::Node,
+    ];
+
+    /// All roles but [`Maintain`](Self::Maintain).
+    #[deprecated(note = "an array cannot gain roles; use `Role::EVERY`")]
     pub const ALL: [Self; 5] = [
         Self::Read,
         Self::Write,
@@ -41,12 +56,17 @@ impl Role {
             Self::Operate => "operate",
             Self::Gateway => "gateway",
             Self::Node => "node",
+            Self::Maintain => "maintain",
         }
     }
 
     /// Returns whether this role includes the other one.
     pub fn includes(self, other: Self) -> bool {
-        self == other || self == Self::Node || (self == Self::Write && other == Self::Read)
+        self == other
+            || matches!(
+                (self, other),
+                (Self::Node, _) | (Self::Write, Self::Read) | (Self::Operate, Self::Maintain)
+            )
     }
 }
 
@@ -54,11 +74,11 @@ impl FromStr for Role {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let known = Self::ALL.into_iter().find(|role| role.name() == text);
+        let known = Self::EVERY.iter().copied().find(|role| role.name() == text);
         known.ok_or_else(|| {
             Error::text(
                 text,
-                "unknown role; the roles are `read`, `write`, `operate`, `gateway` and `node`",
+                "unknown role; the roles are `read`, `write`, `maintain`, `operate`, `gateway` and `node`",
             )
         })
     }
@@ -201,6 +221,13 @@ impl Identity {
             }
         }
         identity
+    }
+
+    /// Returns the identity with its roles `read` and `write` only.
+    pub(crate) fn for_keys(mut self) -> Self {
+        let is_for_keys = |grant: &Grant| matches!(grant.role, Role::Read | Role::Write);
+        self.grants.retain(is_for_keys);
+        self
     }
 
     /// Returns the URIs that state this identity in a certificate.

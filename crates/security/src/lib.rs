@@ -6,6 +6,7 @@ mod audit;
 mod authority;
 mod caller;
 mod certificate;
+mod chain;
 mod channel;
 mod client;
 mod client_settings;
@@ -17,6 +18,7 @@ mod files;
 mod guard;
 mod identity;
 mod mode;
+mod presented;
 mod replay;
 mod server;
 mod settings;
@@ -25,7 +27,7 @@ mod tokens;
 mod verify;
 
 pub use access::Access;
-pub use audit::audit;
+pub use audit::{audit, audit_order};
 #[cfg(feature = "authority")]
 pub use authority::{Authority, Issued, Lifetime};
 pub use caller::Caller;

@@ -4,17 +4,21 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rustls::ServerConfig;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::certificate::certificate_info;
+use crate::caller::Handshake;
+use crate::chain::Chain;
+use crate::credentials::Loaded;
+use crate::presented::Presented;
 use crate::replay::{Replay, TLS_HANDSHAKE};
-use crate::{Attempts, Caller, Credentials, Error, Protocol, audit};
+use crate::{Attempts, Caller, CertificateRole, Credentials, Error, Protocol, audit};
 
 /// An accepted connection, with or without TLS: the first byte tells which. The handshake is part
 /// of the first read or write, so a slow client delays no other one.
@@ -44,7 +48,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> ServerStream<S> {
         caller: Caller,
         attempts: Attempts,
     ) -> Self {
-        let server = credentials.and_then(|own| Some((own.server(protocol)?, own)));
+        let server = credentials.and_then(|own| {
+            let loaded = own.current();
+            Some((loaded.server(protocol)?, (own, loaded)))
+        });
         Self(match server {
             Some((server, own)) => {
                 State::Opening(Box::pin(open(stream, server, own, caller, attempts)))
@@ -75,7 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> ServerStream<S> {
 async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     server: Arc<ServerConfig>,
-    own: Arc<Credentials>,
+    (own, loaded): (Arc<Credentials>, Arc<Loaded>),
     caller: Caller,
     attempts: Attempts,
 ) -> io::Result<Open<S>> {
@@ -95,17 +102,12 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     let (error, stream) = match accepted {
         Ok(Ok(stream)) => {
             let (_, connection) = stream.get_ref();
-            let first = connection
-                .peer_certificates()
-                .and_then(|chain| chain.first());
-            let info = first.and_then(|first| certificate_info(first, &own.files().roles).ok());
-            // A resumed session is not verified again.
-            let valid = info.filter(|info| info.not_after >= SystemTime::now());
-            let identity = valid.and_then(|info| info.identity);
-            if identity.is_some() {
+            let chain = connection.peer_certificates().unwrap_or_default();
+            let handshake = handshake(chain, &loaded, &own.files().roles);
+            if handshake.identity.is_some() {
                 attempts.record(&caller, true);
             }
-            caller.set_encrypted(identity);
+            caller.set_handshake(handshake);
             return Ok(Open::Tls(Box::new(stream)));
         }
         Ok(Err((error, stream))) => (error, Some(stream)),
@@ -118,6 +120,25 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         linger(stream).await;
     }
     Err(io::Error::new(error.kind(), Error::Handshake(reason)))
+}
+
+/// Returns what a connection keeps of a handshake in which the client has presented `chain`.
+fn handshake(chain: &[CertificateDer<'_>], own: &Loaded, roles: &[CertificateRole]) -> Handshake {
+    let is_accepted = || {
+        let verify = |(first, rest)| own.clients.verify_client_cert(first, rest, UnixTime::now());
+        chain
+            .split_first()
+            .is_some_and(|chain| verify(chain).is_ok())
+    };
+    // A resumed session is not verified again.
+    let presented = Presented::of(chain, roles)
+        .filter(|chain| !chain.has_expired() && (!chain.has_expired_link || is_accepted()));
+    let identity = presented.as_ref().and_then(|of| of.info.identity.clone());
+    Handshake {
+        identity: identity.map(Arc::new),
+        presented,
+        own_not_after: own.own.as_ref().map(Chain::accepted_until),
+    }
 }
 
 /// Reads what the client has sent already. Otherwise the connection would be reset, and the client

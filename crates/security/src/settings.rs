@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::chain::Purpose;
 use crate::{CertificateRole, ClientSecurity, Credentials, Error, Files, Guard, Role, TlsMode};
 
 /// Paths, modes and roles as a program's settings have them.
@@ -60,12 +61,19 @@ impl SecuritySettings {
     /// # Errors
     /// As for [`check`](Self::check), or the file that cannot be used.
     pub fn load(&self) -> Result<(Guard, ClientSecurity), (&'static str, String)> {
+        self.load_for(Purpose::default())
+    }
+
+    fn load_for(
+        &self,
+        purpose: Purpose,
+    ) -> Result<(Guard, ClientSecurity), (&'static str, String)> {
         self.check()?;
         let Some(certificate) = &self.certificate else {
             return Ok((Guard::default(), ClientSecurity::default()));
         };
         let files = Files::with_certificate(certificate, self.key.clone(), self.authority.clone());
-        let credentials = Credentials::load(files.with_roles(self.parse_roles()?));
+        let credentials = Credentials::load_for(files.with_roles(self.parse_roles()?), purpose);
         let wrong = |error: Error| ("tls-cert", format!("cannot be used: {error}"));
         let credentials = Arc::new(credentials.map_err(wrong)?);
         let nodes = self.nodes.unwrap_or_default();
@@ -78,12 +86,19 @@ impl SecuritySettings {
         Ok((guard, ClientSecurity::tls(credentials, nodes)))
     }
 
-    /// Like [`load`](Self::load), for a program that sends requests to nodes in a role.
+    /// Like [`load`](Self::load), for a program that sends requests to nodes in a role. A later
+    /// certificate that loses the role, or a key usage that the modes need, is not used.
     ///
     /// # Errors
     /// As for [`load`](Self::load), and if the certificate does not have the role.
     pub fn load_as(&self, role: Role) -> Result<(Guard, ClientSecurity), (&'static str, String)> {
-        let (guard, security) = self.load()?;
+        let [calls, has_clients] =
+            [self.nodes, self.clients].map(|mode| mode != Some(TlsMode::Off));
+        let (guard, security) = self.load_for(Purpose {
+            role: calls.then_some(role),
+            serves: has_clients || (calls && role == Role::Node),
+            calls,
+        })?;
         let Some(credentials) = security.credentials() else {
             return Ok((guard, security));
         };

@@ -9,6 +9,7 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use subtle::ConstantTimeEq;
 
+use crate::files::without_marks;
 use crate::{Error, Identity, Result};
 
 /// A token as a client has it. Its text is secret; `Debug` does not show it.
@@ -53,7 +54,7 @@ impl Token {
         }
         // The text may be a part of a token, so no error shows it.
         match std::fs::read_to_string(text) {
-            Ok(token) => token.trim().parse(),
+            Ok(token) => without_marks(token.as_bytes()).trim().parse(),
             Err(_) => Err(Error::Token(NO_FILE)),
         }
     }

@@ -17,7 +17,10 @@ pub struct Tokens {
     cluster: AtomicU64,
     /// A change copies one shard, and wakes only the streams of its tokens.
     shards: Box<[Shard]>,
-    denied: watch::Sender<BTreeSet<String>>,
+    denied: ArcSwap<BTreeSet<String>>,
+    /// Spares requests the lookup in most clusters.
+    denies_any: AtomicBool,
+    pub(crate) denials: watch::Sender<()>,
     is_current: AtomicBool,
 }
 
@@ -34,7 +37,9 @@ impl Default for Tokens {
         Self {
             cluster: AtomicU64::new(0),
             shards: (0..SHARDS).map(|_| Shard::default()).collect(),
-            denied: watch::Sender::default(),
+            denied: ArcSwap::default(),
+            denies_any: AtomicBool::new(false),
+            denials: watch::Sender::default(),
             is_current: AtomicBool::new(true),
         }
     }
@@ -92,11 +97,18 @@ impl Tokens {
     /// it.
     pub fn deny(&self, serials: impl IntoIterator<Item = String>) {
         let serials: BTreeSet<String> = serials.into_iter().collect();
-        self.denied.send_if_modified(|denied| {
-            let differs = *denied != serials;
-            *denied = serials;
+        self.denials.send_if_modified(|()| {
+            let differs = **self.denied.load() != serials;
+            self.denies_any
+                .store(!serials.is_empty(), Ordering::Release);
+            self.denied.store(Arc::new(serials));
             differs
         });
+    }
+
+    /// Returns whether a serial number, as [`serial_number`] returns it, is denied.
+    pub(crate) fn denies(&self, serial: &str) -> bool {
+        self.denies_any.load(Ordering::Acquire) && self.denied.load().contains(serial)
     }
 
     /// States whether the records are those of the cluster, as they are by default. While they are
@@ -125,6 +137,15 @@ impl Tokens {
             Some(_) if remaining(record).is_zero() => Err("the token has expired".to_owned()),
             Some(_) => Ok(record.identity.clone()),
         }
+    }
+
+    /// Returns the name of a token's client, also if the token has expired or was revoked.
+    pub(crate) fn name(&self, text: &str) -> Option<String> {
+        let token: Token = text.parse().ok()?;
+        let records = self.shards[shard_of(token.id())].records.load();
+        let record = records.get(&token.id())?;
+        let matches = record.hash.is_none_or(|hash| hash == token.hash());
+        matches.then(|| record.identity.name().to_owned())
     }
 
     /// Completes when a token that was valid is not valid any more.
@@ -169,7 +190,7 @@ pub fn serial_number(text: &str) -> Result<String> {
     let number = digits.trim_start_matches('0');
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !is_hex || number.len() > SERIAL_DIGITS_MAX {
-        let rule = "a serial number has 1 to 64 hexadecimal digits, as `certs show` prints it";
+        let rule = "a serial number has 1 to 64 hexadecimal digits, as `certs list` prints it";
         return Err(Error::text(text, rule));
     }
     Ok(if number.is_empty() { "0" } else { number }.to_owned())
@@ -190,4 +211,5 @@ fn remaining(record: &TokenRecord) -> Duration {
 const SHARDS: usize = 128;
 /// RFC 5280 allows 40; some authorities exceed that.
 const SERIAL_DIGITS_MAX: usize = 64;
-const NOT_CURRENT: &str = "this node has not caught up with the tokens of the cluster; retry later";
+pub(crate) const NOT_CURRENT: &str =
+    "this node has not caught up with the tokens of the cluster; retry later";

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::certificate::identity_of;
+use crate::chain::is_about_name;
 use crate::{CertificateRole, Role};
 
 /// Accepts a server whose certificate has its name, or the role of a node or gateway: any node of
@@ -35,11 +36,10 @@ impl ServerCertVerifier for ServerVerifier {
             now,
         );
         match verified {
-            // The name is verified last, so the authority and the dates are right.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if identity_of(end_entity, &self.roles)
-                .is_some_and(|identity| identity.has(Role::Gateway)) =>
+            Err(error)
+                if is_about_name(&error)
+                    && identity_of(end_entity, &self.roles)
+                        .is_some_and(|identity| identity.has(Role::Gateway)) =>
             {
                 Ok(ServerCertVerified::assertion())
             }

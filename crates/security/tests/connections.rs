@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dynamokv_security::{
-    Attempts, Authority, Caller, ClientStream, Credentials, Files, Lifetime, Protocol, Role,
-    ServerStream, TlsMode, connect,
+    Attempts, Authority, Caller, CertificateInfo, ClientStream, Credentials, Files, Guard,
+    Lifetime, Protocol, Role, SecuritySettings, ServerStream, TlsMode, Tokens, connect,
+    serial_number,
 };
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
@@ -250,22 +253,21 @@ fn unusable_files_are_refused_with_a_reason() {
     }
 }
 
+fn wait_for(credentials: &Credentials, done: &dyn Fn() -> bool) {
+    let until = std::time::Instant::now() + Duration::from_secs(60);
+    while !done() {
+        let problem = credentials.problem();
+        assert!(std::time::Instant::now() < until, "{problem:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 #[test]
 fn a_new_certificate_is_used_soon_and_an_unusable_one_never() {
     let certificates = Certificates::new();
     let path = certificates.issue("n1 node", &[], lifetime());
     let credentials = load(&path);
-    let wait_for = |done: &dyn Fn() -> bool| {
-        let until = std::time::Instant::now() + Duration::from_secs(60);
-        while !done() {
-            assert!(
-                std::time::Instant::now() < until,
-                "{:?}",
-                credentials.refused()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    };
+    let wait_for = |done: &dyn Fn() -> bool| wait_for(&credentials, done);
     let is = |text: &str| credentials.identity().unwrap().to_string() == text;
 
     certificates.issue("n1 write", &[], lifetime());
@@ -303,4 +305,185 @@ fn only_the_owner_can_read_keys_and_no_authority_is_replaced() {
     }
     let error = Authority::create(certificates.0.path(), lifetime()).unwrap_err();
     assert!(error.to_string().contains("exists"), "{error}");
+}
+
+#[test]
+fn a_certificate_that_arrives_early_is_used_once_it_is_valid() {
+    let certificates = Certificates::new();
+    let credentials = load(&certificates.issue("n1 node", &[], lifetime()));
+    // The authority dates a certificate back by an hour.
+    let early = Lifetime {
+        now: SystemTime::now() + Duration::from_secs(3_604),
+        valid_for: DAY,
+    };
+    certificates.issue("n1 write", &[], early);
+    let is_used = || credentials.identity().unwrap().to_string() == "n1 write";
+    wait_for(&credentials, &is_used);
+    assert_eq!(credentials.problem(), None);
+}
+
+/// A root, an intermediate authority and the node `n1`, as other authorities have them.
+struct Foreign {
+    folder: TempDir,
+    root: String,
+    intermediate: (String, Issuer<'static, KeyPair>),
+}
+
+/// Valid since a year, and for so many seconds more.
+fn params(name: &str, seconds: i64) -> CertificateParams {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let at = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = at(now) - 365 * DAY;
+    params.not_after = at(now.saturating_add_signed(seconds));
+    params
+}
+
+const YEAR_S: i64 = 365 * 24 * 3_600;
+
+impl Foreign {
+    fn new(root_s: i64, intermediate_s: i64) -> Self {
+        let authority = |name, seconds| {
+            let mut params = params(name, seconds);
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            (params, KeyPair::generate().unwrap())
+        };
+        let (params, key) = authority("root", root_s);
+        let root = params.self_signed(&key).unwrap().pem();
+        let issuer = Issuer::new(params, key);
+        let (params, key) = authority("intermediate", intermediate_s);
+        let signed = params.signed_by(&key, &issuer).unwrap().pem();
+        let folder = TempDir::new().unwrap();
+        std::fs::write(folder.path().join("ca.crt"), &root).unwrap();
+        let intermediate = (signed, Issuer::new(params, key));
+        Self {
+            folder,
+            root,
+            intermediate,
+        }
+    }
+
+    fn issue(&self, role: &str, usages: &[ExtendedKeyUsagePurpose]) -> PathBuf {
+        let (mut params, key) = (params("n1", YEAR_S), KeyPair::generate().unwrap());
+        let uri = format!("dynamokv://n1/{role}").try_into().unwrap();
+        params.subject_alt_names = vec![SanType::URI(uri)];
+        params.extended_key_usages = usages.to_vec();
+        params.serial_number = Some(vec![0x8a, 0x0b].into());
+        let (intermediate, issuer) = &self.intermediate;
+        let chain = params.signed_by(&key, issuer).unwrap().pem() + intermediate;
+        let path = self.folder.path().join("n1.crt");
+        std::fs::write(path.with_extension("key"), key.serialize_pem()).unwrap();
+        std::fs::write(&path, chain).unwrap();
+        path
+    }
+}
+
+const BOTH: &[ExtendedKeyUsagePurpose] = &[ServerAuth, ClientAuth];
+
+fn of_node(certificate: PathBuf) -> (Guard, Arc<Credentials>) {
+    let settings = SecuritySettings {
+        certificate: Some(certificate),
+        ..SecuritySettings::default()
+    };
+    let (guard, _) = settings.load_as(Role::Node).unwrap();
+    let credentials = guard.credentials.clone().unwrap();
+    (guard, credentials)
+}
+
+#[test]
+fn a_renewal_that_a_node_cannot_work_with_is_not_used() {
+    let foreign = Foreign::new(YEAR_S, YEAR_S);
+    let (_, node) = of_node(foreign.issue("node", BOTH));
+    assert_eq!(node.problem(), None);
+    for (role, usages, reason) in [
+        ("write", BOTH, "does not state the role `node`"),
+        ("node", &[ServerAuth], "extended key usage clientAuth"),
+        ("node", &[ClientAuth], "extended key usage serverAuth"),
+    ] {
+        foreign.issue(role, usages);
+        let is_refused = || node.refused().is_some_and(|given| given.contains(reason));
+        wait_for(&node, &is_refused);
+        assert_eq!(node.identity().unwrap().to_string(), "n1 node");
+    }
+    // A node that starts has no other certificate to keep.
+    let (_, started) = of_node(foreign.issue("node", &[ServerAuth]));
+    let problem = started.problem().unwrap();
+    assert_eq!(problem, "it lacks the extended key usage clientAuth");
+}
+
+#[test]
+fn the_first_end_in_the_chain_counts() {
+    let ten_days = 10 * 24 * 3_600 - 60;
+    for (root_s, intermediate_s, left_s, problem) in [
+        (ten_days, YEAR_S, ten_days, "authority expires in 9 days"),
+        (YEAR_S, ten_days, ten_days, "its chain expires in 9 days"),
+        (-10, YEAR_S, 0, "authority has expired"),
+    ] {
+        let foreign = Foreign::new(root_s, intermediate_s);
+        // Of the same name, but it has not signed the chain.
+        let both = Foreign::new(1, 1).root + &foreign.root;
+        std::fs::write(foreign.folder.path().join("ca.crt"), both).unwrap();
+        let (guard, node) = of_node(foreign.issue("node", BOTH));
+        let left = node.expires_in().unwrap().as_secs().cast_signed();
+        assert!((left_s - 600..=left_s).contains(&left), "{problem}: {left}");
+        let given = node.problem().unwrap();
+        assert!(given.ends_with(problem), "{given}");
+        assert!(node.expires_soon() && !guard.has_expired());
+    }
+    let foreign = Foreign::new(YEAR_S, 3);
+    let (guard, node) = of_node(foreign.issue("node", BOTH));
+    wait_for(&node, &|| guard.has_expired());
+}
+
+#[test]
+fn byte_order_marks_are_ignored_and_an_encrypted_key_is_named() {
+    let (ours, other) = (Certificates::new(), Certificates::new());
+    let path = ours.issue("n1 node", &[], lifetime());
+    let (key, authority) = (path.with_extension("key"), path.with_file_name("ca.crt"));
+    let marked = |path: &Path| format!("\u{feff}{}", std::fs::read_to_string(path).unwrap());
+    let joined = marked(&other.0.path().join("ca.crt")) + &marked(&authority);
+    std::fs::write(&authority, joined).unwrap();
+    for file in [&path, &key] {
+        std::fs::write(file, marked(file)).unwrap();
+    }
+    assert_eq!(load(&path).identity().unwrap().name(), "n1");
+
+    let encrypted = marked(&key).replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
+    std::fs::write(&key, encrypted).unwrap();
+    let error = Credentials::load(Files::with_certificate(path, None, None)).unwrap_err();
+    assert!(error.to_string().contains("is encrypted"), "{error}");
+}
+
+#[tokio::test]
+async fn a_node_sends_nothing_to_a_server_whose_certificate_is_denied() {
+    let foreign = Foreign::new(YEAR_S, YEAR_S);
+    let path = foreign.issue("node", BOTH);
+    let serial = CertificateInfo::read(&path).unwrap().serial;
+    assert_eq!(serial, "8A0B");
+    let (server, (guard, node)) = (load(&path), of_node(path));
+    let tokens: Arc<Tokens> = Arc::default();
+    let _guard = guard.with_tokens(Arc::clone(&tokens));
+    let open = || async {
+        let (near, far) = duplex(1 << 16);
+        let (own, caller) = (Some(Arc::clone(&server)), Caller::default());
+        let mut far = ServerStream::new(far, own, Protocol::Http2, caller, Attempts::default());
+        tokio::spawn(async move { tokio::io::copy(&mut far, &mut tokio::io::sink()).await });
+        Ok(near)
+    };
+    let connected = || connect("n1:7070", &node, TlsMode::Required, None, open);
+    let mut stream = connected().await.unwrap();
+    stream.write_all(b"data").await.unwrap();
+
+    tokens.deny([serial_number(&serial).unwrap()]);
+    let errors = [
+        stream.write_all(b"data").await.err(),
+        connected().await.err(),
+    ];
+    for error in errors.map(|error| error.unwrap().to_string()) {
+        assert_eq!(error, "certificate of the server: it is denied");
+    }
+    assert_eq!(node.problem().unwrap(), "it is denied");
+    tokens.deny([]);
+    assert!(connected().await.is_ok());
 }

@@ -1,22 +1,30 @@
 //! Names and roles, in texts and in certificates.
 #![allow(clippy::unwrap_used)]
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dynamokv_security::{Authority, CertificateRole, Credentials, Files, Identity, Lifetime, Role};
+use dynamokv_security::{
+    Authority, Caller, CertificateRole, Credentials, Files, Guard, Identity, Lifetime, Need, Role,
+    TlsMode, Token, TokenRecord, Tokens, serial_number,
+};
 
 #[test]
 fn roles_include_those_below_them() {
     let table = [
         ("read", "read"),
         ("write", "read write"),
-        ("operate", "operate"),
+        ("maintain", "maintain"),
+        ("operate", "maintain operate"),
         ("gateway", "gateway"),
-        ("node", "read write operate gateway node"),
+        ("node", "read write maintain operate gateway node"),
     ];
     for (role, included) in table {
         let role: Role = role.parse().unwrap();
-        let all = Role::ALL.into_iter().filter(|other| role.includes(*other));
+        let all = Role::EVERY
+            .iter()
+            .copied()
+            .filter(|other| role.includes(*other));
         let all: Vec<_> = all.map(Role::name).collect();
         assert_eq!(all.join(" "), included);
     }
@@ -87,4 +95,70 @@ fn a_certificate_states_an_identity_or_gets_one_by_its_dns_name() {
         let seen = certified("nameless", host, &["*.KV.example=node", "other=read"]);
         assert_eq!(seen.as_deref(), identity, "{host}");
     }
+}
+
+#[test]
+fn serial_numbers_are_read_as_tools_print_them() {
+    for text in ["A0B", "0a0b", "serial=0A0B\n", "00:0a:0B", "0xa0b"] {
+        assert_eq!(serial_number(text).unwrap(), "a0b", "{text}");
+    }
+    assert_eq!(serial_number("00").unwrap(), "0");
+    for wrong in ["", "serial=", ":", "shop", "-1", "a b", &"f".repeat(65)] {
+        assert!(serial_number(wrong).is_err(), "{wrong}");
+    }
+}
+
+fn record(token: &Token) -> TokenRecord {
+    TokenRecord {
+        id: token.id(),
+        identity: "shop write".parse().unwrap(),
+        expires_s: 9_999_999_999,
+        hash: Some(token.hash()),
+    }
+}
+
+#[test]
+fn a_change_of_one_token_leaves_the_others() {
+    let all: Vec<Token> = (0..1_000).map(|_| Token::create(7).unwrap()).collect();
+    let tokens = Tokens::default();
+    tokens.apply(7, all.iter().map(|token| (token.id(), Some(record(token)))));
+    let revoked = TokenRecord {
+        hash: None,
+        ..record(&all[1])
+    };
+    tokens.apply(7, [(all[0].id(), None), (all[1].id(), Some(revoked))]);
+    let refused = all
+        .iter()
+        .filter_map(|token| tokens.check(token.secret()).err());
+    let refused: Vec<String> = refused.collect();
+    assert_eq!(refused, ["the token is unknown", "the token was revoked"]);
+}
+
+#[test]
+fn the_scheme_of_a_token_has_any_case() {
+    let (token, tokens) = (Token::create(7).unwrap(), Arc::<Tokens>::default());
+    tokens.replace(7, [record(&token)]);
+    let guard = Guard {
+        clients: TlsMode::Optional,
+        ..Guard::default().with_tokens(tokens)
+    };
+    for (scheme, is_accepted) in [("bearer ", true), ("BEARER  ", true), ("Basic ", false)] {
+        let value = format!("{scheme}{}", token.secret());
+        let header = |name| (name == "authorization").then_some(value.as_str());
+        let checked = guard.check(&Caller::default(), header, Need::Role(Role::Write));
+        assert_eq!(checked.is_ok(), is_accepted, "{scheme}");
+    }
+}
+
+#[test]
+fn a_gateway_names_only_roles_that_every_release_knows() {
+    let caller = Caller::default();
+    caller.set_encrypted("shop maintain read".parse().ok());
+    let gateway = Guard {
+        clients: TlsMode::Required,
+        ..Guard::default()
+    };
+    let access = gateway.check(&caller, |_| None, Need::Identity).unwrap();
+    let named: Vec<String> = access.headers().map(|(_, value)| value).collect();
+    assert_eq!(named, ["shop read"]);
 }

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod certificate_watch;
 mod codec;
 mod freshness;
 mod limit;

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
+use crate::certificate_watch::CertificateWatch;
 use crate::{
     Codec, ConnectionSlots, FreshStream, Freshness, Limit, Listener, PauseDetector, Session,
 };
@@ -103,11 +104,16 @@ impl Server {
             let (slot, caller) = (Arc::new(slot), L::caller(&stream));
             let stream = self.guard.accept(stream, C::ALPN, caller.clone());
             let stream = FreshStream::new(stream, accepted.clone()).in_slot(Arc::clone(&slot));
-            let session = Session::new(caller, Arc::clone(&self.guard), slot, stopping.clone());
+            let has_tls = self.guard.credentials.is_some();
+            let watch =
+                has_tls.then(|| CertificateWatch::new(&self.guard, &caller, stopping.clone()));
+            let ending = watch.as_ref().map(CertificateWatch::ending);
+            let ending = ending.unwrap_or_else(|| stopping.clone());
+            let session = Session::new(caller, Arc::clone(&self.guard), slot, ending);
             let codec = Arc::clone(&codec);
             // A task that has ended keeps its memory until it is joined.
             while open.try_join_next().is_some() {}
-            open.spawn(async move {
+            let connection = open.spawn(async move {
                 let served = tokio::select! {
                     biased;
                     () = accepted.outdated() => return,
@@ -118,6 +124,9 @@ impl Server {
                     debug!(%error, "connection ended");
                 }
             });
+            if let Some(watch) = watch {
+                open.spawn(watch.run(connection));
+            }
         }
     }
 }

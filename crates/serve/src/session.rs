@@ -19,7 +19,7 @@ pub struct Session {
     /// Made once, so that a request to an open server allocates none.
     unchecked: Access,
     slot: Arc<ConnectionSlot>,
-    /// Its sender is dropped when the server stops.
+    /// Changes, or loses its sender, when the connection is to end.
     stopping: watch::Receiver<()>,
 }
 
@@ -72,18 +72,23 @@ impl Session {
         checked.map_err(|denied| Refusal {
             denied,
             caller: self.caller.clone(),
+            name: self.guard.claimed_name(&self.caller, header),
             attempts: self.guard.attempts.clone(),
         })
     }
 
-    /// Completes when the server stops. The codec then finishes the requests in progress, and takes
-    /// no new one.
-    pub async fn stopping(&self) {
-        // Nothing is ever sent, so the only result is the error of a dropped sender.
-        let _ = self.stopping.clone().changed().await;
+    /// Completes when the server stops, or a certificate of the connection is about to expire. The
+    /// codec then finishes the requests in progress, and takes no new one.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stopping = self.stopping.clone();
+        async move {
+            // A dropped sender means the same as a change.
+            let _ = stopping.changed().await;
+        }
     }
 
-    /// Runs `connection` to its end, and calls `finish` on it when the server stops.
+    /// Runs `connection` to its end, and calls `finish` on it when it is
+    /// [stopping](Self::stopping).
     pub async fn drive<F: Future>(
         &self,
         connection: F,
@@ -105,6 +110,7 @@ impl Session {
 pub struct Refusal {
     denied: Denied,
     caller: Caller,
+    name: Option<String>,
     attempts: Attempts,
 }
 
@@ -112,9 +118,15 @@ impl Refusal {
     /// Writes the audit record, waits if the caller's address has failed too often, and returns the
     /// reason for the response.
     pub async fn report(self, method: &str, request: Option<RequestId>) -> Denied {
-        let request = request.as_ref().map(RequestId::as_str);
-        audit(&self.caller, None, request, method, &self.denied.reason);
-        self.attempts.wait(&self.caller).await;
+        // That is no fault of the caller.
+        if !self.denied.is_temporary() {
+            let (name, request) = (
+                self.name.as_deref(),
+                request.as_ref().map(RequestId::as_str),
+            );
+            audit(&self.caller, name, request, method, &self.denied.reason);
+            self.attempts.wait(&self.caller).await;
+        }
         self.denied
     }
 }

@@ -17,6 +17,8 @@ pub(crate) enum CertsCommand {
     Node(NodeCertsArgs),
     /// Issues a certificate for a client
     Client(ClientCertArgs),
+    /// Lists the certificates in the folder of the authority, with their serial numbers
+    List(Folder),
     /// Shows the certificate that each node uses, and when it expires
     Show(Connect),
 }
@@ -72,7 +74,8 @@ pub(crate) struct Folder {
 /// What an identity may do.
 #[derive(Debug, Args)]
 pub(crate) struct Roles {
-    /// What it may do: `read`, `write` (includes `read`), `operate`, `gateway` or `node`
+    /// What it may do: `read`, `write` (includes `read`), `maintain`, `operate` (includes
+    /// `maintain`, and creates tokens for all keys), `gateway` or `node`
     #[arg(long = "role", value_name = "ROLE", required = true)]
     roles: Vec<Role>,
     /// Limits `read` and `write` to a keyspace; can be repeated
@@ -90,10 +93,14 @@ pub(crate) struct Roles {
 
 impl Roles {
     pub(crate) fn grants(&self) -> Result<Vec<Grant>> {
+        let is_for_keys = |role: &Role| matches!(role, Role::Read | Role::Write);
+        if !self.keyspaces.is_empty() && !self.roles.iter().any(is_for_keys) {
+            let reason = "--keyspace: only the roles `read` and `write` can be limited";
+            return Err(Error::Usage(reason.to_owned()));
+        }
         let mut grants = Vec::new();
         for role in &self.roles {
-            let limited = matches!(role, Role::Read | Role::Write) && !self.keyspaces.is_empty();
-            if limited {
+            if is_for_keys(role) && !self.keyspaces.is_empty() {
                 for keyspace in &self.keyspaces {
                     grants.push(Grant::new(*role, Some(keyspace), self.prefix.as_bytes()));
                 }

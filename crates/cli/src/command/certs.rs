@@ -1,9 +1,9 @@
 //! Creates an authority and certificates.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use dynamokv_security::{Authority, Grant, Identity, Issued, Lifetime, Role};
+use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role};
 use serde::Serialize;
 
 use super::printed;
@@ -18,6 +18,7 @@ pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()>
         CertsCommand::Create(args) => create(args),
         CertsCommand::Node(args) => node(args),
         CertsCommand::Client(args) => client(args),
+        CertsCommand::List(folder) => return printed(screen.show(&list(&folder.path)?)),
         CertsCommand::Show(connect) => return show(connect, screen).await,
     }?;
     printed(screen.show(&issued))
@@ -55,21 +56,26 @@ fn create(args: &CreateArgs) -> Result<Certificates> {
     let issued = authority.issue(&admin, &[], valid_for(expires));
     Ok(Certificates {
         authority: Some(folder.join("ca.crt")),
-        issued: vec![entry(&admin, issued.map_err(failed)?)],
+        issued: vec![entry(&admin, issued.map_err(failed)?)?],
     })
 }
 
 fn node(args: &NodeCertsArgs) -> Result<Certificates> {
     let authority = Authority::open(&args.folder.path).map_err(no_authority)?;
-    let mut issued = Vec::new();
+    let mut nodes = Vec::new();
     for name in &args.names {
         let grant = Grant::new(Role::Node, None, b"").map_err(failed)?;
         let node = Identity::new(name, vec![grant]).map_err(wrong)?;
-        let mut hosts = vec![name.clone()];
+        check_replaced(&args.folder.path, &node)?;
+        nodes.push(node);
+    }
+    let mut issued = Vec::new();
+    for node in nodes {
+        let mut hosts = vec![node.name().to_owned()];
         hosts.extend(LOCAL.map(str::to_owned));
         hosts.extend(args.hosts.iter().cloned());
         let files = authority.issue(&node, &hosts, valid_for(args.expires));
-        issued.push(entry(&node, files.map_err(failed)?));
+        issued.push(entry(&node, files.map_err(failed)?)?);
     }
     Ok(Certificates {
         authority: None,
@@ -89,11 +95,52 @@ fn client(args: &ClientCertArgs) -> Result<Certificates> {
             "--host: only a certificate with the role `gateway` has hosts".to_owned(),
         ));
     }
+    check_replaced(&args.folder.path, &client)?;
     let issued = authority.issue(&client, &hosts, valid_for(args.expires));
     Ok(Certificates {
         authority: None,
-        issued: vec![entry(&client, issued.map_err(failed)?)],
+        issued: vec![entry(&client, issued.map_err(failed)?)?],
     })
+}
+
+/// Refuses to replace the files of another kind of party. Those of the same kind are renewed.
+fn check_replaced(folder: &Path, new: &Identity) -> Result<()> {
+    let kind = |identity: &Identity| match identity {
+        _ if identity.has(Role::Node) => "node",
+        _ if identity.has(Role::Gateway) => "gateway",
+        _ => "client",
+    };
+    let path = folder.join(format!("{}.crt", new.name()));
+    let old = CertificateInfo::read(&path)
+        .ok()
+        .and_then(|old| old.identity);
+    match old.as_ref().map(kind) {
+        Some(old) if old != kind(new) => {
+            let message = format!("{} is the certificate of a {old}", path.display());
+            Err(Error::Failed(message).with_hint("choose another name, or delete that file"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn list(folder: &Path) -> Result<Listed> {
+    let unreadable = || Error::io(folder.display());
+    let mut certificates = Vec::new();
+    for file in std::fs::read_dir(folder).map_err(unreadable())? {
+        let path = file.map_err(unreadable())?.path();
+        if path.extension().is_some_and(|ending| ending == "crt") {
+            let info = CertificateInfo::read(&path).map_err(failed)?;
+            let left = info.not_after.duration_since(SystemTime::now());
+            certificates.push(InFolder {
+                certificate: path,
+                identity: info.identity.map(|identity| identity.to_string()),
+                serial: info.serial,
+                expires_in_s: left.unwrap_or_default().as_secs(),
+            });
+        }
+    }
+    certificates.sort_by(|one, other| one.certificate.cmp(&other.certificate));
+    Ok(Listed { certificates })
 }
 
 fn valid_for(time: Duration) -> Lifetime {
@@ -103,13 +150,15 @@ fn valid_for(time: Duration) -> Lifetime {
     }
 }
 
-fn entry(identity: &Identity, files: Issued) -> Certificate {
-    Certificate {
+fn entry(identity: &Identity, files: Issued) -> Result<Certificate> {
+    let info = CertificateInfo::read(&files.certificate).map_err(failed)?;
+    Ok(Certificate {
         name: identity.name().to_owned(),
         roles: identity.grants().iter().map(ToString::to_string).collect(),
         certificate: files.certificate,
         key: files.key,
-    }
+        serial: info.serial,
+    })
 }
 
 fn failed(error: dynamokv_security::Error) -> Error {
@@ -140,6 +189,7 @@ struct Certificate {
     roles: Vec<String>,
     certificate: PathBuf,
     key: PathBuf,
+    serial: String,
 }
 
 impl View for Certificates {
@@ -150,9 +200,41 @@ impl View for Certificates {
         }
         for issued in &self.issued {
             let (path, roles) = (issued.certificate.display(), issued.roles.join(", "));
-            text += &format!("created {path} for {}: {roles}\n", issued.name);
+            let (name, serial) = (&issued.name, &issued.serial);
+            text += &format!("created {path} for {name}: {roles}\n  serial={serial}\n");
         }
         text
+    }
+}
+
+/// The certificates in a folder.
+#[derive(Debug, Serialize)]
+struct Listed {
+    certificates: Vec<InFolder>,
+}
+
+#[derive(Debug, Serialize)]
+struct InFolder {
+    certificate: PathBuf,
+    /// The name and roles that it states.
+    identity: Option<String>,
+    serial: String,
+    expires_in_s: u64,
+}
+
+impl View for Listed {
+    fn human(&self, ink: Ink) -> String {
+        let mut table = ink.table(&["FILE", "CERTIFICATE", "SERIAL", "EXPIRES IN"]);
+        for listed in &self.certificates {
+            let soon = Tone::warn_if(listed.expires_in_s < WARN_BEFORE_S);
+            table.add_row([
+                ink.cell(Tone::Plain, listed.certificate.display()),
+                ink.cell(Tone::Plain, listed.identity.as_deref().unwrap_or("-")),
+                ink.cell(Tone::Plain, &listed.serial),
+                ink.cell(soon, days(listed.expires_in_s)),
+            ]);
+        }
+        lines(table)
     }
 }
 

@@ -13,7 +13,7 @@ use super::printed;
 use crate::args::{DeleteArgs, GetArgs, Key, KeysArgs, PutArgs, Quorum, RangeArgs};
 use crate::content::{Content, from_base64};
 use crate::error::{Error, Result};
-use crate::node::Connect;
+use crate::node::{Connect, warn_if_exposed};
 use crate::output::{Format, Screen, Tone};
 use crate::view::{Item, Items, Keys, Read, Wrote, counted};
 
@@ -180,8 +180,14 @@ async fn connected(connect: &Connect) -> Result<Client> {
         timeout: connect.timeout(),
         ..ClientConfig::default()
     };
-    match Client::connect_secured(connect.security()?, config, connect.nodes().cloned()).await {
-        Ok(client) => Ok(client),
+    let security = connect.security()?;
+    match Client::connect_secured(security.clone(), config, connect.nodes().cloned()).await {
+        Ok(client) => {
+            let topology = client.topology();
+            let addresses = topology.nodes().iter().map(|node| node.address.as_str());
+            warn_if_exposed(&security, addresses.filter(|address| !address.is_empty()));
+            Ok(client)
+        }
         Err(error) => Err(connection_error(connect, &error).await),
     }
 }

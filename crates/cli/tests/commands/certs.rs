@@ -1,6 +1,6 @@
 //! Certificates as an operator makes them.
 
-use dynamokv_security::{Credentials, Files};
+use dynamokv_security::{CertificateInfo, Credentials, Files};
 
 use crate::program::{Dynamokv, exit};
 
@@ -54,10 +54,36 @@ async fn certificates_are_made_by_two_commands_and_can_be_used() {
     let der = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, encoded).unwrap();
     assert!(der.windows(7).any(|bytes| bytes == b"kv.test"));
 
+    let serial = |name| CertificateInfo::read(&certs.join(name)).unwrap().serial;
+    assert_eq!(issued["issued"][0]["serial"], serial("shop.crt"));
+    let before = serial("n1.crt");
+    for taken in [
+        &["certs", "client", "n1", "--role", "read", "--dir", dir][..],
+        &["certs", "node", "n1", "shop", "--dir", dir],
+    ] {
+        let refused = shell.run(taken).await;
+        assert_eq!(exit(&refused), 1, "{taken:?}: {refused:?}");
+    }
+    let listed = shell.text(&["certs", "list", "--dir", dir]).await;
+    assert!(listed.contains(&before), "{listed}");
+    shell.text(&["certs", "node", "n1", "--dir", dir]).await;
+    assert_ne!(serial("n1.crt"), before, "a node's certificate is renewed");
+
     let again = shell.run(&["certs", "create", "--dir", dir]).await;
     assert_eq!(exit(&again), 1, "an authority is never replaced: {again:?}");
     for wrong in [
         &["certs", "node", "two names", "--dir", dir][..],
+        &[
+            "certs",
+            "client",
+            "ops",
+            "--role",
+            "operate",
+            "--keyspace",
+            "carts",
+            "--dir",
+            dir,
+        ],
         &["certs", "client", "shop", "--role", "admin", "--dir", dir],
         &[
             "certs", "client", "app", "--role", "read", "--host", "a.test", "--dir", dir,

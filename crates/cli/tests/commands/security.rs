@@ -101,3 +101,21 @@ async fn a_token_is_refused_where_others_can_see_it() {
         assert!(said.contains(reason) && !said.contains(token), "{said}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_in_plain_text_gets_a_warning_beyond_loopback() {
+    let mut config = config("n1");
+    config.single = true;
+    let node = TestNode::start(config).await;
+    let token = dynamokv_security::Token::create(7).unwrap();
+    // No loopback address, but it reaches the node all the same.
+    let beyond = node.address().replace("127.0.0.1", "0.0.0.0");
+    for (address, warnings) in [(node.address(), 0), (&beyond, 1)] {
+        for args in [&["status"][..], &["get", "cart"]] {
+            let mut command = Dynamokv::through([address]).command(args);
+            let output = command.env("DYNAMOKV_TOKEN", token.secret()).output().await;
+            let said = String::from_utf8(output.unwrap().stderr).unwrap();
+            assert_eq!(said.matches("in plain text").count(), warnings, "{said}");
+        }
+    }
+}

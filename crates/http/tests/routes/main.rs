@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod answers;
+mod browsers;
 mod connections;
 mod limits;
 mod store;

@@ -15,6 +15,7 @@ impl Settings for NodeConfig {
         self.replaced_id()?;
         self.raw_families()?;
         self.clone().with_plain_addresses()?;
+        self.hosts()?;
         let secured = self.security().check();
         secured.map_err(|(key, reason)| ConfigError::new(key, reason))?;
         let (replicas, hard) = (self.copies(), self.siblings_hard);

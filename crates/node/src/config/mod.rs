@@ -119,6 +119,10 @@ pub struct NodeConfig {
     /// Roles of certificates that state none, by their DNS names: `NAME=ROLE`, such as
     /// `*.kv.example.org=node`.
     pub tls_roles: Vec<String>,
+    /// Host names under which the HTTP ports are reached, beside `localhost` and IP addresses. If
+    /// set, a port that does not require identities refuses other names, as a page in a browser
+    /// would use them.
+    pub allowed_hosts: Vec<String>,
     /// State that ports beyond this machine are open to everyone on purpose. There is no warning
     /// then.
     pub insecure: bool,
@@ -276,6 +280,7 @@ impl Default for NodeConfig {
             tls_nodes: None,
             tls_clients: None,
             tls_roles: Vec::new(),
+            allowed_hosts: Vec::new(),
             insecure: false,
             data_dir: PathBuf::from("dynamokv-data"),
             snapshot_dir: None,
@@ -413,6 +418,12 @@ impl NodeConfig {
             value_bytes_max: self.value_bytes_max,
             requests_max: self.in_flight_max,
         }
+    }
+
+    /// The names under which the HTTP ports are reached.
+    pub(crate) fn hosts(&self) -> Result<dynamokv_http::AllowedHosts, ConfigError> {
+        let hosts = dynamokv_http::AllowedHosts::new(&self.allowed_hosts);
+        hosts.map_err(|reason| ConfigError::new("allowed-hosts", reason))
     }
 
     /// Certificates and rules.

@@ -24,16 +24,12 @@ pub(crate) fn in_use<T>(health: &HealthChecks<T>) -> Option<InUse> {
 
 /// Returns what an operator must do about the certificate.
 pub(super) fn problem<T>(health: &HealthChecks<T>) -> Option<String> {
-    let credentials = health.guard.get()?.credentials.as_ref()?;
-    if let Some(reason) = credentials.refused() {
-        return Some(format!("the new one is not used: {reason}"));
-    }
-    let hours = credentials.expires_in()?.as_secs() / 3_600;
-    credentials.expires_soon().then(|| match hours {
-        0 => "it has expired, or does so within the hour".to_owned(),
-        1..48 => format!("it expires in {hours} hours"),
-        _ => format!("it expires in {} days", hours / 24),
-    })
+    health.guard.get()?.credentials.as_ref()?.problem()
+}
+
+/// Returns whether no caller can make a connection with TLS.
+pub(super) fn has_expired<T>(health: &HealthChecks<T>) -> bool {
+    health.guard.get().is_some_and(|guard| guard.has_expired())
 }
 
 /// Returns the ports that other machines reach, and that do not ask who calls.

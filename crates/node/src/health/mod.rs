@@ -107,6 +107,8 @@ pub(crate) fn check<T: Transport>(health: &HealthChecks<T>) {
     counts(health);
     let problems = &health.problems;
     problems.replace(Kind::Certificate, own(certificate::problem(health)));
+    let expired = certificate::has_expired(health).then_some("");
+    problems.replace(Kind::CertificateExpired, own(expired));
     problems.replace(Kind::OpenPort, certificate::open_ports(health));
     others(health, &view);
 }

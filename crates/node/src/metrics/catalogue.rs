@@ -19,7 +19,7 @@ metrics! {
     READY: Gauge "ready" "1 if the node is a member of the ring and serves reads and writes"
     PROBLEMS: Gauge "problems" "Current problems by kind; operations.md describes each kind and what helps"
     PROBLEMS_OLDEST: Gauge "problems_oldest_seconds" "Age in seconds of the oldest problem of the kind; 0 if none"
-    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this node expires; missing without TLS"
+    CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this node expires, or one of its chain; missing without TLS"
 
     REQUESTS: Counter "requests" "Client requests received by this node, by operation and outcome"
     REQUEST_SECONDS: Histogram "request_duration_seconds" "Duration of client requests in seconds, by operation"

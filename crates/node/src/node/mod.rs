@@ -116,7 +116,7 @@ impl NodeBuilder {
         );
         if let Some(address) = &config.http_listen {
             let routes = dynamokv_http::key_routes(service.clone(), config.http());
-            let guard = node.parts.guard();
+            let guard = (node.parts.guard(), config.hosts()?);
             let max = config.connections_max;
             node.http = Some(serve_http(address, routes, max, Some(pauses), guard).await?);
         }
@@ -126,7 +126,7 @@ impl NodeBuilder {
                 load,
                 health,
             });
-            let guard = node.parts.guard();
+            let guard = (node.parts.guard(), config.hosts()?);
             let max = ADMIN_CONNECTIONS_MAX;
             node.admin = Some(serve_http(address, routes, max, None, guard).await?);
         }
@@ -317,10 +317,13 @@ async fn serve_http(
     routes: axum::Router,
     connections_max: usize,
     pauses: Option<Arc<PauseDetector>>,
-    guard: Arc<Guard>,
+    (guard, hosts): (Arc<Guard>, dynamokv_http::AllowedHosts),
 ) -> Result<HttpServer, Error> {
-    let server = HttpServer::start_guarded(address, routes, connections_max, pauses, guard).await;
-    let server = server.map_err(|reason| Error::listen(address, reason))?;
+    let server =
+        HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);
+    let server = server
+        .await
+        .map_err(|reason| Error::listen(address, reason))?;
     tracing::info!(address = server.address(), "listening for HTTP");
     Ok(server)
 }

@@ -89,6 +89,9 @@ kinds! {
     Reads "reads" NotReady after 0:
         "this node cannot read its disk"
         => "check the disk (`dmesg`); stop the node, and run `dynamokv verify` to find damaged data"
+    CertificateExpired "certificate-expired" NotReady after 0:
+        "the certificate of this node has expired, or an intermediate one: no caller connects with TLS"
+        => "replace its files; the node uses them without a restart"
     OpenFiles "open-files" Degraded after 0:
         "the process is running out of file descriptors"
         => "start the node with a higher limit of open files (`ulimit -n`, `LimitNOFILE=`), or a lower `connections-max`"

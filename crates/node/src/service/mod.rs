@@ -71,8 +71,7 @@ impl<T: Transport> Service<T> {
     /// Serves all services on one listener. The health service reports the node healthy while it
     /// serves reads and writes.
     pub(crate) fn serve(self: Arc<Self>, listener: impl Listener, guard: Guard) -> RunningServer {
-        let tokens = Some(Arc::clone(&self.tokens.valid));
-        let guard = Arc::new(Guard { tokens, ..guard });
+        let guard = Arc::new(guard.with_tokens(Arc::clone(&self.tokens.valid)));
         let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
         let workers = self.workers.lock().clone();
         let builder = ServerBuilder::new(self.core.config.server());

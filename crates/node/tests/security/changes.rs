@@ -94,6 +94,24 @@ async fn ten_new_certificates_are_used_within_seconds_and_no_request_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn open_connections_change_to_renewed_certificates_and_no_request_fails() {
+    let certificates = Certificates::new();
+    let short = Duration::from_secs(20);
+    let nodes = cluster_for(&certificates, short).await;
+    let addresses = nodes.iter().map(|node| node.address().to_owned()).collect();
+    let shop = certificates.issue_for("shop write", short);
+    let load = Load::start(&with_certificate(&shop, TlsMode::Required), addresses).await;
+    let end = SystemTime::now() + short;
+    load.go_on().await;
+    for identity in ["n1 node", "n2 node", "n3 node", "shop write"] {
+        certificates.issue(identity);
+    }
+    eventually("the first ones expire", async || SystemTime::now() > end).await;
+    load.go_on().await;
+    load.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_authority_is_replaced_and_no_request_fails() {
     let (old, new) = (Certificates::new(), Certificates::new());
     let mut nodes = cluster(&old).await;

@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used)]
 
 mod changes;
+mod endings;
 mod gate;
 mod gateways;
+mod maintenance;
 mod refusals;
 mod strangers;
 mod tokens;
@@ -12,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use dynamokv::NodeConfig;
 use dynamokv::rpc::endpoint;
 use dynamokv_client::{ClientConfig, ClientSecurity, Credentials, Files, TlsMode};
 use dynamokv_security::{Authority, Lifetime};
@@ -88,10 +91,14 @@ async fn connect(
 
 /// Starts three nodes that require certificates.
 async fn cluster(certificates: &Certificates) -> Vec<TestNode> {
+    cluster_for(certificates, DAY).await
+}
+
+async fn cluster_for(certificates: &Certificates, valid_for: Duration) -> Vec<TestNode> {
     let mut nodes: Vec<TestNode> = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let mut config = config(name);
-        config.tls_cert = Some(certificates.issue(&format!("{name} node")));
+        config.tls_cert = Some(certificates.issue_for(&format!("{name} node"), valid_for));
         match nodes.first() {
             None => config.bootstrap = true,
             Some(first) => config.seeds = vec![first.address().to_owned()],
@@ -103,6 +110,19 @@ async fn cluster(certificates: &Certificates) -> Vec<TestNode> {
         assert!(node.running().wait_until_stable(PATIENCE).await);
     }
     nodes
+}
+
+/// Starts a node that is a cluster by itself, with all ports.
+async fn single(certificate: PathBuf, change: impl FnOnce(&mut NodeConfig)) -> TestNode {
+    let mut config = config("n1");
+    config.single = true;
+    config.tls_cert = Some(certificate);
+    config.http_listen = Some("127.0.0.1:0".to_owned());
+    config.admin_listen = Some("127.0.0.1:0".to_owned());
+    change(&mut config);
+    let node = TestNode::start(config).await;
+    assert!(node.running().wait_until_stable(PATIENCE).await);
+    node
 }
 
 fn members(node: &TestNode) -> usize {

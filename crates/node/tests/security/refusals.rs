@@ -193,7 +193,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     })
     .await;
     let (good, short, revoked) = (create(3_600).await, create(1).await, create(3_600).await);
-    let id = revoked.id;
+    let id = revoked.id.clone();
     admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
     let other = Token::create(7).unwrap();
 
@@ -231,12 +231,36 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         shown += &error;
     }
 
+    for event in [
+        format!(
+            r#"subject="token/{}" change="create for 3600 s: shop write""#,
+            good.id
+        ),
+        format!(
+            r#"subject="token/{}" change="revoke" outcome="done""#,
+            revoked.id
+        ),
+    ] {
+        node.says("order", &event).await;
+    }
     let log = node.log();
+    let uses = log.lines().filter(|line| line.contains("was revoked"));
+    let mut uses = uses.filter(|line| line.contains("dynamokv::audit"));
+    assert!(
+        uses.all(|line| line.contains(r#"identity="shop""#)),
+        "{log}"
+    );
     let admin_port = log.lines().rev().find_map(|line| {
         let (_, address) = line.split_once("listening for HTTP address=")?;
         Some(address.trim_matches('"').to_owned())
     });
-    let (status, metrics) = http::get(&admin_port.unwrap(), "/metrics").await;
+    let admin_port = admin_port.unwrap();
+    let (long, wrong) = ("/a".repeat(30_000), [("authorization", "Bearer x")]);
+    let answer = http::send(&admin_port, "GET", &long, &wrong, "").await;
+    assert_eq!(answer.status, 401);
+    node.says("long path", "... (60004 bytes)").await;
+    assert!(!node.log().contains(&long[..1_000]));
+    let (status, metrics) = http::get(&admin_port, "/metrics").await;
     assert_eq!(status, 200);
     assert!(metrics.contains("dynamokv_certificate_expires_seconds"));
     let printed = command(&[&settings[..], &["--print-config"]].concat());

@@ -6,24 +6,36 @@ use dynamokv_api::{Caller, Get};
 use dynamokv_security::Access;
 use tonic::{Request, Response, Status};
 
+use super::order::Orders;
 use crate::{AdminError, AdminService, pb, status, status_of};
 
 pub(super) struct Handler<S> {
     service: Arc<S>,
+    orders: Orders,
 }
 
 impl<S> Handler<S> {
     pub(super) fn new(service: Arc<S>) -> Self {
-        Self { service }
+        let orders = Orders::default();
+        Self { service, orders }
     }
 }
 
 macro_rules! admin {
-    ($($call:ident($request:ident) -> $response:ident;)*) => {
+    (
+        queries { $($call:ident($request:ident) -> $response:ident;)* }
+        orders { $($order:ident($asked:ident) -> $done:ident;)* }
+    ) => {
         #[tonic::async_trait]
         impl<S: AdminService> pb::admin_server::Admin for Handler<S> {
             $(async fn $call(&self, request: Request<pb::$request>) -> Answer<pb::$response> {
                 answer(self.service.$call(request.into_inner()).await)
+            })*
+
+            $(async fn $order(&self, request: Request<pb::$asked>) -> Answer<pb::$done> {
+                let service = Arc::clone(&self.service);
+                let serve = |order| async move { service.$order(order).await };
+                self.orders.run(request, serve).await
             })*
 
             async fn read_local(
@@ -43,23 +55,27 @@ macro_rules! admin {
 }
 
 admin! {
-    status(StatusRequest) -> StatusResponse;
-    members(MembersRequest) -> MembersResponse;
-    ring(RingRequest) -> RingResponse;
-    hints(HintsRequest) -> HintsResponse;
-    exchanges(ExchangesRequest) -> ExchangesResponse;
-    leave(LeaveRequest) -> LeaveResponse;
-    snapshot(SnapshotRequest) -> SnapshotResponse;
-    remove(RemoveRequest) -> RemoveResponse;
-    set_place(SetPlaceRequest) -> SetPlaceResponse;
-    preview_change(PreviewChangeRequest) -> PreviewChangeResponse;
-    transfers(TransfersRequest) -> TransfersResponse;
-    settings(SettingsRequest) -> SettingsResponse;
-    change_settings(ChangeSettingsRequest) -> SettingsResponse;
-    keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse;
-    create_token(CreateTokenRequest) -> CreateTokenResponse;
-    tokens(TokensRequest) -> TokensResponse;
-    revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
+    queries {
+        status(StatusRequest) -> StatusResponse;
+        members(MembersRequest) -> MembersResponse;
+        ring(RingRequest) -> RingResponse;
+        hints(HintsRequest) -> HintsResponse;
+        exchanges(ExchangesRequest) -> ExchangesResponse;
+        preview_change(PreviewChangeRequest) -> PreviewChangeResponse;
+        transfers(TransfersRequest) -> TransfersResponse;
+        settings(SettingsRequest) -> SettingsResponse;
+        keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse;
+    }
+    orders {
+        leave(LeaveRequest) -> LeaveResponse;
+        snapshot(SnapshotRequest) -> SnapshotResponse;
+        remove(RemoveRequest) -> RemoveResponse;
+        set_place(SetPlaceRequest) -> SetPlaceResponse;
+        change_settings(ChangeSettingsRequest) -> SettingsResponse;
+        create_token(CreateTokenRequest) -> CreateTokenResponse;
+        tokens(TokensRequest) -> TokensResponse;
+        revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
+    }
 }
 
 type Answer<T> = Result<Response<T>, Status>;

@@ -1,17 +1,19 @@
-//! Checks who may send which request, and records the requests of operators.
+//! Checks who may send which request.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use dynamokv_security::{Access, Caller, Denied, Need, Role, audit};
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_security::{Access, Need, Role};
 use dynamokv_serve::{Session, TOKEN_HEADER};
 use futures_util::future::{BoxFuture as Boxed, Either, FutureExt};
 use http_body::{Frame, SizeHint};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
-use tonic::{Code, Status};
 
+use super::Stopping;
 use super::codec::Answer;
 use super::traced::serves;
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
@@ -19,7 +21,6 @@ use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::pb::workers_server::SERVICE_NAME as WORKERS;
-use crate::status::{denied, with_code};
 use crate::{RequestId, status_of};
 
 /// Requests to the admin service that change nothing.
@@ -36,18 +37,34 @@ const QUERIES: [&str; 10] = [
     "KeyspaceSize",
 ];
 
+/// Orders that give no access to data. [`order`](super::order) checks which settings are changed.
+const MAINTENANCE: [&str; 7] = [
+    "Leave",
+    "Remove",
+    "SetPlace",
+    "Snapshot",
+    "ChangeSettings",
+    "Tokens",
+    "RevokeToken",
+];
+
 /// Returns what a request to `path`, `/service/method`, needs. Probes and reflection need nothing.
 fn need(path: &str) -> Need {
-    let method = path.rsplit('/').next().unwrap_or_default();
+    let method = || path.rsplit('/').next().unwrap_or_default();
     if serves(path, PEERS) {
         Need::Role(Role::Node)
     } else if serves(path, CLIENTS) || serves(path, WORKERS) {
         Need::Identity
     } else if serves(path, RAW) {
-        Need::Role(Role::Write)
+        match method() {
+            "RawGet" | "RawScan" => Need::Role(Role::Read),
+            _ => Need::Role(Role::Write),
+        }
     } else if serves(path, OPERATORS) {
-        if QUERIES.contains(&method) {
+        if QUERIES.contains(&method()) {
             Need::Identity
+        } else if MAINTENANCE.contains(&method()) {
+            Need::Role(Role::Maintain)
         } else {
             Need::Role(Role::Operate)
         }
@@ -71,31 +88,32 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
             let method = path.to_owned();
             let refuse = async move {
                 let denied = refused.report(&method, RequestId::current()).await;
-                Ok(refusal(denied).into_http())
+                Ok(status_of(Failure::from(denied).into()).into_http())
             };
             return Either::Right(refuse.boxed());
         }
     };
-    let is_change = need == Need::Role(Role::Operate);
-    if session.guard().is_open() && !is_change {
+    let is_stream = STREAMS.iter().any(|name| path.ends_with(name));
+    // A guard that does not check this request has not accepted its token.
+    let token = (is_stream && access.identity().is_some()).then(|| header(TOKEN_HEADER));
+    let token = token.flatten();
+    let ended = token.and_then(|token| session.guard().ended(token));
+    if is_stream {
+        let stopping: Stopping = session.stopping().boxed().shared();
+        request.extensions_mut().insert(stopping);
+    }
+    if matches!(need, Need::Role(Role::Maintain | Role::Operate)) {
+        // For the audit event: the access to an open server has no address.
+        request.extensions_mut().insert(session.caller().clone());
+    }
+    if session.guard().is_open() {
         request.extensions_mut().insert(access);
         return Either::Left(call(request));
     }
-    let change = is_change.then(|| (session.caller().clone(), path.to_owned()));
-    let token = header(TOKEN_HEADER).filter(|_| STREAMS.iter().any(|name| path.ends_with(name)));
-    let ended = token.and_then(|token| session.guard().ended(token));
     request.extensions_mut().insert(access.clone());
     let work = access.clone().scope(call(request));
     let work = async move {
         let response = work.await?;
-        if let Some((caller, method)) = change {
-            let failure = Status::from_header_map(response.headers());
-            let failure = failure.filter(|status| status.code() != Code::Ok);
-            let outcome =
-                failure.map_or_else(|| "done".to_owned(), |status| status.message().to_owned());
-            let identity = access.identity().map(|identity| identity.name());
-            record(&caller, identity, &method, &outcome);
-        }
         let (head, body) = response.into_parts();
         let body = AuthorizedBody {
             body,
@@ -105,22 +123,6 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
         Ok(Response::from_parts(head, Body::new(body)))
     };
     Either::Right(work.boxed())
-}
-
-fn refusal(refused: Denied) -> Status {
-    let failure = denied(refused.reason);
-    let code = if refused.is_known {
-        Code::PermissionDenied
-    } else {
-        Code::Unauthenticated
-    };
-    with_code(&status_of(failure), code)
-}
-
-fn record(caller: &Caller, identity: Option<&str>, method: &str, outcome: &str) {
-    let request = RequestId::current();
-    let request = request.as_ref().map(RequestId::as_str);
-    audit(caller, identity, request, method, outcome);
 }
 
 /// A response that is made while it is sent: each part is made for the caller, and it ends when its
@@ -145,9 +147,10 @@ impl http_body::Body for AuthorizedBody {
             self.ended = None;
             // Dropping the body ends the work behind it.
             self.body = Body::default();
-            let status = status_of(denied("the token is not valid any more"));
+            let reason = "the token is not valid any more";
+            let failure = Failure::new(ErrorKind::Denied, Reason::Unauthenticated, reason);
             let mut trailers = HeaderMap::new();
-            let added = with_code(&status, Code::Unauthenticated).add_header(&mut trailers);
+            let added = status_of(failure.into()).add_header(&mut trailers);
             return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
         }
         let Self { body, access, .. } = &mut *self;
@@ -164,7 +167,7 @@ impl http_body::Body for AuthorizedBody {
 }
 
 /// Requests that may last as long as a client wants.
-const STREAMS: [&str; 2] = ["/Pipeline", "/ListKeys"];
+const STREAMS: [&str; 4] = ["/Pipeline", "/ListKeys", "/RawScan", "/Replicate"];
 
 #[cfg(test)]
 mod tests {
@@ -185,13 +188,22 @@ mod tests {
                 let path = format!("/dynamokv.v1.{}/{}", service.name(), method.name());
                 let need = need(&path);
                 assert_ne!(need, Need::Nothing, "{path}");
-                if need == Need::Role(Role::Operate) {
+                if need == Need::Role(Role::Maintain) {
                     changes.push(method.name().to_owned());
                 }
             }
         }
         for change in ["Leave", "Remove", "SetPlace", "Snapshot", "ChangeSettings"] {
             assert!(changes.iter().any(|name| name == change), "{change}");
+        }
+        for (path, role) in [
+            ("Admin/CreateToken", Role::Operate),
+            ("RawKV/RawGet", Role::Read),
+            ("RawKV/RawScan", Role::Read),
+            ("RawKV/RawPut", Role::Write),
+            ("RawKV/RawDelete", Role::Write),
+        ] {
+            assert_eq!(need(&format!("/dynamokv.v1.{path}")), Need::Role(role));
         }
         for path in ["/grpc.health.v1.Health/Check", "/", "/dynamokv.v1.KvX/Get"] {
             assert_eq!(need(path), Need::Nothing, "{path}");

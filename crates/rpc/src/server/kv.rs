@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::Permit;
 use super::codec::stop_if_cancelled;
 use super::pipeline::Pipeline;
-use super::{Stopping, batch, keys, never};
+use super::{batch, keys, stopping_of};
 use crate::{Topology, deadline, pb, status_of};
 
 /// Implements the gRPC service `Kv` for a [`Store`].
@@ -24,7 +24,6 @@ pub struct KvFrontEnd {
     /// The caller of requests that did not pass a server.
     local: Option<Arc<dyn Caller>>,
     pub(crate) timeout_max: Duration,
-    pub(super) stopping: Stopping,
 }
 
 impl KvFrontEnd {
@@ -39,7 +38,6 @@ impl KvFrontEnd {
             topology: Arc::new(topology),
             local: None,
             timeout_max: Method::TIMEOUT_MAX,
-            stopping: never(),
         }
     }
 
@@ -116,6 +114,11 @@ impl pb::kv_server::Kv for KvFrontEnd {
         &self,
         request: Request<pb::TopologyRequest>,
     ) -> Result<Response<pb::TopologyResponse>, Status> {
+        if let Some(caller) = request.extensions().get::<Access>()
+            && let Err(failure) = caller.confirmed_by(self.store.as_ref()).await
+        {
+            return self.answer(Err(failure));
+        }
         let known = request.into_inner().known;
         self.answer((self.topology)().map(|topology| topology.answer(known)))
     }
@@ -173,7 +176,7 @@ impl pb::kv_server::Kv for KvFrontEnd {
         let topology = Arc::clone(&self.topology);
         let version = move || topology().map_or(0, |topology| topology.version());
         self.answer(self.caller(&mut request).map(|caller| {
-            let (store, stopping) = (Arc::clone(&self.store), self.stopping.clone());
+            let (store, stopping) = (Arc::clone(&self.store), stopping_of(&mut request));
             Pipeline::new(
                 (store, caller),
                 version,

@@ -9,6 +9,7 @@ mod health;
 mod keys;
 mod kv;
 mod load;
+mod order;
 mod peer;
 mod pipeline;
 mod raw;
@@ -26,7 +27,6 @@ use dynamokv_security::Guard;
 use dynamokv_serve::{Limit, Listener, Server};
 use dynamokv_storage::{KEY_BYTES_MAX, RawStore};
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use tokio::sync::oneshot;
 use tonic::service::RoutesBuilder;
 
 use self::codec::Grpc;
@@ -105,17 +105,19 @@ pub struct ServerBuilder {
     load: Load,
     health: Health,
     server: Server,
-    /// Completes [`Stopping`].
-    stop: oneshot::Sender<()>,
-    stopping: Stopping,
 }
 
-/// Completes when the server is told to stop. Streams then end, because they would delay the stop.
+/// Completes when the connection of a stream is to end. The stream then ends, because it would
+/// delay that. Requests that open a stream have it in their extensions.
 type Stopping = Shared<BoxFuture<'static, ()>>;
 
 /// Of a handler that is called without a server.
 fn never() -> Stopping {
     pending().boxed().shared()
+}
+
+fn stopping_of<M>(request: &mut tonic::Request<M>) -> Stopping {
+    request.extensions_mut().remove().unwrap_or_else(never)
 }
 
 impl ServerBuilder {
@@ -133,10 +135,7 @@ impl ServerBuilder {
             ),
             connections: server.connections(),
         };
-        let (stop, stopping) = oneshot::channel();
         Self {
-            stop,
-            stopping: stopping.map(|_| ()).boxed().shared(),
             routes: RoutesBuilder::default(),
             services: Vec::new(),
             load,
@@ -149,7 +148,6 @@ impl ServerBuilder {
     /// Serves `Kv`.
     #[must_use]
     pub fn store(mut self, mut front_end: KvFrontEnd) -> Self {
-        front_end.stopping = self.stopping.clone();
         front_end.timeout_max = self.config.timeout_max;
         let server = KvServer::new(front_end)
             .max_decoding_message_size(self.config.client_message_bytes_max());
@@ -171,12 +169,8 @@ impl ServerBuilder {
     /// Serves `DynamoRPC`.
     #[must_use]
     pub fn peer(mut self, service: Arc<impl PeerService>) -> Self {
-        let server = DynamoRpcServer::new(peer::Handler::new(
-            service,
-            self.load.peers.clone(),
-            self.stopping.clone(),
-        ))
-        .max_decoding_message_size(self.config.peer_message_bytes_max);
+        let server = DynamoRpcServer::new(peer::Handler::new(service, self.load.peers.clone()))
+            .max_decoding_message_size(self.config.peer_message_bytes_max);
         self.routes.add_service(server);
         self.services.push(pb::dynamo_rpc_server::SERVICE_NAME);
         self
@@ -262,11 +256,7 @@ impl ServerBuilder {
         self.routes.add_service(health_service);
 
         let grpc = Grpc::new(self.routes.routes(), self.load, self.config.streams_max);
-        let stop = stop.inspect(|_| {
-            self.health.stop();
-            // The receiver is gone if no service has streams.
-            let _ = self.stop.send(());
-        });
+        let stop = stop.inspect(|_| self.health.stop());
         tokio::select! {
             biased;
             () = self.server.serve(listener, grpc, stop) => {}

@@ -9,9 +9,9 @@ use futures_util::stream::{BoxStream, StreamExt};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Stopping;
 use super::codec::stop_if_cancelled;
 use super::replication::Replication;
+use super::stopping_of;
 use crate::convert::forwarded_outcome;
 use crate::convert::required;
 use crate::pb::push_gossip_response;
@@ -21,16 +21,11 @@ pub(super) struct Handler<S> {
     service: Arc<S>,
     /// Counts the requests within streams.
     admission: Limit,
-    stopping: Stopping,
 }
 
 impl<S> Handler<S> {
-    pub(super) fn new(service: Arc<S>, admission: Limit, stopping: Stopping) -> Self {
-        Self {
-            service,
-            admission,
-            stopping,
-        }
+    pub(super) fn new(service: Arc<S>, admission: Limit) -> Self {
+        Self { service, admission }
     }
 }
 
@@ -73,10 +68,11 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
 
     async fn replicate(
         &self,
-        request: Request<Streaming<pb::ReplicateRequest>>,
+        mut request: Request<Streaming<pb::ReplicateRequest>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         self.check_envelope(request.metadata())?;
-        let requests = request.into_inner().take_until(self.stopping.clone());
+        let stopping = stopping_of(&mut request);
+        let requests = request.into_inner().take_until(stopping);
         let service = Arc::clone(&self.service);
         let replication = Replication::new(service, requests, self.admission.clone());
         Ok(Response::new(replication.boxed()))

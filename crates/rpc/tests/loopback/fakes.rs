@@ -314,6 +314,10 @@ impl PeerService for FakePeer {
 #[derive(Default)]
 pub(crate) struct FakeAdmin {
     pub(crate) fail: Mutex<Option<AdminError>>,
+    /// Notified when a change of settings begins.
+    pub(crate) begun: tokio::sync::Notify,
+    /// Lets that change end.
+    pub(crate) go_on: tokio::sync::Notify,
 }
 
 impl FakeAdmin {
@@ -350,6 +354,15 @@ impl AdminService for FakeAdmin {
             location: located,
             ..Default::default()
         })
+    }
+
+    async fn change_settings(
+        &self,
+        _: pb::ChangeSettingsRequest,
+    ) -> Result<pb::SettingsResponse, AdminError> {
+        self.begun.notify_one();
+        self.go_on.notified().await;
+        self.answer(pb::SettingsResponse::default())
     }
 
     async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {

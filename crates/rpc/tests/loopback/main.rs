@@ -8,6 +8,7 @@ mod admin;
 mod fakes;
 mod in_memory;
 mod kv;
+mod orders;
 mod peers;
 mod raw;
 mod replication;

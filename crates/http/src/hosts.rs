@@ -1,0 +1,67 @@
+//! Keeps the pages in a browser from a port that asks for no identity.
+
+use std::net::IpAddr;
+
+use axum::http::HeaderMap;
+use axum::http::header::{HOST, ORIGIN};
+
+/// The names under which a server is reached. By default, any name is accepted.
+///
+/// A page from elsewhere can make a browser send requests. They have the page's `Origin`, unless
+/// the page has pointed its own name at the server: then only their `Host` tells.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AllowedHosts(Vec<String>);
+
+impl AllowedHosts {
+    /// Accepts these host names, `localhost` and IP addresses; any name if there are none. Ports
+    /// are not compared.
+    ///
+    /// # Errors
+    /// Says which of them is not a host name.
+    pub fn new(names: &[String]) -> Result<Self, String> {
+        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+        let hosts = names.iter().map(|name| match host_of(name) {
+            host if !host.is_empty() && name.bytes().all(plain) => Ok(host.to_owned()),
+            _ => Err(format!(
+                "has {name:?}, but needs host names such as `kv.example.org`"
+            )),
+        });
+        hosts.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Returns why a request with these headers is refused, if it is.
+    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), &'static str> {
+        let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
+        if let Some(origin) = text(ORIGIN) {
+            let from = origin.split_once("://").map(|(_, from)| from);
+            let is_own = |from: &str| text(HOST).is_some_and(|to| to.eq_ignore_ascii_case(from));
+            if !from.is_some_and(|from| is_own(from) || self.lists(host_of(from))) {
+                return Err("origin: a page of another host may not use this port; \
+                            add its name to `allowed-hosts` if that is meant");
+            }
+        }
+        if !self.0.is_empty()
+            && let Some(host) = text(HOST).map(host_of)
+            && !self.lists(host)
+            // No page can point these at another machine.
+            && !host.eq_ignore_ascii_case("localhost")
+            && host.parse::<IpAddr>().is_err()
+        {
+            return Err("host: this name is not in `allowed-hosts`");
+        }
+        Ok(())
+    }
+
+    fn lists(&self, host: &str) -> bool {
+        self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
+    }
+}
+
+/// Returns `host` or `host:port` without the port, the brackets of IPv6, and a final dot.
+fn host_of(address: &str) -> &str {
+    let host = match address.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => address.split(':').next(),
+    };
+    host.unwrap_or_default().trim_end_matches('.')
+}

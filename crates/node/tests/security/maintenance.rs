@@ -1,0 +1,70 @@
+//! The role that runs the cluster without reaching its data.
+
+use dynamokv::rpc::pb::{
+    ChangeSettingsRequest, CreateTokenRequest, ReadLocalRequest, RevokeTokenRequest,
+    SetPlaceRequest, SettingChange, TokensRequest,
+};
+use tonic::Code;
+
+use super::*;
+
+fn settings(changes: &[(&str, Option<&str>)]) -> ChangeSettingsRequest {
+    let changes = changes.iter().map(|(name, value)| SettingChange {
+        name: (*name).to_owned(),
+        value: value.map(str::to_owned),
+    });
+    ChangeSettingsRequest {
+        changes: changes.collect(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn maintain_runs_the_cluster_and_reaches_no_data() {
+    let certificates = Certificates::new();
+    let node = single(certificates.issue("n1 node"), |_| {}).await;
+    let mut operator = raw(&certificates.client("operator operate"), node.address()).admin();
+    let client = raw(&certificates.client("duty maintain"), node.address());
+    let mut admin = client.admin();
+    let token = CreateTokenRequest {
+        name: "shop".to_owned(),
+        roles: vec!["write".to_owned()],
+        valid_for_s: 3_600,
+    };
+    let created = operator.create_token(token.clone()).await.unwrap();
+
+    let harmless = ("feature-delay-s", Some("60"));
+    admin.change_settings(settings(&[harmless])).await.unwrap();
+    admin.tokens(TokensRequest {}).await.unwrap();
+    let id = created.into_inner().id;
+    admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
+    let place = SetPlaceRequest {
+        weight: Some(200),
+        ..SetPlaceRequest::default()
+    };
+    admin.set_place(place).await.unwrap();
+    let denial = admin.change_settings(settings(&[("certificate/a1", Some("denied"))]));
+    let code = denial.await.err().map(|status| status.code());
+    assert_ne!(code, Some(Code::PermissionDenied));
+
+    let local = ReadLocalRequest {
+        key: "cart".into(),
+        ..ReadLocalRequest::default()
+    };
+    let mut refused = vec![
+        client.get("cart").await.unwrap_err(),
+        client.put("cart", "tea", b"").await.unwrap_err(),
+        admin.read_local(local).await.unwrap_err(),
+        admin.create_token(token).await.unwrap_err(),
+    ];
+    for change in [
+        ("keyspace/carts", Some("drop")),
+        ("keyspace/carts", Some("clear")),
+        ("certificate/a1", None),
+    ] {
+        let answer = admin.change_settings(settings(&[harmless, change])).await;
+        refused.push(answer.unwrap_err());
+    }
+    for status in refused {
+        assert_eq!(status.code(), Code::PermissionDenied, "{status}");
+    }
+}

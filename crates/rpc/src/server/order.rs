@@ -1,0 +1,230 @@
+//! Runs the orders of operators to their end, and records them in the audit log.
+
+use dynamokv_security::{Access, Caller, Role, audit_order};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tonic::{Request, Response, Status};
+
+use super::traced::run_traced;
+use crate::pb::admin_server::SERVICE_NAME;
+use crate::{AdminError, RequestId, pb, status, status_of};
+
+/// A request that changes the cluster, or shows its tokens.
+pub(super) trait Order: Send + 'static {
+    type Response: Send + 'static;
+    const METHOD: &str;
+
+    /// Returns each subject of the order, with what is to become of it.
+    fn changes(&self) -> Vec<(String, String)>;
+
+    /// Returns the subject, if only the response names it.
+    fn subject_in(_: &Self::Response) -> Option<String> {
+        None
+    }
+
+    /// Returns a part of the order for which the role `maintain` is not enough.
+    fn beyond_maintenance(&self) -> Option<&'static str> {
+        None
+    }
+}
+
+/// The orders in progress. They outlive the calls that gave them, and end with the server.
+#[derive(Default)]
+pub(super) struct Orders(Mutex<JoinSet<()>>);
+
+impl Orders {
+    pub(super) async fn run<O: Order, F>(
+        &self,
+        request: Request<O>,
+        serve: impl FnOnce(O) -> F,
+    ) -> Result<Response<O::Response>, Status>
+    where
+        F: Future<Output = Result<O::Response, AdminError>> + Send + 'static,
+    {
+        let (_, mut extensions, order) = request.into_parts();
+        let unknown = || status_of(status::denied("no server has identified the caller"));
+        let access: Access = extensions.remove().ok_or_else(unknown)?;
+        let id = RequestId::current();
+        let mut record = Record {
+            caller: extensions.remove().unwrap_or_default(),
+            identity: access.identity().map(|identity| identity.name().to_owned()),
+            request: id.clone(),
+            method: O::METHOD,
+            changes: order.changes(),
+            outcome: UNKNOWN.to_owned(),
+        };
+        if let Some(identity) = access.identity().filter(|of| !of.has(Role::Operate))
+            && let Some(part) = order.beyond_maintenance()
+        {
+            let name = identity.name();
+            record.outcome = format!("{name} does not have the role `operate`, which {part} needs");
+            return Err(status_of(status::denied(record.outcome.clone())));
+        }
+        let (answer, answered) = oneshot::channel();
+        let work = access.scope(serve(order));
+        let work = async move {
+            let result = work.await;
+            record.finish(result.as_ref().map(O::subject_in));
+            // The caller may have stopped waiting.
+            let _ = answer.send(result);
+        };
+        self.spawn(id, work);
+        let result = answered.await.map_err(|_| Status::unknown(UNKNOWN))?;
+        result
+            .map(Response::new)
+            .map_err(|error| status::of_admin(&error))
+    }
+
+    fn spawn(&self, id: Option<RequestId>, work: impl Future<Output = ()> + Send + 'static) {
+        let mut running = self.0.lock();
+        // A task that has ended keeps its memory until it is joined.
+        while running.try_join_next().is_some() {}
+        match id {
+            Some(id) => running.spawn(run_traced(id, work)),
+            None => running.spawn(work),
+        };
+    }
+}
+
+/// The audit events of an order. Dropping it writes them, so no end of the order goes unrecorded.
+struct Record {
+    caller: Caller,
+    identity: Option<String>,
+    request: Option<RequestId>,
+    method: &'static str,
+    changes: Vec<(String, String)>,
+    outcome: String,
+}
+
+impl Record {
+    fn finish(mut self, result: Result<Option<String>, &AdminError>) {
+        if let (Ok(Some(named)), Some((subject, _))) = (&result, self.changes.first_mut()) {
+            subject.clone_from(named);
+        }
+        self.outcome = result.map_or_else(ToString::to_string, |_| "done".to_owned());
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        let method = format!("/{SERVICE_NAME}/{}", self.method);
+        let request = self.request.as_ref().map(RequestId::as_str);
+        let (caller, identity) = (&self.caller, self.identity.as_deref());
+        // One event each: in a text that is shortened, one change could hide another.
+        for (subject, change) in &self.changes {
+            let change = Some((subject.as_str(), change.as_str()));
+            audit_order(caller, identity, request, &method, change, &self.outcome);
+        }
+    }
+}
+
+fn one(subject: impl Into<String>, change: impl Into<String>) -> Vec<(String, String)> {
+    vec![(subject.into(), change.into())]
+}
+
+impl Order for pb::LeaveRequest {
+    type Response = pb::LeaveResponse;
+    const METHOD: &str = "Leave";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        one(THIS_NODE, "leave")
+    }
+}
+
+impl Order for pb::RemoveRequest {
+    type Response = pb::RemoveResponse;
+    const METHOD: &str = "Remove";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        let change = if self.without_majority {
+            "remove without a majority"
+        } else {
+            "remove"
+        };
+        one(format!("node/{}", self.node), change)
+    }
+}
+
+impl Order for pb::SetPlaceRequest {
+    type Response = pb::SetPlaceResponse;
+    const METHOD: &str = "SetPlace";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        let weight = self.weight.map(|weight| format!("weight={weight}"));
+        let zone = self.zone.as_ref().map(|zone| format!("zone={zone}"));
+        let both: Vec<String> = weight.into_iter().chain(zone).collect();
+        one(THIS_NODE, both.join(" "))
+    }
+}
+
+impl Order for pb::SnapshotRequest {
+    type Response = pb::SnapshotResponse;
+    const METHOD: &str = "Snapshot";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        one(format!("snapshot/{}", self.name), "create")
+    }
+}
+
+impl Order for pb::ChangeSettingsRequest {
+    type Response = pb::SettingsResponse;
+    const METHOD: &str = "ChangeSettings";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        let change = |change: &pb::SettingChange| {
+            let value = change.value.as_deref().unwrap_or("unset");
+            (change.name.clone(), value.to_owned())
+        };
+        self.changes.iter().map(change).collect()
+    }
+
+    fn beyond_maintenance(&self) -> Option<&'static str> {
+        self.changes.iter().find_map(|change| {
+            match (change.name.split_once('/')?.0, change.value.as_deref()) {
+                ("keyspace", Some("drop")) => Some("dropping a keyspace"),
+                ("keyspace", Some("clear")) => Some("clearing a keyspace"),
+                ("certificate", Some("denied")) => None,
+                // Like a new token, that gives access.
+                ("certificate", _) => Some("allowing a certificate again"),
+                _ => None,
+            }
+        })
+    }
+}
+
+impl Order for pb::CreateTokenRequest {
+    type Response = pb::CreateTokenResponse;
+    const METHOD: &str = "CreateToken";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        let (name, roles, seconds) = (&self.name, self.roles.join(" "), self.valid_for_s);
+        one("token", format!("create for {seconds} s: {name} {roles}"))
+    }
+
+    fn subject_in(created: &Self::Response) -> Option<String> {
+        Some(format!("token/{}", created.id))
+    }
+}
+
+impl Order for pb::TokensRequest {
+    type Response = pb::TokensResponse;
+    const METHOD: &str = "Tokens";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        one("token", "list")
+    }
+}
+
+impl Order for pb::RevokeTokenRequest {
+    type Response = pb::RevokeTokenResponse;
+    const METHOD: &str = "RevokeToken";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        one(format!("token/{}", self.id), "revoke")
+    }
+}
+
+/// The subject of an order about the node that writes the event.
+const THIS_NODE: &str = "node";
+const UNKNOWN: &str = "unknown: the node stopped or failed during the order";
