@@ -78,7 +78,8 @@ impl FromStr for Role {
         known.ok_or_else(|| {
             Error::text(
                 text,
-                "unknown role; the roles are `read`, `write`, `maintain`, `operate`, `gateway` and `node`",
+                "unknown role; the roles are `read`, `write`, `maintain`, `operate`, `gateway` \
+                 and `node`",
             )
         })
     }

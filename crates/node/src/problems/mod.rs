@@ -90,7 +90,7 @@ kinds! {
         "this node cannot read its disk"
         => "check the disk (`dmesg`); stop the node, and run `dynamokv verify` to find damaged data"
     CertificateExpired "certificate-expired" NotReady after 0:
-        "the certificate of this node has expired, or an intermediate one: no caller connects with TLS"
+        "a certificate in the chain of this node has expired: no caller connects with TLS"
         => "replace its files; the node uses them without a restart"
     OpenFiles "open-files" Degraded after 0:
         "the process is running out of file descriptors"

@@ -5,8 +5,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
+use tracing::Instrument;
 
-use super::traced::run_traced;
 use crate::pb::admin_server::SERVICE_NAME;
 use crate::{AdminError, RequestId, pb, status, status_of};
 
@@ -77,11 +77,12 @@ impl Orders {
     }
 
     fn spawn(&self, id: Option<RequestId>, work: impl Future<Output = ()> + Send + 'static) {
+        let work = work.in_current_span();
         let mut running = self.0.lock();
         // A task that has ended keeps its memory until it is joined.
         while running.try_join_next().is_some() {}
         match id {
-            Some(id) => running.spawn(run_traced(id, work)),
+            Some(id) => running.spawn(id.scope(work)),
             None => running.spawn(work),
         };
     }

@@ -49,8 +49,9 @@ async fn cancelled_drop(keyspace: &str) -> (Running, Arc<FakeAdmin>) {
         name: format!("keyspace/{keyspace}"),
         value: Some("drop".to_owned()),
     }];
+    let request = pb::ChangeSettingsRequest { changes };
     tokio::select! {
-        answer = client.change_settings(pb::ChangeSettingsRequest { changes }) => panic!("{answer:?}"),
+        answer = client.change_settings(request) => panic!("{answer:?}"),
         () = fake.begun.notified() => {}
     }
     // The server has seen the cancellation when it answers a later call of the connection.
