@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use dynamokv_ring::{NodeId, PartitionId, Placement};
+use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Batch, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq};
 use parking_lot::Mutex;
@@ -296,6 +296,18 @@ impl Acceptor {
         })
     }
 
+    /// Promises `ballot` for all keys of a partition that have no record. Not synced.
+    pub fn raise_floor(&self, id: PartitionId, ballot: u64) -> Result<()> {
+        self.locked(id, |partition| {
+            if ballot <= partition.saved.standing.floor {
+                return Ok(());
+            }
+            let mut saved = partition.saved.clone();
+            saved.standing.floor = ballot;
+            partition.save(saved, |batch| self.store.write(batch))
+        })
+    }
+
     /// Waits for the changes that are in progress.
     pub fn barrier(&self) {
         self.stripes.iter().for_each(|stripe| drop(stripe.lock()));
@@ -311,7 +323,17 @@ impl Acceptor {
             }
             Err(error) => return Err(error),
         }
-        Ok(Slot::vacant(partition.saved.standing.floor))
+        let mut floor = partition.saved.standing.floor;
+        if key.keyspace().incarnation() > 0 {
+            // Versions keep rising, also while earlier incarnations of the key are not forgotten.
+            let (first, last) = (key.token(), key.token());
+            self.store
+                .walk_registers([TokenRange { first, last }], None, |_, record| {
+                    floor = floor.max(decode(record).map_or(0, |slot: Slot| slot.promised));
+                    ControlFlow::Continue(())
+                })?;
+        }
+        Ok(Slot::vacant(floor))
     }
 
     /// Demotes the node, atomically with what `write` adds.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::Family;
-use crate::key::{Keyspace, ObjectKey};
+use crate::key::ObjectKey;
+use crate::keyspace::Keyspace;
 use crate::name::NameKind;
 
 /// Errors of this crate. Cheap to clone, since one failed sync answers many waiters.

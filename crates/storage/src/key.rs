@@ -6,81 +6,13 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use dynamokv_ring::Token;
 
-use crate::name::{self, NameKind};
+use crate::keyspace::Keyspace;
 use crate::{Error, Result};
 
 /// Greatest length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 65_536;
 
 const TOKEN_BYTES: usize = 8;
-
-/// Name of a keyspace: 1 to 64 bytes of `[a-z0-9_-]`. Cheap to clone.
-///
-/// Shorter names sort first, as in stored keys.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Keyspace {
-    /// `None` for [`DEFAULT_KEYSPACE`]: most keys are in it, and their names need no memory.
-    name: Option<Arc<str>>,
-}
-
-/// The keyspace of requests that name none.
-pub const DEFAULT_KEYSPACE: &str = "default";
-
-impl Keyspace {
-    /// Creates a keyspace with this name.
-    ///
-    /// # Errors
-    /// [`Error::InvalidName`] if the name is empty, too long, or has other characters.
-    pub fn new(name: &str) -> Result<Self> {
-        if name == DEFAULT_KEYSPACE {
-            return Ok(Self { name: None });
-        }
-        name::check(NameKind::Keyspace, name)?;
-        let name = Some(name.into());
-        Ok(Self { name })
-    }
-
-    /// The name.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        self.name.as_deref().unwrap_or(DEFAULT_KEYSPACE)
-    }
-
-    /// Returns whether an encoded [`ObjectKey`] is in this keyspace.
-    pub(crate) fn holds(&self, encoded: &[u8]) -> bool {
-        let name = encoded.get(TOKEN_BYTES..).and_then(|rest| {
-            let (length, rest) = rest.split_first()?;
-            rest.get(..usize::from(*length))
-        });
-        name.map(|name| name.strip_suffix(&[ITEMS]).unwrap_or(name))
-            == Some(self.as_str().as_bytes())
-    }
-}
-
-impl PartialOrd for Keyspace {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Keyspace {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let (ours, theirs) = (self.as_str(), other.as_str());
-        (ours.len(), ours).cmp(&(theirs.len(), theirs))
-    }
-}
-
-impl fmt::Display for Keyspace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl fmt::Debug for Keyspace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Keyspace({self})")
-    }
-}
 
 /// Key of an object: token on the ring, keyspace, and the user's bytes. Cheap to clone.
 ///
@@ -165,6 +97,20 @@ impl ObjectKey {
         })
     }
 
+    /// Returns the same key in another keyspace, or in another incarnation of its own.
+    #[must_use]
+    pub fn moved_to(self, keyspace: Keyspace) -> Self {
+        let token = match keyspace.as_str() {
+            name if name == self.keyspace.as_str() => self.token,
+            name => Token::of(name.as_bytes(), &self.key),
+        };
+        Self {
+            token,
+            keyspace,
+            ..self
+        }
+    }
+
     /// Token on the ring.
     #[must_use]
     pub fn token(&self) -> Token {
@@ -197,7 +143,7 @@ impl ObjectKey {
     /// so they never take an item for an ordinary object.
     #[must_use]
     pub fn name(&self) -> (Cow<'_, str>, Cow<'_, Bytes>) {
-        let keyspace = self.keyspace.as_str();
+        let keyspace = self.keyspace.stored_name();
         match &self.sort {
             None => (Cow::Borrowed(keyspace), Cow::Borrowed(&self.key)),
             Some(sort) => {
@@ -215,7 +161,7 @@ impl ObjectKey {
     /// As for [`item`](Self::item), and [`Error::InvalidObjectKey`] if no item has the name.
     pub fn from_name(keyspace: &str, key: Bytes) -> Result<Self> {
         let Some(keyspace) = keyspace.strip_suffix(char::from(ITEMS)) else {
-            return Self::new(keyspace, key);
+            return Self::within(Keyspace::from_stored_name(keyspace)?, key);
         };
         let parts = key.split_first_chunk::<LENGTH_BYTES>();
         let parts = parts.and_then(|(length, rest)| {
@@ -225,11 +171,8 @@ impl ObjectKey {
         let Some((partition_key, sort_key)) = parts else {
             return Err(invalid(&key));
         };
-        Self::item(
-            keyspace,
-            key.slice_ref(partition_key),
-            key.slice_ref(sort_key),
-        )
+        let keyspace = Keyspace::from_stored_name(keyspace)?;
+        Self::within(keyspace, key.slice_ref(partition_key))?.with_sort(key.slice_ref(sort_key))
     }
 
     /// Encodes the key: `[token, 8 bytes big-endian][length of the keyspace, 1
@@ -264,23 +207,23 @@ impl ObjectKey {
     fn encoded_len(&self) -> usize {
         let sort = self.sort.as_ref();
         let item = sort.map_or(0, |sort| 1 + LENGTH_BYTES + sort.len());
-        TOKEN_BYTES + 1 + self.keyspace.as_str().len() + self.key.len() + item
+        TOKEN_BYTES + 1 + self.keyspace.stored_name().len() + self.key.len() + item
     }
 
     fn encode_into(&self, out: &mut impl BufMut) {
         if let Some(sort) = &self.sort {
             return self.encode_item(sort, out);
         }
-        let keyspace = self.keyspace.as_str().as_bytes();
+        let keyspace = self.keyspace.stored_name().as_bytes();
         out.put_u64(self.token.0);
-        // The constructors limit the length to `NAME_BYTES_MAX`.
+        // A name has at most `NAME_BYTES_MAX`, and its incarnation 22 bytes.
         out.put_u8(keyspace.len() as u8);
         out.put_slice(keyspace);
         out.put_slice(&self.key);
     }
 
     fn encode_item(&self, sort: &[u8], out: &mut impl BufMut) {
-        let keyspace = self.keyspace.as_str().as_bytes();
+        let keyspace = self.keyspace.stored_name().as_bytes();
         out.put_u64(self.token.0);
         out.put_u8(keyspace.len() as u8 + 1);
         out.put_slice(keyspace);
@@ -303,6 +246,14 @@ impl ObjectKey {
         };
         parse().ok_or_else(|| invalid(bytes))
     }
+}
+
+/// Returns the [stored name](Keyspace::stored_name) of the keyspace in an encoded key, even if the
+/// rest is damaged.
+pub(crate) fn keyspace_in(encoded: &[u8]) -> Option<&str> {
+    let (length, rest) = encoded.get(TOKEN_BYTES..)?.split_first()?;
+    let name = rest.get(..usize::from(*length))?;
+    std::str::from_utf8(name.strip_suffix(&[ITEMS]).unwrap_or(name)).ok()
 }
 
 /// Appends the key in the name of an item.
@@ -377,11 +328,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::name::NameKind;
 
     fn object_key() -> impl Strategy<Value = ObjectKey> {
         let sort = prop::option::of(vec(any::<u8>(), 1..4));
-        ("[a-c-]{1,3}", vec(any::<u8>(), 1..20), sort).prop_map(|(keyspace, key, sort)| {
-            let key = ObjectKey::new(&keyspace, key).unwrap();
+        let keyspace = ("[a-c-]{1,3}", prop_oneof![Just(0), 0_u64..12]);
+        (keyspace, vec(any::<u8>(), 1..20), sort).prop_map(|((name, number), key, sort)| {
+            let first = ObjectKey::new(&name, key).unwrap();
+            let key = first
+                .clone()
+                .moved_to(first.keyspace().in_incarnation(number));
+            assert_eq!(key.token(), first.token());
             match sort {
                 Some(sort) => key.with_sort(sort).unwrap(),
                 None => key,
@@ -414,7 +371,8 @@ mod tests {
             for key in items.iter().chain([&other]) {
                 let within = key.encode().starts_with(&of.items_prefix());
                 prop_assert_eq!(within, is_item || *key != other);
-                prop_assert!(key.keyspace().holds(&key.encode()));
+                let encoded = key.encode();
+                prop_assert_eq!(keyspace_in(&encoded), Some(key.keyspace().stored_name()));
                 let (keyspace, name) = key.name();
                 let named = ObjectKey::from_name(&keyspace, name.into_owned());
                 prop_assert_eq!(&named.unwrap(), key);

@@ -113,6 +113,16 @@ bugs! {
     StartTrusted = "start-trusted",
     /// A repair copies this node's value of a register to the other owners, without phase 1.
     RegisterCopied = "register-copied",
+    /// An order is confirmed when the node that took it has it, without a majority.
+    OrderConfirmedAlone = "order-confirmed-alone",
+    /// An order goes on although a rival for the same entry has come in between.
+    RivalOrderIgnored = "rival-order-ignored",
+    /// An order ends without a wait for the live members beyond a majority.
+    OrderNotAwaited = "order-not-awaited",
+    /// Records of an earlier incarnation of a keyspace are taken from other nodes.
+    OldIncarnationTaken = "old-incarnation-taken",
+    /// The guard of linearizable keys checks each removal alone, where it is ordered.
+    RemovalsCheckedApart = "removals-checked-apart",
 }
 
 thread_local! {

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 
 use super::ObjectStore;
-use crate::key::{Keyspace, ObjectKey};
+use crate::key::ObjectKey;
+use crate::keyspace::Keyspace;
 use crate::{Error, Result};
 
 /// The keyspaces, each with the number of its drop.

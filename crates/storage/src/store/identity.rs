@@ -13,8 +13,11 @@ const FIRST_FORMAT: u64 = 1;
 pub(super) const EXPIRY_FORMAT: u64 = 2;
 /// Format of a store that may have items.
 pub(super) const ITEMS_FORMAT: u64 = 3;
-/// Format of a store that may have registers. The newest that this release can read.
+/// Format of a store that may have registers.
 pub(super) const REGISTERS_FORMAT: u64 = 4;
+/// Format of a store that may have later incarnations of keyspaces. The newest that this release can
+/// read.
+pub(super) const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
 
 const FORMAT_ENTRY: &str = "format";
 const NODE_ENTRY: &str = "node";
@@ -85,10 +88,10 @@ pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
 /// clean-stop mark. The batch must be durable before the store is used.
 pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Result<Identity> {
     let format = meta::read_number(engine, FORMAT_ENTRY)?;
-    if let Some(found) = format.filter(|format| *format > REGISTERS_FORMAT) {
+    if let Some(found) = format.filter(|format| *format > KEYSPACE_INCARNATIONS_FORMAT) {
         return Err(Error::NewerFormat {
             found,
-            supported: REGISTERS_FORMAT,
+            supported: KEYSPACE_INCARNATIONS_FORMAT,
         });
     }
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {

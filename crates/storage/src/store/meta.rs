@@ -1,5 +1,7 @@
 //! Small named entries in the family `meta`, each with a checksum.
 
+use std::ops::Bound;
+
 use bytes::{BufMut, Bytes};
 
 use crate::engine::{Batch, Engine, Family};
@@ -23,6 +25,26 @@ pub(super) fn read(engine: &dyn Engine, owner: Owner, name: &str) -> Result<Opti
     open(&key, &entry)
         .map(Some)
         .ok_or_else(|| Error::DamagedMeta { entry: name.into() })
+}
+
+pub(super) fn read_all(
+    engine: &dyn Engine,
+    owner: Owner,
+    prefix: &str,
+) -> Result<Vec<Option<Bytes>>> {
+    let first = entry_key(owner, prefix);
+    // No name has this byte, since it is text.
+    let end = [&first[..], &[0xff]].concat();
+    let range = (Bound::Included(&first[..]), Bound::Excluded(&end[..]));
+    let snapshot = engine.snapshot();
+    let values = snapshot
+        .range(&Family::META, range)?
+        .map(|entry| match entry {
+            Ok((key, entry)) => Ok(open(&key, &entry)),
+            Err(Error::Corrupted { .. }) => Ok(None),
+            Err(error) => Err(error),
+        });
+    values.collect()
 }
 
 /// Checks a stored entry and returns its value; `None` if it is damaged.

@@ -308,6 +308,26 @@ impl ObjectStore {
         meta::read(self.engine().as_ref(), Owner::User, name)
     }
 
+    /// Reads the values of all entries of the store's user whose names begin with `prefix`; `None`
+    /// stands for a damaged one.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    pub fn meta_values(&self, prefix: &str) -> Result<Vec<Option<Bytes>>> {
+        meta::read_all(self.engine().as_ref(), Owner::User, prefix)
+    }
+
+    /// Makes releases that know no [incarnations](crate::Keyspace) refuse this store. Call it before
+    /// the first key of a later one is written. Durable with the next write.
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn allow_keyspace_incarnations(&self) -> Result<()> {
+        self.refuse_if_closed()?;
+        self.format
+            .raise(identity::KEYSPACE_INCARNATIONS_FORMAT, &self.sync)
+    }
+
     /// Writes an entry of the store's user, durably. Blocks for a sync.
     ///
     /// # Errors

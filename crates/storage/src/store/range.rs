@@ -9,7 +9,8 @@ use dynamokv_ring::TokenRange;
 use super::index::Indexed;
 use super::{Change, ObjectStore, check};
 use crate::engine::{Batch, Family, KeyRange, Snapshot};
-use crate::key::Keyspace;
+use crate::key::keyspace_in;
+use crate::keyspace::Keyspace;
 use crate::sync::WriteSeq;
 use crate::{Error, Result};
 
@@ -96,10 +97,24 @@ impl ObjectStore {
         after: Option<&Cursor>,
         limit_records: usize,
     ) -> Result<Purged> {
+        self.purge_keyspaces(range, |other| other == keyspace, after, limit_records)
+    }
+
+    /// As [`purge_keyspace`](Self::purge_keyspace), for all that `is_purged` accepts.
+    ///
+    /// # Errors
+    /// As [`purge`](Self::purge).
+    pub fn purge_keyspaces(
+        &self,
+        range: TokenRange,
+        is_purged: impl Fn(&Keyspace) -> bool,
+        after: Option<&Cursor>,
+        limit_records: usize,
+    ) -> Result<Purged> {
         let range = Bounds::of(range);
         let range = range.after(after);
         self.refuse_if_closed()?;
-        if let (found, next) = self.records_of(keyspace, range, limit_records)?
+        if let (found, next) = self.records_of(&is_purged, range, limit_records)?
             && found.is_empty()
         {
             let seq = self.sync.newest();
@@ -112,7 +127,7 @@ impl ObjectStore {
         let _all = self.stripes.lock_all();
         self.refuse_if_closed()?;
         // Read again: writers may have changed them.
-        let (found, next) = self.records_of(keyspace, range, limit_records)?;
+        let (found, next) = self.records_of(&is_purged, range, limit_records)?;
         let mut batch = Batch::new();
         let mut dropped = Vec::new();
         let records = found.len() as u64;
@@ -140,10 +155,10 @@ impl ObjectStore {
         Ok(Purged { records, next, seq })
     }
 
-    /// The records of a keyspace among the first `limit` of a range, and where the next ones begin.
+    /// The records of some keyspaces among the first `limit` of a range, and where the next ones begin.
     fn records_of(
         &self,
-        keyspace: &Keyspace,
+        is_wanted: impl Fn(&Keyspace) -> bool,
         range: KeyRange<'_>,
         limit: usize,
     ) -> Result<(Records, Option<Cursor>)> {
@@ -155,7 +170,8 @@ impl ObjectStore {
                 return Ok((found, last.map(Cursor)));
             }
             last = Some(engine_key.clone());
-            if keyspace.holds(&engine_key) {
+            let keyspace = keyspace_in(&engine_key).map(Keyspace::from_stored_name);
+            if matches!(&keyspace, Some(Ok(keyspace)) if is_wanted(keyspace)) {
                 bytes += stored.len();
                 found.push((engine_key, stored));
             }
@@ -195,7 +211,7 @@ const PURGE_BYTES_MAX: usize = 1 << 20;
 type Records = Vec<(Bytes, Bytes)>;
 
 /// Greater than the engine key of every object: after the last token comes the length of the
-/// keyspace's name, which is at most 64.
+/// keyspace's name, which is below 100.
 pub(super) const BEYOND_ALL: [u8; 9] = [0xff; 9];
 
 /// The engine keys of a token range.

@@ -7,7 +7,7 @@ use dynamokv_ring::{Token, TokenRange};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::key::Keyspace;
+use crate::keyspace::Keyspace;
 use crate::{Change, Observer, StateHash, StoreOptions};
 
 /// Adds up the changes, and checks that each begins with the result of the one before.

@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::key::Keyspace;
+use crate::keyspace::Keyspace;
 use crate::{Error, RangeStatistics};
 
 /// Stored size of each key with its record.
