@@ -11,8 +11,9 @@ use prost_types::{FileDescriptorProto, FileDescriptorSet};
 /// What clients use, in `dynamokv-proto`.
 const CLIENTS: [&str; 2] = ["dynamokv/v1/admin.proto", "dynamokv/v1/kv.proto"];
 /// What only nodes and their command line use, in `dynamokv-rpc`.
-const NODES: [&str; 4] = [
+const NODES: [&str; 5] = [
     "dynamokv/v1/gossip.proto",
+    "dynamokv/v1/keyspaces.proto",
     "dynamokv/v1/peer.proto",
     "dynamokv/v1/raw.proto",
     "dynamokv/v1/workers.proto",

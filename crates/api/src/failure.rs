@@ -67,6 +67,8 @@ reasons! {
     NotMember "not_member"
     /// The keyspace is being created.
     KeyspacePending "keyspace_pending"
+    /// The keyspace was not created, and the cluster setting `require-keyspaces` is on.
+    KeyspaceUnknown "keyspace_unknown"
     /// The keyspace is being dropped.
     KeyspaceDropped "keyspace_dropped"
     /// The kind of the keyspace does not support the request.
@@ -222,7 +224,8 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::Refused(_) => (Reason::Refused, None),
         Error::ClockDiffers => (Reason::ClockDiffers, None),
         Error::ExpiryOff | Error::ItemsOff => (Reason::FeatureOff, None),
-        Error::NotMember => (Reason::NotMember, None),
+        Error::KeyspaceUnknown => (Reason::KeyspaceUnknown, None),
+        Error::NotMember | Error::NoCatalog => (Reason::NotMember, None),
         Error::VersionDiffers { .. } => (Reason::VersionDiffers, None),
         Error::NotLinearizable | Error::Linearizable { .. } => (Reason::KeyspaceKind, None),
         Error::KeyspacePending => (Reason::KeyspacePending, None),

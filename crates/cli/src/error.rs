@@ -60,6 +60,10 @@ impl Error {
     /// after a lost connection or a timeout, the change may have been applied. `hint` says how to
     /// find out.
     pub(crate) fn of_change(what: &str, status: &Status, hint: &'static str) -> Self {
+        if status.code() == Code::Unknown && status.source().is_none() {
+            // The node says why.
+            return Self::of_status(what, status).with_hint(hint);
+        }
         let is_lost = match status.code() {
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => true,
             // Made on this side, after the connection broke.

@@ -1,5 +1,6 @@
 //! Connections to the admin service of nodes.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
@@ -7,10 +8,12 @@ use std::time::Duration;
 use clap::Args;
 use dynamokv_client::{ClientConfig, ClientSecurity};
 use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::keyspaces_client::KeyspacesClient;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{
-    KeyLocator, ListWorkersRequest, Member, MembersRequest, NodeStatus, RingRequest, RingResponse,
-    StatusRequest, StatusResponse, WorkerStatus,
+    CountKeyspacesRequest, KeyLocator, ListWorkersRequest, Member, MembersRequest, NodeStatus,
+    RingRequest, RingResponse, SettingsRequest, SettingsResponse, StatusRequest, StatusResponse,
+    WorkerStatus,
 };
 use dynamokv_rpc::{endpoint, host_port};
 use dynamokv_settings::items;
@@ -68,6 +71,8 @@ fn addresses(text: &str) -> Result<Addresses, String> {
 
 /// Default of `--wait-ms`.
 const WAIT_MS: u32 = 5_000;
+/// Time for the answer to an order that has waited for all of `--wait-ms`.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// A node that is silent for this time while a response is awaited is probed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
@@ -129,6 +134,7 @@ impl Connect {
             timeout: Some(timeout),
             security,
             workers: WorkersClient::new(channel.clone()),
+            keyspaces: KeyspacesClient::new(channel.clone()),
             client: AdminClient::new(channel)
                 .max_decoding_message_size(ClientConfig::default().message_bytes_max),
         })
@@ -159,6 +165,7 @@ pub(crate) struct Admin {
     security: ClientSecurity,
     client: Client,
     workers: WorkersClient<Channel>,
+    keyspaces: KeyspacesClient<Channel>,
 }
 
 impl Admin {
@@ -166,6 +173,22 @@ impl Admin {
     pub(crate) fn without_timeout(self) -> Self {
         let timeout = None;
         Self { timeout, ..self }
+    }
+
+    /// Returns the time for which the node may wait for other members, and a client that waits for
+    /// its answer after that.
+    pub(crate) fn for_order(&self) -> (u32, Self) {
+        let wait_ms = self
+            .timeout
+            .and_then(|timeout| timeout.as_millis().try_into().ok());
+        let timeout = self.timeout.map(|timeout| timeout + ANSWER_TIME);
+        (
+            wait_ms.unwrap_or(u32::MAX),
+            Self {
+                timeout,
+                ..self.clone()
+            },
+        )
     }
 
     /// Sends a request that changes nothing or can be repeated.
@@ -234,6 +257,31 @@ impl Admin {
     pub(crate) async fn ring(&self, locate: Option<KeyLocator>) -> Result<RingResponse> {
         let call = async |mut client: Client, request| client.ring(request).await;
         self.query(RingRequest { locate }, call).await
+    }
+
+    /// Fetches the cluster settings, and those of all keyspaces if they are wanted.
+    pub(crate) async fn settings(&self, with_keyspaces: bool) -> Result<SettingsResponse> {
+        let call = async |mut client: Client, request| client.settings(request).await;
+        let without_keyspaces = !with_keyspaces;
+        self.query(SettingsRequest { without_keyspaces }, call)
+            .await
+    }
+
+    /// Counts the keys and bytes of all keyspaces that have any. O(data).
+    pub(crate) async fn count_keyspaces(&self) -> Result<BTreeMap<String, (u64, u64)>> {
+        let (mut sums, mut request) = (BTreeMap::new(), CountKeyspacesRequest::default());
+        loop {
+            let call = async |_, request| self.keyspaces.clone().count_keyspaces(request).await;
+            let part = self.query(request, call).await?;
+            for counted in part.keyspaces {
+                let (keys, bytes) = sums.entry(counted.name).or_default();
+                (*keys, *bytes) = (*keys + counted.keys, *bytes + counted.bytes);
+            }
+            if part.next.is_empty() {
+                return Ok(sums);
+            }
+            request = CountKeyspacesRequest { cursor: part.next };
+        }
     }
 
     /// Fetches its background workers.

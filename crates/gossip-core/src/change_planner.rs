@@ -71,6 +71,11 @@ impl ChangePlanner<'_> {
     /// Returns the change that node `me` should propose now, if any. The proposer makes it durable
     /// before it gossips it. O(candidates * log candidates).
     pub fn change(&self, me: NodeId) -> Option<Change> {
+        self.change_keeping(me, &BTreeSet::new())
+    }
+
+    /// As [`change`](Self::change), while the removals of `held` wait.
+    pub(crate) fn change_keeping(&self, me: NodeId, held: &BTreeSet<NodeId>) -> Option<Change> {
         let current = &self.facts.current;
         if self.facts.open.is_some() || self.proposer() != Some(me) {
             return None;
@@ -95,7 +100,7 @@ impl ChangePlanner<'_> {
                 Some(MembershipRequest::Remove) | None => {}
             }
         }
-        let removing = self.removable();
+        let removing = &self.removable() - held;
         members.retain(|id, _| !removing.contains(id));
         let members: Vec<Member> = members.into_values().collect();
         if members.is_empty() || members == current.members {
@@ -366,6 +371,12 @@ pub enum WaitReason {
         /// Number of members.
         members: usize,
     },
+    /// Linearizable keys would lose most of their owners with the node, and the request does not
+    /// ignore the majority.
+    Owners {
+        /// The node to be removed.
+        removed: NodeId,
+    },
 }
 
 impl fmt::Display for WaitReason {
@@ -395,6 +406,12 @@ impl fmt::Display for WaitReason {
                 f,
                 "only {remaining} of {members} members would remain, but more than half are needed: \
                  `dynamokv remove {removed} --without-majority` removes it anyway"
+            ),
+            WaitReason::Owners { removed } => write!(
+                f,
+                "linearizable keys would lose most of their owners, with other removed nodes or with \
+                 owners that have not caught up: `dynamokv remove {removed} --without-majority` \
+                 removes it anyway"
             ),
         }
     }

@@ -10,9 +10,9 @@ const KEY_CHECKED: &str = "checked-settings";
 
 impl ClusterSettings {
     pub(crate) fn has_linearizable(&self) -> bool {
-        self.keyspaces()
-            .values()
-            .any(|settings| settings.linearizable)
+        let keyspaces = self.keyspaces();
+        self.get(Self::HAS_LINEARIZABLE).is_some()
+            || keyspaces.values().any(|settings| settings.linearizable)
     }
 
     /// Returns the names of the keyspaces that are being created.

@@ -38,14 +38,21 @@ impl UsageReport {
 
     /// Returns the report on a keyspace in a value of [`KEY_USAGE`].
     pub fn find(text: &str, keyspace: &str) -> Option<Self> {
-        let mut lines = text.lines().filter_map(|line| line.split_once(' '));
-        let (_, numbers) = lines.find(|(name, _)| *name == keyspace)?;
-        let mut numbers = numbers.split(' ').map(|number| number.parse().ok());
-        Some(Self {
-            share: numbers.next()??,
-            keys: numbers.next()??,
-            bytes: numbers.next()??,
-            requests: numbers.next()??,
+        Self::parse_all(text).find_map(|(name, report)| (name == keyspace).then_some(report))
+    }
+
+    /// Returns all reports in a value of [`KEY_USAGE`], each with its keyspace.
+    pub fn parse_all(text: &str) -> impl Iterator<Item = (&str, Self)> {
+        text.lines().filter_map(|line| {
+            let (keyspace, numbers) = line.split_once(' ')?;
+            let mut numbers = numbers.split(' ').map(|number| number.parse().ok());
+            let report = Self {
+                share: numbers.next()??,
+                keys: numbers.next()??,
+                bytes: numbers.next()??,
+                requests: numbers.next()??,
+            };
+            Some((keyspace, report))
         })
     }
 

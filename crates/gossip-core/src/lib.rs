@@ -42,9 +42,9 @@ pub use message::{
     HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Syn, SynAck,
 };
 pub use node::{
-    KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_FEATURES, KEY_PURGED, KEY_REMOVE, KEY_REPLACES,
-    KEY_SETTINGS, KEY_STOPPING, LocalNode, NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
-    Versioned,
+    KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_FEATURES, KEY_LEARNER, KEY_PURGED, KEY_REMOVE,
+    KEY_REPLACES, KEY_SETTINGS, KEY_STOPPING, LocalNode, NodeState, Profile, TEXT_BYTES_MAX,
+    VALUE_BYTES_MAX, Versioned,
 };
 pub use settings::{ClusterSettings, Definition, Feature};
 pub use snapshot::{Seen, Snapshot};

@@ -21,6 +21,9 @@ pub const KEY_SETTINGS: &str = "settings";
 pub const KEY_FEATURES: &str = "features";
 /// Key of the [dropped keyspaces](crate::KeyspaceDrops) whose data the node has deleted, durably.
 pub const KEY_PURGED: &str = "purged-keyspaces";
+/// Key that a node sets, to any value, while it may lack linearizable keys that it owns. Removals
+/// count it as lost.
+pub const KEY_LEARNER: &str = "learner";
 /// Key that a node sets, to any value, when its process is about to end. It counts as down at once.
 pub const KEY_STOPPING: &str = "stopping";
 

@@ -39,6 +39,22 @@ impl ClusterSettings {
     /// Greatest size of the text form, in bytes.
     pub const BYTES_MAX: usize = 4_096;
 
+    /// Name of the setting that is `on` while a keyspace of the [catalog](Feature::Catalog) is
+    /// linearizable. No operator sets it.
+    pub const HAS_LINEARIZABLE: &str = "has-linearizable-keyspaces";
+
+    /// Name of the setting that, when `on`, refuses requests for keyspaces that were not created.
+    pub const REQUIRE_KEYSPACES: &str = "require-keyspaces";
+
+    /// Creates a record of these names and values, without a check.
+    pub fn new(version: u64, writer: NodeId, values: BTreeMap<String, String>) -> Self {
+        Self {
+            version,
+            writer,
+            values,
+        }
+    }
+
     /// Returns the version, which grows with each change; 0 if nothing was ever set.
     pub fn version(&self) -> u64 {
         self.version
@@ -262,11 +278,18 @@ pub enum Feature {
     Linearizable,
     /// Keyspaces can have quotas and a longest ttl.
     KeyspaceLimits,
+    /// Keyspaces, tokens and settings are decided by a majority, outside of gossip. The record of
+    /// each node then only repeats the settings, without those of keyspaces. It stays on.
+    Catalog,
 }
 
 impl Feature {
+    /// The first seven features.
+    #[deprecated(note = "lacks later features; use `Feature::KNOWN`")]
+    pub const ALL: [Feature; 7] = *Self::KNOWN.first_chunk().expect("no feature is removed");
+
     /// All features of this release.
-    pub const ALL: [Feature; 7] = [
+    pub const KNOWN: &[Feature] = &[
         Feature::NamedMessages,
         Feature::Replicas,
         Feature::Expiry,
@@ -274,6 +297,7 @@ impl Feature {
         Feature::Items,
         Feature::Linearizable,
         Feature::KeyspaceLimits,
+        Feature::Catalog,
     ];
 
     /// Returns the name in the record, which never changes.
@@ -286,13 +310,14 @@ impl Feature {
             Feature::Linearizable => "linearizable",
             Feature::KeyspaceDrops => "keyspace-drops",
             Feature::KeyspaceLimits => "keyspace-limits",
+            Feature::Catalog => "catalog",
         }
     }
 
     /// Returns whether nodes of earlier releases can no longer take part once it is on. Otherwise
     /// it need not wait until the upgrade has proved itself.
     pub fn excludes_earlier_releases(self) -> bool {
-        self == Feature::NamedMessages
+        matches!(self, Feature::NamedMessages | Feature::Catalog)
     }
 
     /// Returns whether it is switched on or off. Otherwise a value of the setting uses it.
@@ -315,8 +340,12 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// All settings of this release, sorted by name.
-    pub const ALL: [Definition; 8] = [
+    /// The first eight settings, sorted by name.
+    #[deprecated(note = "lacks later settings; use `Definition::KNOWN`")]
+    pub const ALL: [Definition; 8] = *Self::KNOWN.first_chunk().expect("no setting is removed");
+
+    /// All settings of this release.
+    pub const KNOWN: &[Definition] = &[
         Definition {
             name: "expiry",
             feature: Some(Feature::Expiry),
@@ -365,11 +394,23 @@ impl Definition {
             default: "1",
             meaning: "number of copies of each key (N), 1 to 16; takes effect once there are that many members, and never goes back to 1",
         },
+        Definition {
+            name: "catalog",
+            feature: Some(Feature::Catalog),
+            default: OFF,
+            meaning: "on: a majority confirms each change of keyspaces, tokens and settings, so nodes with earlier releases can no longer take part; cannot be switched off",
+        },
+        Definition {
+            name: ClusterSettings::REQUIRE_KEYSPACES,
+            feature: Some(Feature::Catalog),
+            default: OFF,
+            meaning: "on: requests for a keyspace that was not created are refused, except for `default`; needs `catalog`",
+        },
     ];
 }
 
 fn definition(name: &str) -> Result<&'static Definition> {
-    let known = Definition::ALL.iter().find(|known| known.name == name);
+    let known = Definition::KNOWN.iter().find(|known| known.name == name);
     known.ok_or_else(|| Error::BadSetting {
         name: name.chars().take(SHOWN_MAX).collect(),
         reason: "unknown cluster setting",
@@ -399,6 +440,22 @@ fn check(name: &str, value: &str) -> Result<()> {
         reason,
     };
     if fits { Ok(()) } else { Err(wrong()) }
+}
+
+fn check_catalog(known: &ClusterSettings, ordered: &ClusterSettings) -> Result<()> {
+    let (was_on, is_on) = (
+        known.is_on(Feature::Catalog),
+        ordered.is_on(Feature::Catalog),
+    );
+    let (name, reason) = if was_on && !is_on {
+        (Feature::Catalog.name(), "cannot be switched off")
+    } else if !was_on && ordered.get(ClusterSettings::REQUIRE_KEYSPACES) == Some(ON) {
+        (ClusterSettings::REQUIRE_KEYSPACES, "set `catalog=on` first")
+    } else {
+        return Ok(());
+    };
+    let name = name.to_owned();
+    Err(Error::BadSetting { name, reason })
 }
 
 /// Each record has one text form, so the value must be as it is written.
@@ -459,7 +516,8 @@ impl Gossip {
     /// # Errors
     /// As for [`set_settings`](Self::set_settings).
     pub fn announce_features(&mut self) -> Result<bool> {
-        let names = Feature::ALL.map(Feature::name);
+        let names = Feature::KNOWN.iter().map(|feature| feature.name());
+        let names: Vec<&str> = names.collect();
         self.set_kv(KEY_FEATURES, names.join(","))
     }
 
@@ -490,7 +548,20 @@ impl Gossip {
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<ClusterSettings> {
         let known = self.newer_settings().unwrap_or_else(|| self.settings());
+        self.order_settings_on(&known, changes)
+    }
+
+    /// As [`order_settings`](Self::order_settings), for a change of the record `known`.
+    ///
+    /// # Errors
+    /// As for [`order_settings`](Self::order_settings).
+    pub fn order_settings_on<'a>(
+        &self,
+        known: &ClusterSettings,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<ClusterSettings> {
         let ordered = known.changed(self.id(), changes)?;
+        check_catalog(known, &ordered)?;
         let kept = self.facts().map(|facts| {
             let open = facts.open.as_ref();
             open.map_or(&facts.current, |open| &open.target).replicas
@@ -508,7 +579,11 @@ impl Gossip {
                 return Err(Error::BadSetting { name, reason });
             }
         }
-        for feature in Feature::ALL {
+        // The catalog admits only members that support everything before it.
+        let unproven = Feature::KNOWN
+            .iter()
+            .filter(|_| !known.is_on(Feature::Catalog));
+        for &feature in unproven {
             let name = feature.name();
             let begins = ordered.get(name).is_some_and(|value| value != OFF)
                 && known.get(name) != ordered.get(name);
@@ -542,8 +617,9 @@ impl Gossip {
         let member = self
             .facts()
             .is_some_and(|facts| facts.current.contains(self.id()));
-        Feature::ALL
-            .into_iter()
+        Feature::KNOWN
+            .iter()
+            .copied()
             .filter(|feature| member && feature.is_switch() && open(feature))
             .collect()
     }

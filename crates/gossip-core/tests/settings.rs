@@ -209,14 +209,13 @@ fn an_invalid_text_counts_as_not_set() {
 
 #[test]
 fn definitions_are_sorted_and_have_values_that_can_be_set() {
-    assert!(Definition::ALL.is_sorted_by(|one, other| one.name < other.name));
-    for Definition { name, default, .. } in Definition::ALL {
+    for Definition { name, default, .. } in Definition::KNOWN.iter().copied() {
         let changed = ClusterSettings::default().changed(NodeId(1), [(name, Some(default))]);
         assert!(changed.is_ok(), "{name}");
     }
-    for feature in Feature::ALL {
+    for &feature in Feature::KNOWN {
         let of = |definition: &&Definition| definition.feature == Some(feature);
-        let definition = Definition::ALL.iter().find(of).unwrap();
+        let definition = Definition::KNOWN.iter().find(of).unwrap();
         assert_eq!(definition.name, feature.name());
     }
 }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use dynamokv_coordinator::{Coordinator, Membership, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectStore, WriteSeq};
 
 use crate::NodeConfig;
 use crate::blocking::Blocking;
 use crate::clock::Clock;
 use crate::hints::Hints;
+use crate::keyspaces::Keyspaces;
 use crate::problems::Problems;
 use crate::transport::Transport;
 use crate::view::ViewPublisher;
@@ -21,6 +23,7 @@ pub(crate) struct Base<T> {
     pub(crate) config: NodeConfig,
     pub(crate) store: Arc<ObjectStore>,
     pub(crate) cluster: Arc<ViewPublisher>,
+    pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) clock: Clock,
     pub(crate) transport: Arc<T>,
     /// Also knows the operations in progress, for which a membership change waits.
@@ -61,7 +64,8 @@ impl<T: Transport> Base<T> {
     }
 
     /// Merges all entries into the store and yields between chunks. Returns the sequence number of
-    /// the last write, which covers the others; `None` if there were no entries.
+    /// the last write, which covers the others; `None` if there were no entries. Those of ended
+    /// incarnations are discarded.
     pub(crate) async fn join_all<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
@@ -69,7 +73,14 @@ impl<T: Transport> Base<T> {
         let entries: Vec<&Entry> = entries.collect();
         let mut newest = None;
         for some in entries.chunks(JOINED_AT_ONCE) {
-            let some = some.iter().map(|entry| (&entry.key, &entry.state));
+            let is_taken = |entry: &&&Entry| {
+                !self.keyspaces.has_ended(entry.key.keyspace())
+                    || planted::is(Bug::OldIncarnationTaken)
+            };
+            let some = some
+                .iter()
+                .filter(is_taken)
+                .map(|entry| (&entry.key, &entry.state));
             newest = newest.max(self.store.join_all(some)?);
             tokio::task::yield_now().await;
         }

@@ -1,6 +1,7 @@
-//! The settings of keyspaces.
+//! The settings and incarnations of keyspaces, as requests look them up.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,55 +9,165 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_gossip::KeyspaceSettings;
-use dynamokv_storage::{Error as StorageError, Keyspace, State, keep_last_write};
+use dynamokv_storage::{DEFAULT_KEYSPACE, Error as StorageError, Keyspace, State, keep_last_write};
+use foldhash::fast::FixedState;
 
-/// The keyspaces that have settings of their own.
+/// A map whose keys operators choose, so its hash needs no random seed.
+pub(crate) type Map<K, V> = HashMap<K, V, FixedState>;
+
+/// The keyspaces that were created, dropped or cleared. A look-up takes no lock.
 #[derive(Debug, Default)]
-pub(crate) struct Keyspaces(ArcSwap<BTreeMap<String, KeyspaceSettings>>);
+pub(crate) struct Keyspaces(ArcSwap<Table>);
+
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Table {
+    pub(crate) by_name: Map<Arc<str>, Arc<Defined>>,
+    /// Whether this node has learned the keyspaces of its cluster.
+    pub(crate) is_known: bool,
+    /// Whether keyspaces that were not created are refused.
+    pub(crate) requires_creation: bool,
+    has_linearizable: bool,
+    serves_linearizable: bool,
+    has_pending: bool,
+}
+
+/// What the cluster has decided about a name.
+#[derive(Debug, Clone)]
+pub(crate) struct Defined {
+    /// The present incarnation.
+    pub(crate) keyspace: Keyspace,
+    /// `None` if it was dropped, or never created.
+    pub(crate) settings: Option<KeyspaceSettings>,
+    /// The version of its entry in the catalog.
+    pub(crate) version: u64,
+}
+
+impl Table {
+    /// The present incarnations of the keyspaces that were created, in no order.
+    pub(crate) fn created(&self) -> impl Iterator<Item = (&Keyspace, &KeyspaceSettings)> {
+        let defined = self.by_name.values();
+        defined.filter_map(|defined| Some((&defined.keyspace, defined.settings.as_ref()?)))
+    }
+}
 
 impl Keyspaces {
-    pub(crate) fn apply(&self, keyspaces: BTreeMap<String, KeyspaceSettings>) {
-        self.0.store(Arc::new(keyspaces));
+    /// Changes a copy of the table, and publishes it. O(keyspaces); calls must not overlap.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Table)) {
+        let mut table = Table::clone(&self.0.load());
+        change(&mut table);
+        let mut found = [false; 3];
+        for (
+            _,
+            KeyspaceSettings {
+                linearizable,
+                pending,
+                ..
+            },
+        ) in table.created()
+        {
+            found[0] |= linearizable;
+            found[1] |= *linearizable && !pending;
+            found[2] |= pending;
+        }
+        [
+            table.has_linearizable,
+            table.serves_linearizable,
+            table.has_pending,
+        ] = found;
+        self.0.store(Arc::new(table));
+    }
+
+    pub(crate) fn table(&self) -> Arc<Table> {
+        self.0.load_full()
+    }
+
+    pub(crate) fn is_known(&self) -> bool {
+        self.0.load().is_known
     }
 
     pub(crate) fn has_linearizable(&self) -> bool {
-        self.0.load().values().any(|settings| settings.linearizable)
+        self.0.load().has_linearizable
     }
 
     /// As [`has_linearizable`](Self::has_linearizable), without those that are being created.
     pub(crate) fn serves_linearizable(&self) -> bool {
-        let known = self.0.load();
-        known
-            .values()
-            .any(|settings| settings.linearizable && !settings.pending)
+        self.0.load().serves_linearizable
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.0.load().values().any(|settings| settings.pending)
+        self.0.load().has_pending
+    }
+
+    /// Returns the settings for a request of a client, and the present incarnation if it is not the
+    /// first.
+    ///
+    /// # Errors
+    /// Why clients may not use the keyspace now.
+    pub(crate) fn admit(
+        &self,
+        named: &Keyspace,
+    ) -> Result<(KeyspaceSettings, Option<Keyspace>), Error> {
+        let table = self.0.load();
+        let defined = table.by_name.get(named.as_str());
+        let later = defined
+            .map(|defined| &defined.keyspace)
+            .filter(|now| now.incarnation() > 0);
+        let Some(settings) = defined
+            .and_then(|defined| defined.settings)
+            .filter(|_| table.is_known)
+        else {
+            return match (table.is_known, table.requires_creation) {
+                (false, _) => Err(Error::NoCatalog),
+                (_, true) if named.as_str() != DEFAULT_KEYSPACE => Err(Error::KeyspaceUnknown),
+                _ => Ok((KeyspaceSettings::default(), later.cloned())),
+            };
+        };
+        match (settings.pending, settings.dropped) {
+            (true, _) => Err(Error::KeyspacePending),
+            (_, Some(number)) => {
+                let keyspace = named.clone();
+                Err(StorageError::KeyspaceDropped { keyspace, number }.into())
+            }
+            _ => Ok((settings, later.cloned())),
+        }
+    }
+
+    /// Returns the present incarnation of a keyspace.
+    pub(crate) fn present(&self, keyspace: &Keyspace) -> Keyspace {
+        let table = self.0.load();
+        let defined = table.by_name.get(keyspace.as_str());
+        defined.map_or_else(
+            || keyspace.in_incarnation(0),
+            |defined| defined.keyspace.clone(),
+        )
+    }
+
+    /// Compares an incarnation with the present one, and returns its settings. Any other one has
+    /// the defaults.
+    pub(crate) fn find(&self, keyspace: &Keyspace) -> (Ordering, KeyspaceSettings) {
+        let table = self.0.load();
+        let defined = table.by_name.get(keyspace.as_str());
+        let present = defined.map_or(0, |defined| defined.keyspace.incarnation());
+        let age = keyspace.incarnation().cmp(&present);
+        let settings = defined
+            .and_then(|defined| defined.settings)
+            .filter(|_| age.is_eq());
+        (age, settings.unwrap_or_default())
     }
 
     pub(crate) fn get(&self, keyspace: &Keyspace) -> KeyspaceSettings {
-        let known = self.0.load();
-        known.get(keyspace.as_str()).copied().unwrap_or_default()
+        self.find(keyspace).1
+    }
+
+    /// Returns whether a drop or a clear has ended this incarnation.
+    pub(crate) fn has_ended(&self, keyspace: &Keyspace) -> bool {
+        self.find(keyspace).0.is_lt()
     }
 }
 
-/// Checks that clients may use a keyspace with these settings.
-///
-/// # Errors
-/// [`StorageError::KeyspaceDropped`] or [`Error::KeyspacePending`].
-pub(crate) fn check(settings: &KeyspaceSettings, keyspace: &Keyspace) -> Result<(), Error> {
-    if settings.pending {
-        return Err(Error::KeyspacePending);
-    }
-    let dropped = settings
-        .dropped
-        .map(|number| StorageError::KeyspaceDropped {
-            keyspace: keyspace.clone(),
-            number,
-        });
-    dropped.map_or(Ok(()), |dropped| Err(dropped.into()))
-}
+/// Why a replica refuses a key of another incarnation.
+pub(crate) const OTHER_INCARNATION: &str =
+    "the keyspace was dropped or cleared, and not all members know it yet";
 
 /// Gives a value the ttl of its keyspace, unless it has its own.
 ///

@@ -21,10 +21,12 @@ mod view; // the current view of the cluster
 mod base; // what nearly every part above uses
 mod workers; // paces, restarts and reports the background loops
 
+mod catalog; // entries that a majority has confirmed, on every member
+
 mod quotas; // limits the keys, bytes and requests of keyspaces
 mod recipients; // sends entries to the nodes that must have them
 
-mod cluster_settings; // features, keyspaces and tokens, which all nodes share
+mod cluster_settings; // settings, keyspaces and tokens: what the catalog means
 mod hint_delivery; // sends hints to their targets
 mod observers; // passes changes of the store to hash trees and quotas
 
@@ -38,8 +40,8 @@ mod data_path; // the parts that reads and writes pass through
 mod rebalance; // streams gained partitions in, cleans up lost ones
 mod recovery; // stale data directories, lost writes, restored and removed nodes
 
-mod membership;
-mod request; // the gate that every request of a client passes // executes membership changes, creates and drops keyspaces
+mod membership; // executes membership changes, creates and drops keyspaces
+mod request; // the gate that every request of a client passes
 
 mod health; // finds problems, and tells whether the node is ready
 

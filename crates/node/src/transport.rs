@@ -6,6 +6,7 @@ use std::future::{Future, ready};
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{Fence, ReplicaError, ReplicaTransport};
 use dynamokv_gossip::GossipTransport;
@@ -13,7 +14,7 @@ use dynamokv_handoff::{CollectRequest, Entry, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Connector, ItemScan, ItemStates, KeyScan, KeyStates, Listener, Peers};
 
-/// Transfers data between nodes: hints, tombstones and partitions.
+/// Transfers data between nodes: hints, tombstones, partitions and the catalog.
 pub trait HandoverTransport: Send + Sync + 'static {
     /// Sends hints and other data that this node does not own to `to`. Returns for each whether it has the entry, synced.
     fn send_hints(
@@ -54,6 +55,25 @@ pub trait HandoverTransport: Send + Sync + 'static {
     ) -> impl Future<Output = Result<bool, ReplicaError>> + Send {
         ready(Err(ReplicaError::Failed(
             "restart tickets are not supported".to_owned(),
+        )))
+    }
+
+    /// Returns whether [`ask_catalog`](Self::ask_catalog) is implemented. Otherwise the cluster keeps
+    /// its settings and tokens in gossip.
+    fn carries_catalog(&self) -> bool {
+        false
+    }
+
+    /// Sends an encoded request about the catalog to `to`, and returns the encoded response.
+    fn ask_catalog(
+        &self,
+        _to: NodeId,
+        _fence: Fence,
+        _request: Bytes,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
+        ready(Err(ReplicaError::Failed(
+            "the catalog is not supported".to_owned(),
         )))
     }
 }
@@ -140,6 +160,11 @@ impl HandoverTransport for Peers {
         send_hints(&[Entry]) -> Vec<bool>;
         collect_tombstones(&CollectRequest) -> Vec<bool>;
         fetch_range(&RangeRequest) -> Page;
+        ask_catalog(Bytes) -> Bytes;
+    }
+
+    fn carries_catalog(&self) -> bool {
+        true
     }
 
     async fn restart_ticket(

@@ -61,8 +61,9 @@ async fn a_ticket_is_redeemed_once() -> bool {
 }
 
 /// Returns whether an acknowledged linearizable write is there after its two owners were cut off,
-/// an operator has ordered their removal, and the network was mended.
-async fn a_register_outlasts_removals() -> bool {
+/// an operator has ordered their removal, and the network was mended. Two orders `at_once` go
+/// through two nodes, neither of which knows of the other.
+async fn a_register_outlasts_removals(at_once: bool) -> bool {
     let network = Network::default();
     let nodes: [_; 5] = members(3, &network).await;
     set_keyspace(&nodes, "locks", "linearizable").await;
@@ -73,13 +74,25 @@ async fn a_register_outlasts_removals() -> bool {
     let (cut_off, third) = (&owners[..2], node(owners[2]).service());
     network.apart.lock().extend(cut_off);
     put(node(cut_off[0]), &key, Some("v"), CausalContext::new()).await;
-    for id in cut_off {
-        let order = RemoveRequest {
-            node: id.to_string(),
-            without_majority: false,
-        };
-        // The second order is refused, unless the bug is planted.
-        let _ = third.remove(order).await;
+    let other = nodes
+        .iter()
+        .find(|parts| !owners.contains(&parts.id()))
+        .unwrap()
+        .service();
+    let order = |id: NodeId| RemoveRequest {
+        node: id.to_string(),
+        without_majority: false,
+    };
+    if at_once {
+        let (first, second) = tokio::join!(
+            third.remove(order(cut_off[0])),
+            other.remove(order(cut_off[1]))
+        );
+        assert!(first.is_ok() && second.is_ok());
+    } else {
+        third.remove(order(cut_off[0])).await.unwrap();
+        // It is refused, unless the bug is planted.
+        let _ = third.remove(order(cut_off[1])).await;
     }
     sleep(Duration::from_secs(60)).await;
     network.apart.lock().clear();
@@ -120,9 +133,16 @@ fn a_ticket_is_redeemed_once_unless_it_is_not_struck_out() {
 
 #[test]
 fn a_register_outlasts_removals_unless_its_loss_is_accepted_unasked() {
-    assert!(run(None, a_register_outlasts_removals()));
+    assert!(run(None, a_register_outlasts_removals(false)));
     let bug = Some(Bug::LossAcceptedUnasked);
-    assert!(!run(bug, a_register_outlasts_removals()));
+    assert!(!run(bug, a_register_outlasts_removals(false)));
+}
+
+#[test]
+fn a_register_outlasts_two_removals_at_once_unless_each_is_checked_alone() {
+    assert!(run(None, a_register_outlasts_removals(true)));
+    let bug = Some(Bug::RemovalsCheckedApart);
+    assert!(!run(bug, a_register_outlasts_removals(true)));
 }
 
 const PARTITION: PartitionId = PartitionId(0);

@@ -2179,9 +2179,13 @@ pub struct TransferStream {
     #[prost(uint32, tag = "6")]
     pub failures: u32,
 }
-/// No parameters.
+/// Requests the cluster settings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SettingsRequest {}
+pub struct SettingsRequest {
+    /// Whether to leave out the settings of keyspaces.
+    #[prost(bool, tag = "1")]
+    pub without_keyspaces: bool,
+}
 /// The cluster settings.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SettingsResponse {
@@ -2194,6 +2198,12 @@ pub struct SettingsResponse {
     /// The settings that this node supports, and changed ones of later releases, ascending by name.
     #[prost(message, repeated, tag = "3")]
     pub settings: ::prost::alloc::vec::Vec<ClusterSetting>,
+    /// After a change: the members that were not reached, and get it later.
+    #[prost(string, repeated, tag = "4")]
+    pub lacking: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The members that orders in progress on this node wait for.
+    #[prost(string, repeated, tag = "5")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A setting of the whole cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2212,24 +2222,47 @@ pub struct ClusterSetting {
     pub meaning: ::prost::alloc::string::String,
     /// For a disabled feature: the members that do not support it, or that this node has not contacted
     /// since its start. The feature cannot be enabled while there are any.
-    /// For a keyspace that is being dropped: the members that the drop waits for.
+    /// For a keyspace that is being dropped: the members that the drop waits for; likewise for one
+    /// that is being created.
     #[prost(string, repeated, tag = "5")]
     pub unaware: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// After a change of this setting: the value that it has replaced, if there was one.
+    #[prost(string, optional, tag = "6")]
+    pub replaced: ::core::option::Option<::prost::alloc::string::String>,
+    /// For a keyspace with a quota of keys or bytes: the keys of one copy, once they are counted.
+    #[prost(uint64, optional, tag = "7")]
+    pub keys: ::core::option::Option<u64>,
+    /// Their bytes.
+    #[prost(uint64, optional, tag = "8")]
+    pub bytes: ::core::option::Option<u64>,
+    /// For a keyspace: how often it was dropped or cleared.
+    #[prost(uint64, tag = "9")]
+    pub incarnation: u64,
 }
-/// Changes of cluster settings. All are applied or none.
+/// Changes of cluster settings. None is applied if one is invalid; they are ordered one by one.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeSettingsRequest {
     /// At least one.
     #[prost(message, repeated, tag = "1")]
     pub changes: ::prost::alloc::vec::Vec<SettingChange>,
+    /// Whether the response leaves out the keyspaces that the request does not name.
+    #[prost(bool, tag = "2")]
+    pub without_other_keyspaces: bool,
+    /// Longest wait for other members in milliseconds, at most 10 minutes; 0 means 4 s.
+    #[prost(uint32, tag = "3")]
+    pub wait_ms: u32,
 }
 /// One setting to change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettingChange {
-    /// The name of the setting.
+    /// The name of the setting, or `keyspace/NAME`, `certificate/SERIAL` or `token/ID`.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// The new value; unset restores the default.
+    ///
+    /// A keyspace takes its settings, such as `keys-max=100 strict`; `create` and the settings, which
+    /// fails if it exists; `update` and those to change, where `-strict` removes one; `drop`; or
+    /// `clear`. A certificate takes `denied`, a token `revoked`.
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -2253,6 +2286,9 @@ pub struct KeyspaceSizeResponse {
     /// Whether the numbers are estimates.
     #[prost(bool, tag = "3")]
     pub estimated: bool,
+    /// Bytes of the keys that have a value, and of their values, as a quota counts them.
+    #[prost(uint64, optional, tag = "4")]
+    pub used_bytes: ::core::option::Option<u64>,
 }
 /// A token to create.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2267,6 +2303,9 @@ pub struct CreateTokenRequest {
     /// Seconds for which it is valid, at most 100 years.
     #[prost(uint64, tag = "3")]
     pub valid_for_s: u64,
+    /// As in `ChangeSettingsRequest`.
+    #[prost(uint32, tag = "4")]
+    pub wait_ms: u32,
 }
 /// The token.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2277,16 +2316,29 @@ pub struct CreateTokenResponse {
     /// The secret text, which no node keeps.
     #[prost(string, tag = "2")]
     pub token: ::prost::alloc::string::String,
+    /// The members that were not reached, and get it later.
+    #[prost(string, repeated, tag = "3")]
+    pub lacking: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// No parameters.
+/// Requests a page of the tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TokensRequest {}
+pub struct TokensRequest {
+    /// The page begins at this id.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// The greatest number of tokens; 0 requests all, which may exceed the size of a message.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
 /// The tokens of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokensResponse {
     /// Ascending by id.
     #[prost(message, repeated, tag = "1")]
     pub tokens: ::prost::alloc::vec::Vec<TokenInfo>,
+    /// The id at which the next page begins; unset at the end.
+    #[prost(uint64, optional, tag = "2")]
+    pub next: ::core::option::Option<u64>,
 }
 /// A token without its secret.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2705,8 +2757,9 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("dynamokv.v1.Admin", "Settings"));
             self.inner.unary(req, path, codec).await
         }
-        /// Changes settings of the whole cluster. Returns once the change is durable on this node; the
-        /// others follow.
+        /// Changes settings of the whole cluster. This call and those that create and revoke tokens are
+        /// orders: they return once the change is durable on a majority of the members, and in force on
+        /// all that can be reached. The status UNKNOWN means that it may still take effect.
         pub async fn change_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeSettingsRequest>,
@@ -2756,8 +2809,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("dynamokv.v1.Admin", "KeyspaceSize"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates a token by which a client identifies itself. Returns it once the record is durable on
-        /// this node; the others follow.
+        /// Creates a token by which a client identifies itself.
         pub async fn create_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTokenRequest>,
@@ -2801,7 +2853,7 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("dynamokv.v1.Admin", "Tokens"));
             self.inner.unary(req, path, codec).await
         }
-        /// Revokes a token. Returns once that is durable on this node; the others follow.
+        /// Revokes a token, also in a minority of the members.
         pub async fn revoke_token(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeTokenRequest>,
@@ -2930,8 +2982,9 @@ pub mod admin_server {
             tonic::Response<super::SettingsResponse>,
             tonic::Status,
         >;
-        /// Changes settings of the whole cluster. Returns once the change is durable on this node; the
-        /// others follow.
+        /// Changes settings of the whole cluster. This call and those that create and revoke tokens are
+        /// orders: they return once the change is durable on a majority of the members, and in force on
+        /// all that can be reached. The status UNKNOWN means that it may still take effect.
         async fn change_settings(
             &self,
             request: tonic::Request<super::ChangeSettingsRequest>,
@@ -2947,8 +3000,7 @@ pub mod admin_server {
             tonic::Response<super::KeyspaceSizeResponse>,
             tonic::Status,
         >;
-        /// Creates a token by which a client identifies itself. Returns it once the record is durable on
-        /// this node; the others follow.
+        /// Creates a token by which a client identifies itself.
         async fn create_token(
             &self,
             request: tonic::Request<super::CreateTokenRequest>,
@@ -2961,7 +3013,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::TokensRequest>,
         ) -> std::result::Result<tonic::Response<super::TokensResponse>, tonic::Status>;
-        /// Revokes a token. Returns once that is durable on this node; the others follow.
+        /// Revokes a token, also in a minority of the members.
         async fn revoke_token(
             &self,
             request: tonic::Request<super::RevokeTokenRequest>,

@@ -163,6 +163,14 @@ pub enum Error {
     /// Not all members have agreed on the new keyspace yet. Nothing was done; retry later.
     #[error("the keyspace is being created; `dynamokv keyspace list` shows what that waits for")]
     KeyspacePending,
+    /// The cluster serves only keyspaces that were created. Nothing was done; correct the name.
+    #[error(
+        "keyspace: it was not created, and `require-keyspaces` is on; correct the name, or run `dynamokv keyspace create`"
+    )]
+    KeyspaceUnknown,
+    /// This node does not know the keyspaces of the cluster yet. Nothing was done; ask another node.
+    #[error("this node has no copy of the cluster's catalog yet; retry later or on another node")]
+    NoCatalog,
     /// No majority of the owners of a linearizable key has voted. **Not applied**; retry later.
     #[error("not applied: a majority of the key's owners must vote ({}); retry later", list(.answers))]
     NoMajority {
@@ -174,7 +182,7 @@ pub enum Error {
     Interrupted,
     /// The write would take the keyspace above a quota. Nothing was done; delete keys, or raise it.
     #[error(
-        "not applied: the keyspace would exceed its quota `{quota}` of {limit}; delete keys, or raise it with `dynamokv keyspace set`"
+        "not applied: the keyspace would exceed its quota `{quota}` of {limit}; delete keys, or raise it with `dynamokv keyspace update`"
     )]
     QuotaReached {
         /// `keys-max` or `bytes-max`.
@@ -256,10 +264,12 @@ impl Error {
             | Self::ClockDiffers
             | Self::NotMember
             | Self::KeyspacePending
+            | Self::NoCatalog
             | Self::NoMajority { .. }
             | Self::Refused(_) => ErrorKind::NotApplied,
             Self::ExpiryOff
             | Self::ItemsOff
+            | Self::KeyspaceUnknown
             | Self::VersionDiffers { .. }
             | Self::QuotaReached { .. } => ErrorKind::Precondition,
             Self::Unknown { .. } | Self::Interrupted => ErrorKind::Unknown,

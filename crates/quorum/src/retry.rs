@@ -49,6 +49,7 @@ mod tests {
             | Error::VersionDiffers { .. }
             | Error::QuotaReached { .. }
             | Error::TtlTooLong { .. }
+            | Error::KeyspaceUnknown
             | Error::ItemsOff => Retry::Never,
             Error::TooLate
             | Error::Unavailable { .. }
@@ -57,6 +58,7 @@ mod tests {
             | Error::RateLimited { .. }
             | Error::NotMember
             | Error::KeyspacePending
+            | Error::NoCatalog
             | Error::NoMajority { .. }
             | Error::ClockDiffers
             | Error::Refused(
@@ -186,6 +188,8 @@ mod tests {
             },
             Error::TtlTooLong { limit_s: 5 },
             Error::NotMember,
+            Error::NoCatalog,
+            Error::KeyspaceUnknown,
         ];
         errors.extend(refusals.map(Error::from));
         errors.extend(storage.into_iter().map(Error::from));

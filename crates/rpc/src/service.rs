@@ -57,6 +57,17 @@ pub trait PeerService: Send + Sync + 'static {
         ready(Err(ReplicaError::Failed(reason.to_owned())))
     }
 
+    /// Answers an encoded request about the catalog of the cluster.
+    fn ask_catalog(
+        &self,
+        _fence: Fence,
+        _request: Bytes,
+    ) -> impl Future<Output = Result<Bytes, ReplicaError>> + Send {
+        ready(Err(ReplicaError::Failed(
+            "this node has no catalog".to_owned(),
+        )))
+    }
+
     /// Coordinates a client's write that another node forwarded.
     fn forward_put(
         &self,
@@ -238,6 +249,15 @@ pub trait AdminService: Send + Sync + 'static {
         std::future::ready(Err(AdminError::Precondition(reason)))
     }
 
+    /// Counts the keys of all keyspaces in a part of the ring.
+    fn count_keyspaces(
+        &self,
+        _request: pb::CountKeyspacesRequest,
+    ) -> impl Future<Output = Result<pb::CountKeyspacesResponse, AdminError>> + Send {
+        let reason = "this node does not count keyspaces".to_owned();
+        std::future::ready(Err(AdminError::Precondition(reason)))
+    }
+
     /// Creates a token.
     fn create_token(
         &self,
@@ -263,7 +283,7 @@ pub trait AdminService: Send + Sync + 'static {
     }
 }
 
-/// Why an operator's request failed. It had no effect.
+/// Why an operator's request failed. It had no effect, unless the outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
@@ -279,6 +299,10 @@ pub enum AdminError {
     /// The node failed.
     #[error("{0}")]
     Failed(String),
+    /// Too few members have confirmed the order in time. It may take effect; look before you repeat
+    /// it.
+    #[error("{0}")]
+    Unknown(String),
 }
 
 impl AdminError {

@@ -26,6 +26,7 @@ pub(crate) fn of_admin(error: &AdminError) -> Status {
         AdminError::Precondition(_) => Code::FailedPrecondition,
         AdminError::Unavailable(_) => Code::Unavailable,
         AdminError::Failed(_) => Code::Internal,
+        AdminError::Unknown(_) => Code::Unknown,
     };
     dynamokv_proto::status(code, error.to_string())
 }

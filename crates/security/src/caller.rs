@@ -43,6 +43,11 @@ impl Caller {
         }))
     }
 
+    /// The serial number of its certificate, as [`serial_number`](crate::serial_number) returns it.
+    pub fn serial(&self) -> Option<&str> {
+        Some(&self.presented()?.number)
+    }
+
     /// The address, if the transport has addresses.
     pub fn address(&self) -> Option<SocketAddr> {
         self.0.address
@@ -84,7 +89,7 @@ impl Caller {
     /// Returns the headers that name the identity of the certificate to a node.
     pub(crate) fn credential(&self) -> Option<Credential> {
         let identity = self.certificate()?;
-        let serial = || self.presented().map(|presented| presented.number.clone());
+        let serial = || self.serial().map(str::to_owned);
         let credential = self.0.credential.get_or_init(|| naming(identity, serial()));
         Some(Arc::clone(credential))
     }

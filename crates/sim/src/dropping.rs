@@ -1,6 +1,8 @@
-//! A client of a keyspace that is dropped now and then. Each of its values has a key of its own, so
-//! it knows without the history what must be there: every value since the last drop, and none from
-//! before.
+//! A client of a keyspace that is dropped now and then, in a cluster without the catalog. Between two
+//! drops it may switch the catalog on, and drops nothing afterwards.
+//!
+//! Each of its values has a key of its own, so it knows without the history what must be there: every
+//! value since the last drop, and none from before.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use dynamokv::rpc::pb::{ChangeSettingsRequest, GetRequest, PutRequest, QuorumMod
 use dynamokv::rpc::{AdminError, AdminService};
 use tokio::time::sleep;
 
+use crate::admin::{Admin, may_hold};
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
@@ -34,6 +37,8 @@ pub(crate) struct Dropping {
     open: Option<u64>,
     /// Whether its order has no answer yet.
     is_ordering: bool,
+    /// Whether the catalog may be on.
+    has_switched: bool,
 }
 
 impl Dropping {
@@ -47,12 +52,13 @@ impl Dropping {
             gone: Vec::new(),
             open: None,
             is_ordering: false,
+            has_switched: false,
         }
     }
 
     /// Writes, reads and drops for as long as the others work.
     pub(crate) async fn work(&mut self) {
-        if !self.world.plan().has(Fault::KeyspaceDrop) {
+        if !self.world.plan().has(Fault::Upgrade) {
             return std::future::pending().await;
         }
         loop {
@@ -60,7 +66,12 @@ impl Dropping {
             let place = self.dice.index(self.world.places());
             if self.open.is_some() {
                 self.see_end();
-            } else if self.dice.chance(100) {
+            } else if self.dice.chance(40) {
+                self.switch(place).await;
+            } else if self.world.plan().has(Fault::KeyspaceDrop)
+                && !self.has_switched
+                && self.dice.chance(100)
+            {
                 self.order(place).await;
             } else if self.dice.chance(500) {
                 self.write(place).await;
@@ -87,6 +98,17 @@ impl Dropping {
         }
     }
 
+    async fn switch(&mut self, place: usize) {
+        let Some(admin) = Admin::at(&self.world, place).filter(|admin| !admin.has_catalog()) else {
+            return;
+        };
+        let before = std::mem::replace(&mut self.has_switched, true);
+        match admin.set(&self.world, "catalog", "on").await {
+            Ok(_) => self.world.count("catalogs switched on", 1),
+            Err(error) => self.has_switched = before || may_hold(&error),
+        }
+    }
+
     async fn order(&mut self, place: usize) {
         let Some(parts) = self.world.host(place, |host| host.parts().cloned()) else {
             return;
@@ -96,6 +118,7 @@ impl Dropping {
                 name: KeyspaceSettings::name_of(KEYSPACE),
                 value: Some(KeyspaceSettings::DROP.to_owned()),
             }],
+            ..Default::default()
         };
         // The end of the workload may cancel the call, and the order may be carried out all the same.
         let known = parts
@@ -159,7 +182,7 @@ impl Dropping {
 
     /// Waits after the end of all faults until the last drop is finished, and reads everything.
     pub(crate) async fn end(&mut self) {
-        if !self.world.plan().has(Fault::KeyspaceDrop) {
+        if !self.world.plan().has(Fault::Upgrade) {
             return;
         }
         if self.is_ordering {
@@ -211,7 +234,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_order_whose_caller_gives_up_does_not_wait_for_the_next_start() {
-        let world = World::new(Plan::new(1, 1), false);
+        let world = World::new(Plan::new(1, 1).with(&[Fault::Upgrade]), false);
         world.start(0).unwrap();
         sleep(CANCELLED_ORDER_MAX).await;
         let mut dropping = Dropping::new(&world);

@@ -16,6 +16,7 @@
 //! assert_eq!(report.digest, run(Plan::new(7, 50), false).digest, "the same seed, the same run");
 //! ```
 
+mod admin;
 mod courier;
 pub mod dice;
 pub mod disk;
@@ -25,10 +26,12 @@ pub mod end;
 mod expiry;
 pub mod history;
 mod host;
+mod incarnations;
 pub mod invariants;
 pub mod kv;
 pub mod nemesis;
 pub mod network;
+mod orders;
 mod panics;
 mod phone;
 pub mod plan;

@@ -224,6 +224,8 @@ impl Nemesis {
             | Fault::ManyPartitions
             | Fault::Expiry
             | Fault::Registers
+            | Fault::Orders
+            | Fault::Upgrade
             | Fault::KeyspaceDrop => {}
             Fault::RivalOrders => {
                 let loss = Loss::Contested;

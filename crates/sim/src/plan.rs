@@ -98,10 +98,14 @@ pub enum Fault {
     MoreReplicas,
     /// Some values expire.
     Expiry,
-    /// The operator drops a keyspace now and then.
+    /// The operator drops or clears a keyspace now and then.
     KeyspaceDrop,
     /// Further clients use a linearizable keyspace.
     Registers,
+    /// Operators give rival orders for keyspaces and tokens, and a tenant exceeds its quota.
+    Orders,
+    /// The cluster begins without the catalog, which the operator switches on at some time.
+    Upgrade,
 }
 
 impl Fault {
@@ -176,7 +180,7 @@ impl Fault {
             5
         } else if Self::EXTREMES.contains(&self) {
             50
-        } else if Self::IDENTITY.contains(&self) {
+        } else if Self::IDENTITY.contains(&self) || self == Self::Upgrade {
             150
         } else if self.loses_a_disk()
             || [
@@ -184,6 +188,7 @@ impl Fault {
                 Self::Expiry,
                 Self::KeyspaceDrop,
                 Self::Registers,
+                Self::Orders,
             ]
             .contains(&self)
         {

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::gossip::KeyspaceSettings;
-use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, DeleteRequest, GetRequest, PutRequest, SettingChange,
-};
-use dynamokv::rpc::{AdminService, failure_in};
+use dynamokv::rpc::failure_in;
+use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tonic::Code;
 
+use crate::admin::Admin;
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::invariants::registers_are_linearizable::{Call, Event, Outcome, check};
@@ -50,22 +48,14 @@ impl Registers {
 
     /// Orders the keyspace unless that was done. Returns whether it is open.
     async fn create(&self) -> bool {
-        let Some(parts) = self.world.host(0, |host| host.parts().cloned()) else {
+        let Some(admin) = Admin::at(&self.world, 0) else {
             return false;
         };
-        let keyspaces = parts.gossip().with(|gossip| gossip.settings().keyspaces());
-        if let Some(settings) = keyspaces.get(KEYSPACE) {
-            return !settings.pending;
+        if let Some(setting) = admin.keyspace(KEYSPACE).await {
+            return setting.value == "linearizable";
         }
-        let changes = vec![SettingChange {
-            name: KeyspaceSettings::name_of(KEYSPACE),
-            value: Some("linearizable".to_owned()),
-        }];
-        // Refused until the feature is on.
-        let _ = parts
-            .service()
-            .change_settings(ChangeSettingsRequest { changes })
-            .await;
+        // In an upgraded cluster it is refused until the feature is on.
+        let _ = admin.order(&self.world, KEYSPACE, "linearizable").await;
         false
     }
 

@@ -79,6 +79,12 @@ pub fn at_rest<T: Transport>(
         {
             restless.push(format!("n{place} sees {pending:?}"));
         }
+        if parts
+            .settled_catalog()
+            .is_none_or(|own| Some(own) != first.settled_catalog())
+        {
+            restless.push(format!("n{place} has another catalog, or an unsettled one"));
+        }
         if parts.store().engine().failure().is_some() {
             restless.push(format!("n{place} must open its storage engine again"));
         }

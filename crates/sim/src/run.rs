@@ -13,11 +13,13 @@ use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
 use crate::history::Key;
+use crate::incarnations::Incarnations;
 use crate::invariants::stages_stay_in_step::Step;
 use crate::invariants::{self, Violation};
 use crate::kv::Kv;
 use crate::nemesis::Nemesis;
 use crate::network::Place;
+use crate::orders::Orders;
 use crate::panics;
 use crate::phone::Phone;
 use crate::plan::Plan;
@@ -67,16 +69,27 @@ pub fn run(plan: Plan, keep_trace: bool) -> Report {
     report
 }
 
+/// The clients that check their own keyspaces.
+struct Beside {
+    expiring: Expiring,
+    dropping: Dropping,
+    incarnations: Incarnations,
+    orders: Orders,
+    registers: Registers,
+}
+
 async fn play(world: &Arc<World>) -> Report {
     let formed = form(world).await;
     let mut end = match formed {
         Ok(()) => {
             let mut nemesis = Nemesis::new(world);
-            let mut beside = (
-                Expiring::new(world),
-                Dropping::new(world),
-                Registers::new(world).await,
-            );
+            let mut beside = Beside {
+                expiring: Expiring::new(world),
+                dropping: Dropping::new(world),
+                incarnations: Incarnations::new(world),
+                orders: Orders::new(world),
+                registers: Registers::new(world).await,
+            };
             work(world, &mut nemesis, &mut beside).await;
             settle(world, &mut nemesis, &mut beside).await
         }
@@ -126,11 +139,7 @@ async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
 }
 
 /// The safety phase: clients work while things go wrong.
-async fn work(
-    world: &Arc<World>,
-    nemesis: &mut Nemesis,
-    (expiring, dropping, registers): &mut (Expiring, Dropping, Registers),
-) {
+async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
     let plan = world.plan();
     let mut clients = JoinSet::new();
     for number in 0..plan.clients {
@@ -158,9 +167,11 @@ async fn work(
         biased;
         () = async { while clients.join_next().await.is_some() {} } => {}
         () = nemesis.rage() => {}
-        () = expiring.work() => {}
-        () = dropping.work() => {}
-        () = registers.work() => {}
+        () = beside.expiring.work() => {}
+        () = beside.dropping.work() => {}
+        () = beside.registers.work() => {}
+        () = beside.incarnations.work() => {}
+        () = beside.orders.work() => {}
         () = gauge => {}
     }
 }
@@ -171,11 +182,7 @@ fn client(world: &Arc<World>, number: u32) -> Client<Phone> {
 }
 
 /// The liveness phase: no more faults; everything must come to rest, and every request be answered.
-async fn settle(
-    world: &Arc<World>,
-    nemesis: &mut Nemesis,
-    (expiring, dropping, registers): &mut (Expiring, Dropping, Registers),
-) -> End {
+async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) -> End {
     let began = world.now();
     let mended = timeout(SETTLING_MAX, nemesis.mend()).await.is_ok();
     let left = (began + SETTLING_MAX).saturating_sub(world.now());
@@ -185,9 +192,11 @@ async fn settle(
         never = nemesis.keep_tending() => match never {},
     };
     let settled_after = world.now() - began;
-    expiring.end().await;
-    dropping.end().await;
-    registers.end().await;
+    beside.expiring.end().await;
+    beside.dropping.end().await;
+    beside.registers.end().await;
+    beside.orders.end().await;
+    beside.incarnations.end().await;
     let merged = merge(world).await;
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;
     failed_probes.extend(merged.err());

@@ -353,6 +353,22 @@ impl HandoverTransport for Wires {
         Ok(page)
     }
 
+    fn carries_catalog(&self) -> bool {
+        true
+    }
+
+    async fn ask_catalog(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        let asked = Request::new("catalog".to_owned(), request.len());
+        let serve = serve!(request => ask_catalog(fence, request));
+        self.ask(to, asked, timeout, serve).await?
+    }
+
     async fn restart_ticket(
         &self,
         to: NodeId,

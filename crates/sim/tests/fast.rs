@@ -202,7 +202,7 @@ fn an_emptied_disk_is_not_taken_for_an_old_one_when_the_clock_is_corrected() {
 fn a_drop_of_a_keyspace_waits_for_no_node_that_has_left_and_is_down() {
     let report = elsewhere(
         Plan::new(1013, 500)
-            .with(&[Fault::KeyspaceDrop])
+            .with(&[Fault::KeyspaceDrop, Fault::Upgrade])
             .without(&[Fault::Registers]),
         false,
     );
@@ -245,5 +245,15 @@ fn a_node_that_its_copy_has_outdated_is_replaced() {
         .without(&[Fault::Crash]);
     (plan.keys, plan.engine) = (13, EngineKind::Log);
     let report = elsewhere(plan, false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}
+
+/// A node lost a partition and gained it again between two counts, and its keys counted twice.
+#[test]
+fn a_quota_counts_a_partition_anew_that_was_away() {
+    let report = elsewhere(
+        Plan::new(71, 500).with(&[Fault::Orders, Fault::KeyspaceDrop]),
+        false,
+    );
     assert_eq!(report.violation, None, "{}", report.plan);
 }

@@ -5,7 +5,7 @@ use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
-const CATCHING: [(Bug, [u64; 3]); 27] = [
+const CATCHING: [(Bug, [u64; 3]); 31] = [
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),
     (Bug::ContextIgnored, [1, 2, 3]),
@@ -33,10 +33,15 @@ const CATCHING: [(Bug, [u64; 3]); 27] = [
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [152, 225, 71]),
     (Bug::RegisterCopied, [1, 3, 4]),
+    (Bug::OrderConfirmedAlone, [1, 2, 3]),
+    (Bug::RivalOrderIgnored, [1, 2, 3]),
+    (Bug::OrderNotAwaited, [1, 2, 3]),
+    (Bug::OldIncarnationTaken, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 5] = [
+const CAUGHT_ELSEWHERE: [Bug; 6] = [
+    Bug::RemovalsCheckedApart,
     Bug::FloorNotRaised,
     Bug::GenerationIgnored,
     Bug::LossAcceptedUnasked,
@@ -95,12 +100,16 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::OneWayLoss,
             Fault::Partition,
         ],
+        Bug::OrderConfirmedAlone => &[Fault::Orders, Fault::Partition],
+        Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
+        Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         Bug::RegisterCopied => &[Fault::Registers, Fault::Partition],
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],
     };
-    let mut plan = Plan::new(seed, 500).without(&[Fault::KeyspaceDrop]);
+    let mut plan =
+        Plan::new(seed, 500).without(&[Fault::KeyspaceDrop, Fault::Orders, Fault::Upgrade]);
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log
     } else {

@@ -206,7 +206,10 @@ impl Client {
             name: KeyspaceSettings::name_of(name),
             value: value.map(str::to_owned),
         }];
-        let request = ChangeSettingsRequest { changes };
+        let request = ChangeSettingsRequest {
+            changes,
+            ..Default::default()
+        };
         self.admin().change_settings(request).await.map(drop)
     }
 
@@ -214,7 +217,7 @@ impl Client {
     pub async fn await_keyspace(&self, name: &str, expected: Option<&str>) {
         let name = KeyspaceSettings::name_of(name);
         eventually(&format!("{name} is {expected:?}"), async || {
-            let all = inspect(|| async { self.admin().settings(SettingsRequest {}).await });
+            let all = inspect(|| async { self.admin().settings(SettingsRequest::default()).await });
             let all = all.await.settings;
             let found = all.iter().find(|setting| setting.name == name);
             found.map(|setting| setting.value.as_str()) == expected

@@ -13,7 +13,7 @@ mod wait;
 
 pub use client::{Client, bodies, on_all_replicas, read_as};
 pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
-pub use node::{TestNode, config, is_recovering, memory, now_ms};
+pub use node::{TestNode, config, is_recovering, memory, now_ms, upgraded};
 pub use port::reserved_address;
 pub use running::{RunningNode, loopback};
 pub use wait::{PATIENCE, await_count, eventually, holds_within};

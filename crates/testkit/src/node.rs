@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey};
+use dynamokv::gossip::ClusterSettings;
+use dynamokv::storage::{Batch, Engine, Family, MemoryEngine, ObjectKey, ObjectStore};
 use dynamokv::{EngineKind, Node, NodeConfig};
 
 use crate::port::{self, Port};
@@ -45,6 +46,18 @@ pub fn config(name: &str) -> NodeConfig {
 /// Returns an empty disk in memory.
 pub fn memory() -> Arc<dyn Engine> {
     Arc::new(MemoryEngine::new(Family::CLUSTER))
+}
+
+/// Makes an empty disk one whose node creates a cluster as an earlier release did: without the catalog.
+pub fn upgraded(disk: Arc<dyn Engine>) -> Arc<dyn Engine> {
+    let mut batch = Batch::new();
+    ObjectStore::stage_meta(
+        &mut batch,
+        "cluster/settings",
+        ClusterSettings::default().to_string(),
+    );
+    disk.write(batch).unwrap();
+    disk
 }
 
 impl TestNode {

@@ -21,6 +21,18 @@ pub(crate) enum CertsCommand {
     List(Folder),
     /// Shows the certificate that each node uses, and when it expires
     Show(Connect),
+    /// Makes all nodes and gateways refuse a certificate, on open connections too
+    Deny(SerialArgs),
+    /// Accepts a denied certificate again
+    Allow(SerialArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SerialArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    /// Serial number, as `dynamokv certs list` or `openssl x509 -serial` prints it
+    pub(crate) serial: String,
 }
 
 #[derive(Debug, Args)]

@@ -8,20 +8,75 @@ use dynamokv::gossip::KeyspaceSettings;
 
 use super::ConfirmArgs;
 use super::certs::time;
+use crate::error::Error;
 use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
-    /// Gives a keyspace settings of its own; fails if it has some
+    /// Creates a keyspace with these settings; fails if it exists
     Create(KeyspaceArgs),
-    /// Replaces the settings of a keyspace; those that are left out get their defaults
+    /// Changes the settings that are named, and keeps the others
+    Update(UpdateKeyspaceArgs),
+    /// Replaces all settings of a keyspace; those that are left out get their defaults
     Set(KeyspaceArgs),
+    /// Deletes all keys of a keyspace, and keeps its settings
+    Clear(DropKeyspaceArgs),
     /// Deletes all keys of a keyspace, and its settings
     Drop(DropKeyspaceArgs),
-    /// Shows the settings of one keyspace
+    /// Shows the settings and the size of one keyspace
     Show(ShowKeyspaceArgs),
-    /// Lists the keyspaces that have settings of their own, or are being dropped
-    List(Connect),
+    /// Lists the keyspaces that were created
+    List(ListKeyspacesArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListKeyspacesArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    /// Also list those that only have data, and count keys and bytes; reads all data
+    #[arg(long)]
+    pub(crate) all: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UpdateKeyspaceArgs {
+    #[command(flatten)]
+    pub(crate) keyspace: KeyspaceArgs,
+    /// Give these settings their defaults again, separated by commas
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    unset: Vec<Setting>,
+}
+
+/// A setting that can be taken away.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Setting {
+    Ttl,
+    ReadQuorum,
+    WriteQuorum,
+    Strict,
+    LastWriter,
+    ValueBytesMax,
+    KeysMax,
+    BytesMax,
+    RequestsPerSecond,
+}
+
+impl UpdateKeyspaceArgs {
+    /// Returns the changes as a node takes them, such as `-strict` and `keys-max=5`.
+    pub(crate) fn changes(&self) -> Result<Vec<String>, Error> {
+        let set = self.keyspace.settings().to_string();
+        let mut changes: Vec<String> = set.split_whitespace().map(str::to_owned).collect();
+        for flag in self.unset.iter().filter_map(Setting::to_possible_value) {
+            let (flag, name) = (flag.get_name(), flag.get_name().replace("ttl", "ttl-s"));
+            if set.split([' ', '=']).any(|word| word == name) {
+                return Err(Error::Usage(format!(
+                    "give --{flag} or --unset {flag}, not both"
+                )));
+            }
+            changes.push(format!("-{name}"));
+        }
+        Ok(changes)
+    }
 }
 
 #[derive(Debug, Args)]

@@ -10,14 +10,17 @@ mod security;
 mod token;
 
 pub(crate) use bench::{BenchArgs, Mode};
-pub(crate) use certs::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs};
+pub(crate) use certs::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, SerialArgs};
 pub(crate) use change::{
     ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, SetPlaceArgs,
     SetReplicasArgs, SettingsArgs,
 };
 pub(crate) use data::{DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs};
 pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
-pub(crate) use keyspace::{DropKeyspaceArgs, KeyspaceArgs, KeyspaceCommand};
+pub(crate) use keyspace::{
+    DropKeyspaceArgs, KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs,
+    UpdateKeyspaceArgs,
+};
 pub(crate) use security::{SecurityArgs, refuse_visible_token, with_profile};
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 

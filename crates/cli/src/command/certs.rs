@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role};
+use dynamokv_security::{
+    Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role, serial_number,
+};
 use serde::Serialize;
 
-use super::printed;
 use super::token::days;
-use crate::args::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs};
+use super::{order, printed};
+use crate::args::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, SerialArgs};
 use crate::error::{Error, Result};
 use crate::node::{Connect, query_each};
 use crate::output::{Ink, Screen, Tone, View, lines};
@@ -20,8 +22,44 @@ pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()>
         CertsCommand::Client(args) => client(args),
         CertsCommand::List(folder) => return printed(screen.show(&list(&folder.path)?)),
         CertsCommand::Show(connect) => return show(connect, screen).await,
+        CertsCommand::Deny(args) => return deny(args, true, screen).await,
+        CertsCommand::Allow(args) => return deny(args, false, screen).await,
     }?;
     printed(screen.show(&issued))
+}
+
+async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
+    let serial = serial_number(&args.serial).map_err(|error| Error::Usage(error.to_string()))?;
+    let (name, value) = (
+        format!("certificate/{serial}"),
+        denied.then(|| "denied".to_owned()),
+    );
+    let hint =
+        "`dynamokv settings` lists the denied certificates; the same command can be repeated";
+    let admin = args.connect.admin().await?;
+    order::require_catalog(&admin).await?;
+    order::change_setting(&admin, name, value, hint).await?;
+    // Whole bytes, as `certs list` prints them.
+    let serial = format!(
+        "{serial:0>digits$}",
+        digits = serial.len().next_multiple_of(2)
+    )
+    .to_uppercase();
+    printed(screen.show(&Denial { serial, denied }))
+}
+
+/// A certificate that was denied, or allowed again.
+#[derive(Debug, Serialize)]
+struct Denial {
+    serial: String,
+    denied: bool,
+}
+
+impl View for Denial {
+    fn human(&self, _: Ink) -> String {
+        let state = if self.denied { "denied" } else { "allowed" };
+        format!("certificate {} is {state}\n", self.serial)
+    }
 }
 
 /// Shows the certificates that the nodes use.

@@ -3,13 +3,13 @@
 use std::io::Write;
 
 use dynamokv_rpc::pb::{
-    ChangeSettingsRequest, LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest,
-    SetPlaceRequest, SettingChange, SettingsRequest, SnapshotRequest,
+    LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest, SetPlaceRequest,
+    SnapshotRequest,
 };
 use serde::Serialize;
 use tokio::io::AsyncBufReadExt;
 
-use super::{printed, watch};
+use super::{order, printed, watch};
 use crate::args::{
     ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs, SnapshotArgs,
 };
@@ -138,14 +138,8 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     };
     let members = admin.ring(None).await?.shares.len();
     ordered.postponed = members < args.replicas as usize;
-    let request = ChangeSettingsRequest {
-        changes: vec![SettingChange {
-            name: "replicas".to_owned(),
-            value: Some(args.replicas.to_string()),
-        }],
-    };
-    let call = async |mut client: Client, request| client.change_settings(request).await;
-    admin.change(request, call, CHECK_RING).await?;
+    let replicas = Some(args.replicas.to_string());
+    order::change_setting(&admin, "replicas".to_owned(), replicas, CHECK_RING).await?;
     let keeps = async |admin: &Admin| {
         let ring = admin.ring(None).await?;
         Ok(ring.open.is_none() && ring.replicas == args.replicas)
@@ -177,16 +171,11 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
     // Fetch the members first: their failure must not look like a failure of the change.
     let members = admin.members().await?;
     let answer = if args.changes.is_empty() {
-        let call = async |mut client: Client, request| client.settings(request).await;
-        admin.query(SettingsRequest {}, call).await?
+        admin.settings(true).await?
     } else {
-        let request = ChangeSettingsRequest {
-            changes: args.changes.clone(),
-        };
-        let call = async |mut client: Client, request| client.change_settings(request).await;
         let hint =
             "see the current values with `dynamokv settings`; the same change can be repeated";
-        admin.change(request, call, hint).await?
+        order::change_settings(&admin, args.changes.clone(), false, hint).await?
     };
     printed(screen.show(&ClusterSettings::new(answer, &members)))
 }

@@ -1,64 +1,84 @@
-//! Drops a keyspace: shows its size, asks, and waits if requested.
+//! Drops or clears a keyspace: shows its size, asks, and gives the order.
 
 use dynamokv::gossip::{
     ClusterSettings, KEY_PURGED, KEY_SETTINGS, KeyspaceDrops, KeyspaceSettings,
 };
-use dynamokv_rpc::pb::{ChangeSettingsRequest, KeyspaceSizeRequest, Member, SettingChange};
+use dynamokv_rpc::pb::Member;
 
 use super::change::ask;
-use super::printed;
+use super::keyspace::{CHECK, settings_of, size};
 use super::watch::POLL;
+use super::{order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
-use crate::node::{Admin, Client};
+use crate::node::Admin;
 use crate::output::Screen;
 use crate::view::DroppedKeyspace;
 
-pub(super) async fn drop_keyspace(args: &DropKeyspaceArgs, screen: &Screen) -> Result<()> {
+pub(super) async fn drop_keyspace(
+    args: &DropKeyspaceArgs,
+    keeps_settings: bool,
+    screen: &Screen,
+) -> Result<()> {
     let admin = args.connect.admin().await?;
-    let request = KeyspaceSizeRequest {
-        keyspace: args.name.clone(),
-    };
-    let call = async |mut client: Client, request| client.keyspace_size(request).await;
-    let size = admin.query(request, call).await?;
+    if keeps_settings {
+        order::require_catalog(&admin).await?;
+    }
+    let size = size(&admin, &args.name).await?;
+    if size.keys == 0
+        && !size.estimated
+        && settings_of(&admin.settings(true).await?, &args.name).is_none()
+    {
+        order::note(&format!(
+            "warning: keyspace {:?} was not created, and has no keys",
+            args.name
+        ));
+    }
     let mut dropped = DroppedKeyspace::new(&args.name, &size);
+    dropped.keeps_settings = keeps_settings;
     if args.confirm.dry_run {
         return printed(screen.show(&dropped));
     }
     if !args.confirm.yes {
-        ask(&format!("{}: delete it?", dropped.subject()), screen).await?;
+        let what = if keeps_settings { "its keys" } else { "it" };
+        ask(&format!("{}: delete {what}?", dropped.subject()), screen).await?;
     }
-    let name = KeyspaceSettings::name_of(&args.name);
-    let request = ChangeSettingsRequest {
-        changes: vec![SettingChange {
-            name: name.clone(),
-            value: Some(KeyspaceSettings::DROP.to_owned()),
-        }],
+    let value = if keeps_settings {
+        "clear"
+    } else {
+        KeyspaceSettings::DROP
     };
-    let call = async |mut client: Client, request| client.change_settings(request).await;
-    let answer = admin.change(request, call, CHECK).await?;
+    let name = KeyspaceSettings::name_of(&args.name);
+    let hint = if keeps_settings {
+        "see with `dynamokv keyspace show` whether it was applied"
+    } else {
+        CHECK
+    };
+    let answer = order::change_setting(&admin, name, Some(value.to_owned()), hint).await?;
+    if !answer.lacking.is_empty() {
+        order::note("warning: what such a member takes for this keyspace until then is discarded");
+    }
     dropped.ordered = true;
-    if args.confirm.wait {
-        while !is_finished(&admin, &args.name, answer.version).await? {
-            tokio::time::sleep(POLL).await;
-        }
-        dropped.finished = true;
+    // With the catalog the name is free at once.
+    dropped.finished = order::catalog_in(&answer) == Some("on");
+    while args.confirm.wait && !dropped.finished {
+        tokio::time::sleep(POLL).await;
+        dropped.finished = is_finished(&admin, &args.name, answer.version).await?;
     }
     printed(screen.show(&dropped))
+}
+
+/// Returns the cluster settings that the live members gossip.
+pub(super) fn records(members: &[Member]) -> impl Iterator<Item = ClusterSettings> {
+    let live = members.iter().filter(|member| member.live);
+    live.filter_map(|member| member.details.get(KEY_SETTINGS)?.parse().ok())
 }
 
 /// Returns whether the name is free again on all live nodes.
 async fn is_finished(admin: &Admin, keyspace: &str, number: u64) -> Result<bool> {
     let members = admin.members().await?;
     let said = |member: &Member, key| member.details.get(key).cloned().unwrap_or_default();
-    let is_dropping = |member: &Member| {
-        let settings = said(member, KEY_SETTINGS).parse::<ClusterSettings>();
-        settings.is_ok_and(|settings| settings.drops().number(keyspace) == Some(number))
-    };
-    if members
-        .iter()
-        .any(|member| member.live && is_dropping(member))
-    {
+    if records(&members).any(|record| record.drops().number(keyspace) == Some(number)) {
         return Ok(false);
     }
     let has_purged = |member: &Member| {
@@ -71,6 +91,3 @@ async fn is_finished(admin: &Admin, keyspace: &str, number: u64) -> Result<bool>
     let lost = "the cluster settings were changed at the same time, and the drop was not applied";
     Err(Error::NotDone(lost.to_owned()).with_hint("repeat the command"))
 }
-
-/// How to find out whether a drop without a response was applied.
-const CHECK: &str = "see with `dynamokv keyspace list` whether it was applied";

@@ -2,122 +2,244 @@
 
 use std::time::{Duration, Instant};
 
-use dynamokv::gossip::{ClusterSettings, KEY_SETTINGS, KeyspaceSettings};
-use dynamokv_rpc::pb::{
-    ChangeSettingsRequest, Member, SettingChange, SettingsRequest, SettingsResponse,
-};
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::storage::Keyspace;
+use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsResponse};
 
+use super::order::{self, note};
 use super::watch::POLL;
 use super::{drop_keyspace, printed};
-use crate::args::{KeyspaceArgs, KeyspaceCommand};
+use crate::args::{
+    KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs, UpdateKeyspaceArgs,
+};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client};
 use crate::output::Screen;
-use crate::view::Keyspaces;
+use crate::view::{Keyspaces, names_of};
 
 pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Result<()> {
-    let (connect, name) = match command {
-        KeyspaceCommand::Create(args) | KeyspaceCommand::Set(args) => {
-            (&args.connect, Some(&args.name))
+    let shown = match command {
+        KeyspaceCommand::Create(args) => change(args, Change::Create).await,
+        KeyspaceCommand::Set(args) => change(args, Change::Set).await,
+        KeyspaceCommand::Update(args) => update(args).await,
+        KeyspaceCommand::Drop(args) => {
+            return drop_keyspace::drop_keyspace(args, false, screen).await;
         }
-        KeyspaceCommand::Drop(args) => return drop_keyspace::drop_keyspace(args, screen).await,
-        KeyspaceCommand::Show(args) => (&args.connect, Some(&args.name)),
-        KeyspaceCommand::List(connect) => (connect, None),
+        KeyspaceCommand::Clear(args) => {
+            return drop_keyspace::drop_keyspace(args, true, screen).await;
+        }
+        KeyspaceCommand::Show(args) => show(args).await,
+        KeyspaceCommand::List(args) => list(args).await,
     };
-    let admin = connect.admin().await?;
-    // Fetch the members first: their failure must not look like a failure of the change.
-    let members = admin.members().await?;
-    let mut answer = match command {
-        KeyspaceCommand::Create(args) => change(&admin, args, true).await?,
-        KeyspaceCommand::Set(args) => change(&admin, args, false).await?,
-        _ => settings(&admin).await?,
-    };
-    if let Some(name) = name {
-        let name = KeyspaceSettings::name_of(name);
-        answer.settings.retain(|setting| setting.name == name);
-    }
-    let shown = Keyspaces::new(answer, &members);
-    match name {
-        Some(name) if shown.is_empty() => Err(Error::NotFound(format!(
-            "keyspace {name:?} has no settings of its own"
-        ))),
-        _ => printed(screen.show(&shown)),
-    }
+    printed(screen.show(&shown?))
 }
 
-async fn change(admin: &Admin, args: &KeyspaceArgs, is_new: bool) -> Result<SettingsResponse> {
-    let name = KeyspaceSettings::name_of(&args.name);
-    // The node refuses to change a keyspace that is being dropped, and says why.
-    let known = settings_of(&settings(admin).await?, &name).filter(|known| known.dropped.is_none());
+async fn list(args: &ListKeyspacesArgs) -> Result<Keyspaces> {
+    let admin = args.connect.admin().await?;
+    let mut shown = Keyspaces::new(admin.settings(true).await?, &admin.members().await?);
+    if args.all {
+        shown.add_sizes(admin.count_keyspaces().await?, false);
+    }
+    Ok(shown)
+}
+
+async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
+    let (admin, name) = (args.connect.admin().await?, &args.name);
+    let size = size(&admin, name).await?;
+    let mut shown = Keyspaces::new(
+        only(admin.settings(true).await?, name),
+        &admin.members().await?,
+    );
+    let sizes = (size.keys > 0).then(|| (name.clone(), (size.keys, size.bytes)));
+    shown.add_sizes(sizes.into_iter().collect(), size.estimated);
+    if shown.is_empty() {
+        let message = format!("keyspace {name:?} was not created, and has no keys");
+        return Err(Error::NotFound(message).with_hint("`dynamokv keyspace list --all` lists all"));
+    }
+    Ok(shown)
+}
+
+/// Estimates the size of a keyspace. One that is too small for the node's sample is counted, if the
+/// node and the caller's role allow it.
+pub(super) async fn size(admin: &Admin, keyspace: &str) -> Result<KeyspaceSizeResponse> {
+    let request = KeyspaceSizeRequest {
+        keyspace: keyspace.to_owned(),
+    };
+    let call = async |mut client: Client, request| client.keyspace_size(request).await;
+    let mut sampled = admin.query(request, call).await?;
+    sampled.bytes = sampled.used_bytes.unwrap_or(sampled.bytes);
+    if sampled.estimated
+        && sampled.keys == 0
+        && let Ok(Ok(mut counted)) = tokio::time::timeout(COUNT_MAX, admin.count_keyspaces()).await
+    {
+        let (keys, bytes) = counted.remove(keyspace).unwrap_or_default();
+        return Ok(KeyspaceSizeResponse {
+            keys,
+            bytes,
+            ..KeyspaceSizeResponse::default()
+        });
+    }
+    Ok(sampled)
+}
+
+enum Change {
+    Create,
+    Set,
+    Update(Vec<String>),
+}
+
+async fn update(args: &UpdateKeyspaceArgs) -> Result<Keyspaces> {
+    let changes = args.changes()?;
+    if changes.is_empty() {
+        return Err(Error::Usage(
+            "name a setting to change, such as --ttl 1h or --unset ttl".to_owned(),
+        ));
+    }
+    change(&args.keyspace, Change::Update(changes)).await
+}
+
+async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
+    Keyspace::new(&args.name).map_err(|error| Error::Usage(error.to_string()))?;
+    let (admin, settings) = (args.connect.admin().await?, args.settings());
+    // Fetch the members first: their failure must not look like a failure of the change.
+    let members = admin.members().await?;
+    // The node would keep a kind in silence. One without a catalog sends all keyspaces anyway.
+    let known = admin.settings(args.kind.is_some()).await?;
+    let mut before = settings_of(&known, &args.name).filter(|known| known.dropped.is_none());
     if args.kind.is_some()
-        && known.is_some_and(|known| known.linearizable != args.settings().linearizable)
+        && before.is_some_and(|known| known.linearizable != settings.linearizable)
     {
         let message = format!("--kind: keyspace {:?} has another kind", args.name);
         return Err(Error::Refused(message).with_hint(NEW_NAME));
     }
-    if is_new && known.is_some() {
-        let message = format!("keyspace {:?} has settings already", args.name);
-        return Err(Error::Refused(message).with_hint("change them with `dynamokv keyspace set`"));
-    }
-    let request = ChangeSettingsRequest {
-        changes: vec![SettingChange {
-            name: name.clone(),
-            value: Some(args.settings().to_string()),
-        }],
+    let value = match (&change, order::catalog_in(&known).is_some()) {
+        (Change::Create, true) => format!("create {settings}"),
+        (Change::Update(changes), true) => format!("update {}", changes.join(" ")),
+        (Change::Create, false) if before.is_some() => {
+            let message = format!("keyspace {:?} exists already", args.name);
+            return Err(Error::Refused(message).with_hint("change it with `dynamokv keyspace set`"));
+        }
+        (Change::Update(_), false) => {
+            let message = format!("the release of {} cannot update a keyspace", admin.address);
+            return Err(Error::Failed(message)
+                .with_hint("upgrade the node, or name all settings to `dynamokv keyspace set`"));
+        }
+        (Change::Create | Change::Set, _) => settings.to_string(),
     };
-    let call = async |mut client: Client, request| client.change_settings(request).await;
-    let hint = "see with `dynamokv keyspace list` whether it was applied";
-    let answer = admin.change(request, call, hint).await?;
-    if settings_of(&answer, &name).is_some_and(|settings| settings.pending) {
-        return created(admin, &args.name).await;
+    let name = KeyspaceSettings::name_of(&args.name);
+    let mut answer = only(
+        order::change_setting(&admin, name, Some(value), CHECK).await?,
+        &args.name,
+    );
+    let replaced = answer
+        .settings
+        .first()
+        .and_then(|setting| setting.replaced.as_ref());
+    before = replaced.and_then(|text| text.parse().ok()).or(before);
+    let after = settings_of(&answer, &args.name).unwrap_or_default();
+    if matches!(change, Change::Set) {
+        if before.is_none() {
+            note(&format!(
+                "warning: keyspace {:?} was not created before, and is now",
+                args.name
+            ));
+        }
+        for setting in taken_away(&before.unwrap_or_default(), &after) {
+            note(&format!(
+                "warning: {setting} is removed; `dynamokv keyspace update` changes only what it names"
+            ));
+        }
     }
-    Ok(answer)
+    if before.is_none()
+        && after.needs_new_keyspace()
+        && !answer.lacking.is_empty()
+        && !after.pending
+    {
+        note("warning: keys of this name that only such a member has are discarded");
+    }
+    if after.pending {
+        answer = created(&admin, args).await?;
+    }
+    Ok(Keyspaces::new(answer, &members))
+}
+
+/// Returns the settings that are set only before a change, with their values.
+fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String> {
+    let (before, after) = (before.to_string(), after.to_string());
+    let name = |word: &str| word.split('=').next().map(str::to_owned);
+    let stays = |word: &str| after.split(' ').any(|other| name(other) == name(word));
+    let gone = before
+        .split_whitespace()
+        .filter(|word| !stays(word) && *word != "pending");
+    gone.map(|word| format!("`{word}`")).collect()
 }
 
 /// Waits until a pending keyspace is open on all live members.
-async fn created(admin: &Admin, keyspace: &str) -> Result<SettingsResponse> {
-    let began = Instant::now();
-    let is_pending = |member: &Member| {
-        let settings = member
-            .details
-            .get(KEY_SETTINGS)
-            .and_then(|text| text.parse::<ClusterSettings>().ok());
-        member.live
-            && settings.is_some_and(|settings| {
-                settings
-                    .pending_keyspaces()
+async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse> {
+    let (keyspace, began, mut told) = (&args.name, Instant::now(), String::new());
+    loop {
+        let (answer, members) = (
+            only(admin.settings(true).await?, keyspace),
+            admin.members().await?,
+        );
+        let mut records = drop_keyspace::records(&members);
+        let is_pending = settings_of(&answer, keyspace).is_some_and(|settings| settings.pending);
+        if !is_pending && !records.any(|record| record.pending_keyspaces().contains(keyspace)) {
+            if settings_of(&answer, keyspace).is_some_and(|settings| settings.needs_new_keyspace())
+            {
+                return Ok(answer);
+            }
+            let message = format!(
+                "keyspace {keyspace:?} was not created: it has keys, or the cluster settings were changed at the same time"
+            );
+            return Err(Error::Refused(message).with_hint(NEW_NAME));
+        }
+        let down = members
+            .iter()
+            .filter(|member| !member.live)
+            .map(|member| member.node.clone());
+        let down: Vec<String> = down
+            .filter(|node| {
+                answer
+                    .settings
                     .iter()
-                    .any(|name| name == keyspace)
+                    .any(|setting| setting.unaware.contains(node))
             })
-    };
-    while admin.members().await?.iter().any(is_pending) {
-        if began.elapsed() > CREATION_MAX {
+            .collect();
+        let names = names_of(&members, &down);
+        if !down.is_empty() && std::mem::replace(&mut told, names.clone()) != names {
+            note(&format!("waiting for {names}"));
+        }
+        if began.elapsed()
+            > if down.is_empty() {
+                CREATION_MAX
+            } else {
+                args.connect.timeout()
+            }
+        {
             let message = format!("keyspace {keyspace:?} still waits for members");
             return Err(Error::Unknown(message).with_hint("`dynamokv keyspace list` names them"));
         }
         tokio::time::sleep(POLL).await;
     }
-    let answer = settings(admin).await?;
-    if settings_of(&answer, &KeyspaceSettings::name_of(keyspace))
-        .is_some_and(|settings| settings.needs_new_keyspace())
-    {
-        return Ok(answer);
-    }
-    let message = format!(
-        "keyspace {keyspace:?} was not created: it has keys, or the cluster settings were changed at the same time"
-    );
-    Err(Error::Refused(message).with_hint(NEW_NAME))
 }
 
-fn settings_of(answer: &SettingsResponse, name: &str) -> Option<KeyspaceSettings> {
+/// Keeps the setting of one keyspace.
+fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
+    answer
+        .settings
+        .retain(|setting| KeyspaceSettings::keyspace_of(&setting.name) == Some(keyspace));
+    answer
+}
+
+pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
+    let name = KeyspaceSettings::name_of(keyspace);
     let known = answer.settings.iter().find(|known| known.name == name)?;
     known.value.parse().ok()
 }
 
-async fn settings(admin: &Admin) -> Result<SettingsResponse> {
-    let call = async |mut client: Client, request| client.settings(request).await;
-    admin.query(SettingsRequest {}, call).await
-}
-
 const CREATION_MAX: Duration = Duration::from_secs(60);
+/// Longest time for which a command counts keys without being asked to.
+const COUNT_MAX: Duration = Duration::from_millis(500);
+pub(super) const CHECK: &str = "see with `dynamokv keyspace list` whether it was applied";
 const NEW_NAME: &str = "use another name, or delete the keyspace with `dynamokv keyspace drop`";

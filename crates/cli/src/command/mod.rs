@@ -8,6 +8,7 @@ mod drop_keyspace;
 mod folder;
 mod keyspace;
 mod look;
+mod order;
 mod serve;
 mod shell;
 mod token;

@@ -1,9 +1,11 @@
 //! Creates, lists and revokes tokens.
 
-use dynamokv_rpc::pb::{CreateTokenRequest, RevokeTokenRequest, TokenInfo, TokensRequest};
+use dynamokv_rpc::pb::{
+    CreateTokenRequest, RevokeTokenRequest, TokenInfo, TokensRequest, TokensResponse,
+};
 use serde::Serialize;
 
-use super::printed;
+use super::{order, printed};
 use crate::args::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect};
@@ -19,14 +21,17 @@ pub(super) async fn token(command: &TokenCommand, screen: &Screen) -> Result<()>
 
 async fn create(args: &CreateTokenArgs, screen: &Screen) -> Result<()> {
     let grants = args.roles.grants()?;
+    let admin = args.connect.admin().await?;
+    let (wait_ms, patient) = admin.for_order();
     let request = CreateTokenRequest {
+        wait_ms,
         name: args.name.clone(),
         roles: grants.iter().map(ToString::to_string).collect(),
         valid_for_s: args.expires.as_secs(),
     };
-    let admin = args.connect.admin().await?;
     let call = async |mut client: Client, request| client.create_token(request).await;
-    let created = admin.change(request, call, CHECK).await?;
+    let created = order::watched(&admin, patient.change(request, call, CHECK)).await?;
+    order::tell_lacking(&admin, &created.lacking).await;
     printed(screen.show(&Created {
         id: created.id,
         token: created.token,
@@ -41,20 +46,49 @@ async fn list(connect: &Connect, screen: &Screen) -> Result<()> {
 
 async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;
-    let valid = tokens(&admin)
-        .await?
-        .into_iter()
-        .filter(|token| !token.revoked);
-    let named: Vec<TokenInfo> = valid
-        .filter(|token| token.id == args.revoked || token.name == args.revoked)
-        .collect();
+    let has_catalog = order::catalog_in(&admin.settings(false).await?) == Some("on");
+    // Only this response names the members that lack it.
+    let revoke_in_catalog = async |id| {
+        let (name, value) = (format!("token/{id}"), Some("revoked".to_owned()));
+        order::change_setting(&admin, name, value, REPEAT).await
+    };
+    let id = u64::from_str_radix(&args.revoked, 16)
+        .ok()
+        .filter(|id| format!("{id:016x}") == args.revoked);
+    let by_id = async || {
+        let request = id.map(|first| TokensRequest { first, limit: 1 })?;
+        let found = page(&admin, request).await.ok()?.tokens.pop();
+        found.filter(|token| token.id == args.revoked)
+    };
+    let mut named = Vec::from_iter(by_id().await);
+    if named.is_empty() {
+        named = tokens(&admin).await?;
+        named.retain(|token| token.name == args.revoked);
+        if named.iter().any(|token| !token.revoked) {
+            named.retain(|token| !token.revoked);
+        } else if has_catalog {
+            // An earlier order may have ended as unknown.
+            for token in named.drain(named.len().min(1)..) {
+                revoke_in_catalog(token.id).await?;
+            }
+        } else {
+            named.clear();
+        }
+    }
+    if named.is_empty() && id.is_some() && has_catalog {
+        // The node may only lack it, and then asks the others. It calls an unknown id invalid.
+        match revoke_in_catalog(args.revoked.clone()).await {
+            Ok(_) | Err(Error::Usage(_)) => named.extend(by_id().await),
+            Err(error) => return Err(error),
+        }
+    }
     let token = match named.as_slice() {
         [token] => token.clone(),
         [] => {
-            return Err(Error::NotFound(format!(
-                "no valid token {:?}",
-                args.revoked
-            )));
+            let message = format!("no valid token {:?}", args.revoked);
+            return Err(
+                Error::NotFound(message).with_hint("`dynamokv token list` lists the tokens")
+            );
         }
         several => {
             let count = several.len();
@@ -64,11 +98,13 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
             )));
         }
     };
-    let request = RevokeTokenRequest {
-        id: token.id.clone(),
-    };
-    let call = async |mut client: Client, request| client.revoke_token(request).await;
-    admin.change(request, call, CHECK).await?;
+    if has_catalog {
+        revoke_in_catalog(token.id.clone()).await?;
+    } else {
+        let id = token.id.clone();
+        let call = async |mut client: Client, request| client.revoke_token(request).await;
+        admin.change(RevokeTokenRequest { id }, call, CHECK).await?;
+    }
     let revoked = TokenInfo {
         revoked: true,
         ..token
@@ -79,10 +115,31 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
 }
 
 async fn tokens(admin: &Admin) -> Result<Vec<TokenInfo>> {
-    let call = async |mut client: Client, request| client.tokens(request).await;
-    Ok(admin.query(TokensRequest {}, call).await?.tokens)
+    let (mut all, mut next) = (Vec::new(), Some(0));
+    while let Some(first) = next {
+        let page = page(
+            admin,
+            TokensRequest {
+                first,
+                limit: PAGE_TOKENS,
+            },
+        )
+        .await?;
+        all.extend(page.tokens);
+        next = page.next;
+    }
+    Ok(all)
 }
 
+async fn page(admin: &Admin, request: TokensRequest) -> Result<TokensResponse> {
+    let call = async |mut client: Client, request| client.tokens(request).await;
+    admin.query(request, call).await
+}
+
+/// Fits into a message with the longest roles.
+const PAGE_TOKENS: u32 = 3_000;
+const REPEAT: &str =
+    "repeat the command until it succeeds; `dynamokv token list` shows only what this node has";
 const CHECK: &str = "see with `dynamokv token list` whether it was applied";
 
 /// A new token.

@@ -1,4 +1,4 @@
-//! `dynamokv keyspace drop`
+//! `dynamokv keyspace drop` and `clear`
 
 use dynamokv_rpc::pb::KeyspaceSizeResponse;
 use serde::Serialize;
@@ -17,8 +17,10 @@ pub(crate) struct DroppedKeyspace {
     estimated: bool,
     /// Whether the drop was requested; `false` after a dry run.
     pub(crate) ordered: bool,
-    /// Whether the name is free again; only known with `--wait`.
+    /// Whether the name is free again. Without the catalog, that is only known with `--wait`.
     pub(crate) finished: bool,
+    #[serde(skip)]
+    pub(crate) keeps_settings: bool,
 }
 
 impl DroppedKeyspace {
@@ -30,6 +32,7 @@ impl DroppedKeyspace {
             estimated: size.estimated,
             ordered: false,
             finished: false,
+            keeps_settings: false,
         }
     }
 
@@ -50,7 +53,14 @@ impl View for DroppedKeyspace {
             (true, false) => {
                 format!("{subject}: drop started; `dynamokv keyspace list` shows its progress\n")
             }
-            (true, true) => ink.paint(Tone::Good, &format!("{subject}: dropped")) + "\n",
+            (true, true) => {
+                let done = if self.keeps_settings {
+                    "cleared"
+                } else {
+                    "dropped"
+                };
+                ink.paint(Tone::Good, &format!("{subject}: {done}")) + "\n"
+            }
         }
     }
 }

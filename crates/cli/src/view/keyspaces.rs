@@ -1,5 +1,6 @@
 //! `dynamokv keyspace`
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use dynamokv::gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
@@ -9,16 +10,23 @@ use serde::Serialize;
 use super::{bytes, counted, names_of, span};
 use crate::output::{Ink, Tone, View, lines};
 
-/// Keyspaces with settings of their own.
+/// Keyspaces, ascending by name.
 #[derive(Debug, Serialize)]
 pub(crate) struct Keyspaces {
     keyspaces: Vec<Keyspace>,
+    /// Whether the size of each one is known.
+    #[serde(skip)]
+    has_sizes: bool,
 }
 
 /// A setting that is `None` is the default of the nodes.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Keyspace {
     name: String,
+    /// Whether it was created; otherwise it only has data.
+    created: bool,
+    /// How often it was dropped or cleared; `None` if it was not created.
+    incarnation: Option<u64>,
     ttl_s: Option<u64>,
     ttl_max_s: Option<u64>,
     read_quorum: Option<u32>,
@@ -32,10 +40,12 @@ struct Keyspace {
     keys_max: Option<u64>,
     bytes_max: Option<u64>,
     requests_per_second: Option<u64>,
-    /// Keys of one copy, if the keyspace has a quota of keys or bytes and the nodes have counted them.
+    /// Keys of one copy, if they were asked for or the nodes count them for a quota.
     keys: Option<u64>,
     /// Their bytes.
     bytes: Option<u64>,
+    /// Whether both are estimates.
+    estimated: bool,
     /// Number of the drop, if the keyspace is being dropped.
     dropped: Option<u64>,
     /// Members that the drop or the creation waits for.
@@ -54,9 +64,17 @@ impl Keyspaces {
                 .iter()
                 .filter(|member| member.live)
                 .filter_map(|member| UsageReport::find(member.details.get(KEY_USAGE)?, name));
-            let (keys, bytes) = UsageReport::total(&reports.collect::<Vec<_>>()).unzip();
+            // An earlier release leaves the sum to the caller.
+            let total = setting
+                .keys
+                .zip(setting.bytes)
+                .or_else(|| UsageReport::total(&reports.collect::<Vec<_>>()));
+            let (keys, bytes) = total.unzip();
             Some(Keyspace {
                 name: name.to_owned(),
+                created: true,
+                incarnation: Some(setting.incarnation),
+                estimated: false,
                 ttl_s: settings.ttl_s,
                 ttl_max_s: settings.ttl_max_s.map(Into::into),
                 keys_max: settings.keys_max.map(Into::into),
@@ -78,7 +96,31 @@ impl Keyspaces {
         });
         Self {
             keyspaces: shown.collect(),
+            has_sizes: false,
         }
+    }
+
+    /// Adds the keys and bytes of the keyspaces that have any. Those that the nodes count for a quota
+    /// are better than an estimate.
+    pub(crate) fn add_sizes(&mut self, mut sizes: BTreeMap<String, (u64, u64)>, estimated: bool) {
+        for keyspace in &mut self.keyspaces {
+            let (keys, bytes) = sizes.remove(&keyspace.name).unwrap_or_default();
+            if !estimated || keyspace.keys.is_none() {
+                (keyspace.keys, keyspace.bytes, keyspace.estimated) =
+                    (Some(keys), Some(bytes), estimated);
+            }
+        }
+        self.keyspaces
+            .extend(sizes.into_iter().map(|(name, (keys, bytes))| Keyspace {
+                name,
+                keys: Some(keys),
+                bytes: Some(bytes),
+                estimated,
+                ..Keyspace::default()
+            }));
+        self.keyspaces
+            .sort_by(|one, other| one.name.cmp(&other.name));
+        self.has_sizes = true;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -115,7 +157,7 @@ impl Keyspace {
 
 impl View for Keyspaces {
     fn human(&self, ink: Ink) -> String {
-        let mut table = ink.table(&[
+        let mut columns = vec![
             "KEYSPACE",
             "TTL",
             "R",
@@ -123,7 +165,11 @@ impl View for Keyspaces {
             "STAND-INS",
             "VALUES",
             "LARGEST",
-        ]);
+        ];
+        if self.has_sizes {
+            columns.extend(["KEYS", "SIZE", ""]);
+        }
+        let mut table = ink.table(&columns);
         let (waiting, others): (Vec<&Keyspace>, Vec<&Keyspace>) = self
             .keyspaces
             .iter()
@@ -149,7 +195,7 @@ impl View for Keyspaces {
             } else {
                 "all"
             };
-            table.add_row([
+            let mut row = vec![
                 ink.cell(Tone::Plain, &keyspace.name),
                 match keyspace.ttl_s.or(keyspace.ttl_max_s) {
                     Some(ttl_s) => ink.cell(Tone::Plain, span(ttl_s * 1_000)),
@@ -160,7 +206,16 @@ impl View for Keyspaces {
                 ink.cell(Tone::Plain, stand_ins),
                 ink.cell(Tone::Plain, values),
                 set(keyspace.value_bytes_max.map(bytes)),
-            ]);
+            ];
+            if self.has_sizes {
+                let about = if keyspace.estimated { "about " } else { "" };
+                row.extend([
+                    set(keyspace.keys.map(|keys| format!("{about}{keys}"))),
+                    set(keyspace.bytes.map(bytes)),
+                    ink.cell(Tone::Dim, if keyspace.created { "" } else { "not created" }),
+                ]);
+            }
+            table.add_row(row);
         }
         let mut text = if others.is_empty() && !waiting.is_empty() {
             String::new()

@@ -120,7 +120,7 @@ fn name_of<'a>(members: &'a [Member], node: &'a str) -> &'a str {
     member.map_or(node, |member| &member.name)
 }
 
-fn names_of(members: &[Member], nodes: &[String]) -> String {
+pub(crate) fn names_of(members: &[Member], nodes: &[String]) -> String {
     let names = nodes.iter().map(|node| name_of(members, node));
     names.collect::<Vec<_>>().join(", ")
 }

@@ -407,6 +407,7 @@ fn settings() -> ClusterSettings {
         version: 4,
         writer: members()[0].node.clone(),
         settings: vec![delay, feature],
+        ..Default::default()
     };
     ClusterSettings::new(answer, &members())
 }
@@ -417,13 +418,13 @@ fn keyspaces() -> Keyspaces {
             "carts",
             "keys-max=1000000 read-quorum=3 requests-per-second=5000 strict",
         ),
-        ("orders-2019", "dropped=7"),
+        ("locks", "linearizable pending"),
         ("sessions", "last-writer ttl-s=1800 value-bytes-max=65536"),
     ];
     let settings = known.map(|(name, value)| ClusterSetting {
         name: format!("keyspace/{name}"),
         value: value.to_owned(),
-        unaware: if value.starts_with("dropped") {
+        unaware: if value.ends_with("pending") {
             vec![members()[2].node.clone()]
         } else {
             Vec::new()
@@ -445,9 +446,10 @@ fn dropped() -> DroppedKeyspace {
         keys: 1_200_000,
         bytes: 340 << 20,
         estimated: true,
+        ..KeyspaceSizeResponse::default()
     };
     let mut dropped = DroppedKeyspace::new("orders-2019", &size);
-    dropped.ordered = true;
+    (dropped.ordered, dropped.finished) = (true, true);
     dropped
 }
 

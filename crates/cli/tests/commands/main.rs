@@ -3,6 +3,7 @@
 
 mod certs;
 mod first_steps;
+mod keyspaces;
 mod operators;
 mod orders;
 #[path = "../program/mod.rs"]

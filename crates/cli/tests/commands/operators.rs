@@ -137,16 +137,13 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
         let setting = settings.iter().find(|setting| setting["name"] == name);
         setting.unwrap()["value"].as_str().unwrap().to_owned()
     };
-    eventually("expiry is switched on", async || {
-        value(&first.json(&["settings"]).await, "expiry") == "on"
-    })
-    .await;
     let before = first.json(&["settings"]).await;
     assert_eq!(value(&before, "named-messages"), "off");
+    assert_eq!(value(&before, "catalog"), "on");
     let changed = first
         .json(&["settings", "feature-delay-s=0", "named-messages=on"])
         .await;
-    assert_eq!(changed["version"], 2, "{changed}");
+    assert_eq!(changed["version"], 3, "each change counts: {changed}");
     for node in &mut nodes {
         let shell = Dynamokv::through([node.address()]);
         eventually("it has heard of it", async || {
@@ -159,10 +156,10 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
         node.restart().await.unwrap();
     }
     let last = Dynamokv::through([nodes[2].address()]);
-    assert_eq!(last.json(&["settings"]).await["version"], 2);
+    assert_eq!(last.json(&["settings"]).await["version"], 3);
     let table = last.text(&["settings", "feature-delay-s="]).await;
     assert!(
-        table.contains("version 3") && table.contains("3600"),
+        table.contains("version 4") && table.contains("3600"),
         "{table}"
     );
     for (wrong, code) in [
@@ -176,12 +173,12 @@ async fn cluster_settings_reach_all_nodes_and_survive_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_keyspace_is_dropped_after_a_confirmation() {
+async fn without_the_catalog_a_keyspace_is_dropped_after_a_confirmation() {
     let nodes = cluster_with(3, |_, config| {
         // A drop waits for a quarter of the grace time.
         config.tombstone_grace_s = 4;
         config.hint_age_max_s = 1;
-        memory()
+        dynamokv_testkit::upgraded(memory())
     })
     .await;
     let shell = shell(&nodes);

@@ -21,7 +21,7 @@ async fn two_commands_secure_a_cluster() {
     let mut config = config("n1");
     config.single = true;
     config.tls_cert = Some(Path::new(&certs).join("n1.crt"));
-    let node = TestNode::start(config).await;
+    let mut node = TestNode::start(config).await;
     let shell = Dynamokv::through([node.address()]);
     let refused = shell.run(&["put", "cart", "tea"]).await;
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -63,8 +63,47 @@ async fn two_commands_secure_a_cluster() {
         .json(&["token", "revoke", "shop", "--tls-cert", &admin])
         .await;
     assert_eq!(revoked["tokens"][0]["revoked"], true);
+    let again = shell
+        .json(&["token", "revoke", "shop", "--tls-cert", &admin])
+        .await;
+    assert_eq!(again["tokens"][0]["id"], revoked["tokens"][0]["id"]);
     let denied = shell.run(&[&["get", "cart"], &as_shop[..]].concat()).await;
     assert_ne!(exit(&denied), 0, "{denied:?}");
+
+    // A lost certificate, denied over a restart and then allowed again.
+    let issued = anywhere
+        .json(&["certs", "client", "lost", "--role", "read", "--dir", &certs])
+        .await;
+    let serial = issued["issued"][0]["serial"].as_str().unwrap();
+    let lost = path("certs/lost.crt");
+    let reads = async || exit(&shell.run(&["get", "cart", "--tls-cert", &lost]).await) == 0;
+    assert!(reads().await);
+    let listed = anywhere.json(&["certs", "list", "--dir", &certs]).await;
+    let own = listed["certificates"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|of| of["certificate"] == admin.as_str());
+    let own = own.unwrap()["serial"].as_str().unwrap();
+    assert_eq!(
+        exit(
+            &shell
+                .run(&["certs", "deny", own, "--tls-cert", &admin])
+                .await
+        ),
+        6
+    );
+    shell
+        .text(&["certs", "deny", serial, "--tls-cert", &admin])
+        .await;
+    assert!(!reads().await);
+    node.stop().await;
+    node.restart().await.unwrap();
+    assert!(!reads().await);
+    shell
+        .text(&["certs", "allow", serial, "--tls-cert", &admin])
+        .await;
+    assert!(reads().await);
 }
 
 #[tokio::test]

@@ -195,14 +195,13 @@ async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
         client.topology().node(id).is_some()
     })
     .await;
-    assert_eq!(
-        client.topology().version(),
-        Client::connect([nodes[3].address()])
-            .await
-            .unwrap()
-            .topology()
-            .version()
-    );
+    // The version covers the status of the newcomer, which the others learn by gossip.
+    eventually("the client has the newcomer's topology", async || {
+        client.get("k").await.unwrap();
+        let other = Client::connect([nodes[3].address()]).await.unwrap();
+        client.topology().version() == other.topology().version()
+    })
+    .await;
     drop(nodes.remove(0));
     for number in 0..30 {
         client.put(format!("key {number}"), "v").await.unwrap();

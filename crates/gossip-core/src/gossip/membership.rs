@@ -8,8 +8,8 @@ use super::Gossip;
 use crate::wire::{read_facts, write_facts};
 use crate::{
     Candidate, Change, ChangeId, ChangePlanner, ChangeView, ClusterFacts, Error, Event,
-    FactsDigest, FactsPart, FactsState, Feature, KEY_CHANGE, NodeState, PendingRequest, Result,
-    RingMembers, StageMark,
+    FactsDigest, FactsPart, FactsState, Feature, KEY_CHANGE, MembershipRequest, NodeState,
+    PendingRequest, Result, RingMembers, StageMark, WaitReason,
 };
 
 /// Facts of which only the first part has arrived.
@@ -46,7 +46,10 @@ impl Gossip {
     /// [open](Self::open) it.
     pub fn proposal(&self) -> Option<Change> {
         let me = self.local.id;
-        self.with_planner(|wishes| self.with_replicas(&wishes, me, wishes.change(me)))?
+        self.with_planner(|wishes| {
+            let planned = wishes.change_keeping(me, &self.held_removals(wishes.remove));
+            self.with_replicas(&wishes, me, planned)
+        })?
     }
 
     /// Changes the number of copies (N) with a planned change, or plans one for it, if an operator
@@ -94,8 +97,21 @@ impl Gossip {
     /// Returns the requested changes that are not done yet, and what each waits for. Empty before
     /// this node was admitted.
     pub fn pending(&self) -> Vec<PendingRequest> {
-        self.with_planner(|wishes| wishes.pending())
-            .unwrap_or_default()
+        let mut pending = self
+            .with_planner(|wishes| wishes.pending())
+            .unwrap_or_default();
+        for request in &mut pending {
+            let removed = match request.wish {
+                MembershipRequest::Remove => request.node,
+                MembershipRequest::Replace(dead) if !self.is_live(dead) => dead,
+                _ => continue,
+            };
+            let asked = &self.removals() | &BTreeSet::from([removed]);
+            if self.held_removals(&asked).contains(&removed) {
+                request.waits_for = Some(WaitReason::Owners { removed });
+            }
+        }
+        pending
     }
 
     /// Requests the removal of dead members that new nodes want to replace, if it is this node's
@@ -149,12 +165,13 @@ impl Gossip {
             live: self.is_live(state.id),
             replaces: state.replaces(),
         };
-        // An earlier release would take partitions without their linearizable keys, and ignore all
-        // settings of a keyspace with limits.
+        // An earlier release would take partitions without their linearizable keys, and ignore the
+        // catalog and all settings of a keyspace with limits.
         let may_own = |state: &&NodeState| {
             let lacks = |feature| !self.supports(state.id, feature);
             self.in_a_ring(state.id)
                 || !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
+                    || lacks(Feature::Catalog) && self.settings().is_on(Feature::Catalog)
                     || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
         };
         self.members().filter(may_own).map(candidate).collect()

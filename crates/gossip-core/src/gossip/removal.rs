@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use dynamokv_ring::{NodeId, Placement};
+use dynamokv_ring::{NodeId, PartitionRing, Placement};
 
 use super::Gossip;
 use crate::change_planner::removable;
-use crate::{ClusterFacts, Error, Event, KEY_REMOVE, Result, format_ids, parse_ids};
+use crate::{
+    ClusterFacts, ClusterSettings, Error, Event, KEY_LEARNER, KEY_REMOVE, KEY_SETTINGS, Result,
+    format_ids, parse_ids,
+};
 
 /// Returns whether most owners of one of the partitions of `id` are among `removed`.
 fn loses_owners(ring: &dyn Placement, id: NodeId, removed: &BTreeSet<NodeId>) -> bool {
@@ -77,11 +80,11 @@ impl Gossip {
                         members: members.members.len(),
                     });
                 }
-                if self.settings().has_linearizable()
-                    && [Some(facts.current_ring()?), facts.next_ring()?]
-                        .iter()
-                        .flatten()
-                        .any(|ring| loses_owners(ring, id, &removals.asked))
+                let lost = &removals.asked | &self.learners();
+                if self
+                    .guarded_rings(&lost)
+                    .iter()
+                    .any(|ring| loses_owners(ring, id, &lost))
                 {
                     return Err(Error::OwnersLost { id });
                 }
@@ -95,6 +98,55 @@ impl Gossip {
         }
         self.mark_left(id, self.config.left_lifetime);
         Ok(())
+    }
+
+    /// Returns those of the removals `asked` for that must wait, since linearizable keys would lose
+    /// most of their owners. Each was allowed where it was requested, but without knowledge of the
+    /// others. As for the majority, those of the highest ids go first.
+    pub(super) fn held_removals(&self, asked: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut decided = self.gone();
+        decided.extend(self.open_change().iter().flat_map(|open| &open.removing));
+        let mut held = asked - &decided;
+        if held.is_empty() {
+            return held;
+        }
+        let mut lost = &decided | &self.learners();
+        let rings = self.guarded_rings(&(&lost | &held));
+        for id in held.clone().into_iter().rev() {
+            let with_it = &lost | &BTreeSet::from([id]);
+            if !rings.iter().any(|ring| loses_owners(ring, id, &with_it)) {
+                lost = with_it;
+                held.remove(&id);
+            }
+        }
+        held
+    }
+
+    /// Returns the rings in which linearizable keys could lose most of their owners with `lost`.
+    fn guarded_rings(&self, lost: &BTreeSet<NodeId>) -> Vec<PartitionRing> {
+        // A member that has not caught up may not know of such keys.
+        let live = self
+            .members()
+            .filter(|state| state.id == self.local.id || self.is_live(state.id));
+        let mut records = live.filter_map(|state| state.value(KEY_SETTINGS)?.parse().ok());
+        let Some(facts) = &self.facts else {
+            return Vec::new();
+        };
+        let is_harmless =
+            lost.len() < 2 && facts.current.replicas.min(facts.current.members.len()) > 1;
+        if is_harmless || !records.any(|record: ClusterSettings| record.has_linearizable()) {
+            return Vec::new();
+        }
+        // Gossip accepts only facts whose rings can be built.
+        let rings = [facts.current_ring().ok(), facts.next_ring().ok().flatten()];
+        rings.into_iter().flatten().collect()
+    }
+
+    fn learners(&self) -> BTreeSet<NodeId> {
+        let learners = self
+            .members()
+            .filter(|state| state.value(KEY_LEARNER).is_some());
+        learners.map(|state| state.id).collect()
     }
 
     /// Returns the nodes whose removal was requested, as far as this node knows.
@@ -125,7 +177,8 @@ impl Gossip {
         let removing = facts.open.iter().flat_map(|open| &open.removing).copied();
         let removing: BTreeSet<NodeId> = removing.collect();
         let gone = &self.gone() | &removing;
-        &removable(&facts.current, &(&fenced | &removing), &gone) & &fenced
+        let granted = &fenced - &self.held_removals(&removals);
+        &removable(&facts.current, &(&fenced | &removing), &gone) & &granted
     }
 
     /// Marks these removals as decided, since a change went on without the nodes by a majority of

@@ -1,5 +1,5 @@
-//! Dropped keyspaces, as the store and gossip must know them. `membership/keyspace_drops.rs` has
-//! the steps of a drop.
+//! Keyspaces that are dropped without the catalog, as the store and gossip must know them.
+//! `membership/gossiped_drops.rs` has the steps of such a drop.
 
 use dynamokv_gossip::GossipHandle;
 use dynamokv_storage::{Keyspace, ObjectStore};

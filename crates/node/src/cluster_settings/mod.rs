@@ -1,245 +1,238 @@
-//! Settings that all nodes of the cluster share. They are durable before this node applies and
-//! gossips them.
+//! What operators decide for the whole cluster: settings, keyspaces, tokens and denied certificates.
+//!
+//! They are entries of the [catalog](crate::catalog), by these [`names`]. [`orders`] and
+//! [`token_orders`] change them, and [`in_force`] applies them. An upgraded cluster keeps them in
+//! [`gossiped`], [`gossiped_tokens`] and [`drops`] until the [`switch`].
 
 pub(crate) mod drops;
+pub(crate) mod gossiped;
+mod gossiped_tokens;
+mod in_force;
+mod keyspace_order;
+pub(crate) mod names;
+pub(crate) mod orders;
+mod switch;
+pub(crate) mod token_orders;
 pub(crate) mod tokens;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dynamokv_gossip::{ClusterSettings, Feature, Gossip, GossipHandle};
-use dynamokv_ring::TokenRange;
-use dynamokv_storage::{Batch, ObjectStore};
-use tokio::sync::{Mutex, MutexGuard};
+use dynamokv_gossip::{ClusterSettings, Feature, KEY_FEATURES};
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminError;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use self::tokens::ClusterTokens;
+use self::in_force::InForce;
 use crate::Error;
 use crate::base::Base;
-use crate::keyspaces::Keyspaces;
+use crate::catalog::{Catalog, Changes, Creations, Order, fetch};
 use crate::quotas::Quotas;
 use crate::saved_state;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
-const SETTINGS: &str = "cluster/settings";
-
 /// Longest interval between checks whether a feature can be switched on automatically.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Longest wait of an order that names none.
+pub(crate) const ORDER_WAIT: Duration = Duration::from_secs(4);
 
-/// What requests need of the cluster settings.
-#[derive(Debug, Default)]
+/// The cluster settings of this node.
 pub(crate) struct Features {
-    named_messages: AtomicBool,
-    expiry: AtomicBool,
-    items: AtomicBool,
-    /// Settings of single keyspaces.
-    pub(crate) keyspaces: Keyspaces,
-    /// The meters of their quotas.
-    pub(crate) quotas: Arc<Quotas>,
-    /// Held while settings are saved, so that an older version never overwrites a newer one. It has
-    /// them until they are synced.
-    saving: Mutex<Option<ClusterSettings>>,
+    in_force: Arc<InForce>,
+    pub(crate) catalog: Catalog,
+    /// How far this node is with the keyspaces that are being created, and the members that each
+    /// waits for.
+    pub(crate) creations: Mutex<(Creations, BTreeMap<String, Vec<NodeId>>)>,
+    /// Whether this node has asked the other members for changes since its start.
+    has_asked: Mutex<bool>,
+    /// Held while the gossiped record or tokens are saved, so that an older version never overwrites
+    /// a newer one. It has the record until that is synced.
+    saving: tokio::sync::Mutex<Option<ClusterSettings>>,
+}
+
+impl std::ops::Deref for Features {
+    type Target = InForce;
+
+    fn deref(&self) -> &InForce {
+        &self.in_force
+    }
 }
 
 impl Features {
-    /// Loads and applies the saved settings, and gossips them.
-    pub(crate) fn open(
-        store: &ObjectStore,
-        gossip: &GossipHandle,
-        quotas: Arc<Quotas>,
-    ) -> Result<Self, Error> {
-        let features = Self {
+    /// Loads and applies what was saved.
+    pub(crate) fn open<T: Transport>(base: &Base<T>, quotas: Arc<Quotas>) -> Result<Self, Error> {
+        let (store, gossip) = (&base.store, base.cluster.gossip());
+        let supported = Feature::KNOWN
+            .iter()
+            .filter(|feature| **feature != Feature::Catalog || base.transport.carries_catalog());
+        let supported: Vec<&str> = supported.map(|feature| feature.name()).collect();
+        gossip.with(|gossip| gossip.set_kv(KEY_FEATURES, supported.join(",")))?;
+        let in_force = Arc::new(InForce::new(
+            Arc::clone(&base.keyspaces),
             quotas,
-            ..Self::default()
+            gossip.clone(),
+        ));
+        let observer = Arc::clone(&in_force);
+        let observer = Box::new(move |changes: &Changes<'_>| observer.apply(changes));
+        let features = Self {
+            in_force,
+            catalog: Catalog::open(Arc::clone(store), !base.config.require_catch_up, observer)?,
+            creations: Mutex::default(),
+            has_asked: Mutex::default(),
+            saving: tokio::sync::Mutex::default(),
         };
-        let unreadable = || Error::BadMemory { entry: SETTINGS };
-        let kept = store.meta_get(SETTINGS)?;
-        let kept = kept.map(|bytes| String::from_utf8(bytes.to_vec()).ok()?.parse().ok());
-        gossip.with(|gossip| gossip.announce_features())?;
-        drops::load(store, gossip)?;
-        if let Some(kept) = kept {
-            features.apply(store, gossip, &kept.ok_or_else(unreadable)?)?;
+        if !features.catalog.is_on() && !gossiped::load(store, gossip, &features)? {
+            features.found(base)?;
         }
+        features.tokens.valid.set_current(false);
         Ok(features)
     }
 
-    /// Returns whether the feature is switched on, durably. One atomic load.
-    pub(crate) fn is_on(&self, feature: Feature) -> bool {
-        match feature {
-            Feature::NamedMessages => self.named_messages.load(Ordering::Acquire),
-            Feature::Expiry => self.expiry.load(Ordering::Acquire),
-            Feature::Items => self.items.load(Ordering::Acquire),
-            _ => false,
+    /// Begins the settings of a node that has a cluster and no record: it has created the cluster, or
+    /// that is as old as the first release.
+    pub(crate) fn found<T: Transport>(&self, base: &Base<T>) -> Result<(), Error> {
+        if base.transport.carries_catalog() && saved_state::is_founder(&base.store)? {
+            switch::found(base.me, self);
+        } else if saved_state::load(&base.store)?.member {
+            base.keyspaces.change(|table| table.is_known = true);
         }
-    }
-
-    fn apply(
-        &self,
-        store: &ObjectStore,
-        gossip: &GossipHandle,
-        settings: &ClusterSettings,
-    ) -> Result<(), Error> {
-        gossip.with(|gossip| gossip.set_settings(settings))?;
-        drops::refuse_writes(store, gossip);
-        let named_messages = settings.is_on(Feature::NamedMessages);
-        self.named_messages.store(named_messages, Ordering::Release);
-        let expiry = settings.is_on(Feature::Expiry);
-        self.expiry.store(expiry, Ordering::Release);
-        let items = settings.is_on(Feature::Items);
-        self.items.store(items, Ordering::Release);
-        let keyspaces = settings.keyspaces();
-        self.quotas.apply(&keyspaces);
-        self.keyspaces.apply(keyspaces);
         Ok(())
     }
-}
 
-/// Changes settings, for an operator or for the cluster itself.
-///
-/// # Errors
-/// What is wrong with the change, or the failure of the store; nothing has changed then.
-pub(crate) async fn change<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    changes: &[(&str, Option<&str>)],
-) -> Result<ClusterSettings, Error> {
-    let mut saving = lock(base, features).await?;
-    let gossip = base.cluster.gossip();
-    let ordered = gossip.with(|gossip| gossip.order_settings(changes.iter().copied()))?;
-    save(base, features, &mut saving, &ordered).await?;
-    gossip.gossip_now();
-    Ok(ordered)
-}
-
-/// Applies the settings that `next` returns, if any: a step that the cluster takes by itself.
-///
-/// # Errors
-/// The failure of the store; nothing has changed then.
-pub(crate) async fn advance<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    next: impl FnOnce(&Gossip) -> Option<ClusterSettings>,
-) -> Result<(), Error> {
-    let mut saving = lock(base, features).await?;
-    let gossip = base.cluster.gossip();
-    if let Some(settings) = gossip.with(|gossip| next(gossip)) {
-        save(base, features, &mut saving, &settings).await?;
-        gossip.gossip_now();
+    /// Returns the members that the creation of a keyspace waits for.
+    pub(crate) fn creation_waits_for(&self, keyspace: &str) -> Vec<NodeId> {
+        self.creations
+            .lock()
+            .1
+            .get(keyspace)
+            .cloned()
+            .unwrap_or_default()
     }
-    Ok(())
-}
 
-type Saving<'a> = MutexGuard<'a, Option<ClusterSettings>>;
-
-/// Locks the settings, and finishes a change whose caller has given up. It is on the disk, and would
-/// otherwise take effect at the next start, however much later that is.
-async fn lock<'a, T: Transport>(
-    base: &Base<T>,
-    features: &'a Features,
-) -> Result<Saving<'a>, Error> {
-    let mut saving = features.saving.lock().await;
-    if let Some(interrupted) = saving.take() {
-        save(base, features, &mut saving, &interrupted).await?;
-    }
-    Ok(saving)
-}
-
-async fn save<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    saving: &mut Saving<'_>,
-    settings: &ClusterSettings,
-) -> Result<(), Error> {
-    let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, SETTINGS, settings.to_string());
-    let written = base.store.write(batch)?;
-    **saving = Some(settings.clone());
-    let synced = base.store.wait_fsync(written).await;
-    **saving = None;
-    synced?;
-    features.apply(&base.store, base.cluster.gossip(), settings)
-}
-
-/// Applies newer settings from gossip, and switches features on when all members have known them
-/// for long enough. Runs for as long as the node does.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    tokens: &ClusterTokens,
-    worker: &Worker,
-) -> Ended {
-    let mut changes = base.cluster.changes();
-    let mut known_since: Option<(Vec<Feature>, Instant)> = None;
-    loop {
-        follow(base, features).await?;
-        tokens::follow(base, tokens).await?;
-        let gossip = base.cluster.gossip();
-        let (coming, delay_s, leads) = gossip.with(|gossip| {
-            let delay_s = gossip.settings().feature_delay_s();
-            (gossip.features_to_come(), delay_s, gossip.is_proposer())
-        });
-        let since = match known_since.take() {
-            Some((known, since)) if known == coming => since,
-            _ => Instant::now(),
-        };
-        let mut due = coming.clone();
-        due.retain(|feature| {
-            let waits = feature.excludes_earlier_releases();
-            let wait = |delay_s| Duration::from_secs(if waits { delay_s } else { 0 });
-            delay_s.is_some_and(|delay_s| since.elapsed() >= wait(delay_s))
-        });
-        if leads && !due.is_empty() {
-            switch_on(base, features, &due, worker).await;
+    /// Begins an order, with all that gossip tells.
+    async fn order<'a, T: Transport>(
+        &'a self,
+        base: &'a Base<T>,
+        within: Duration,
+    ) -> Result<Order<'a, T>, AdminError> {
+        let order = Order::new(base, &self.catalog, within);
+        gossiped::follow(base, self).await.map_err(failed)?;
+        if self.catalog.is_on() && !base.keyspaces.is_known() {
+            fetch::catch_up(base, &self.catalog).await;
         }
-        known_since = Some((coming, since));
-        worker.rest_until(changes.changed(), LOOK_EVERY).await;
+        if !base.keyspaces.is_known() {
+            let reason = "this node does not know the settings of a cluster yet; retry later or on another node";
+            return Err(AdminError::Precondition(reason.to_owned()));
+        }
+        Ok(order)
+    }
+
+    /// Lets tokens count once this node has a copy that is as new as it can get.
+    fn review_tokens<T>(&self, base: &Base<T>, has_asked: bool) {
+        let mut known = self.has_asked.lock();
+        *known |= has_asked;
+        self.tokens
+            .valid
+            .set_current(*known && base.keyspaces.is_known());
     }
 }
 
-/// Applies newer settings that other nodes have.
+/// Takes over what the members have that can be reached. Returns whether nothing that the cluster has
+/// confirmed can be missing.
 ///
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
-pub(crate) async fn follow<T: Transport>(base: &Base<T>, features: &Features) -> Result<(), Error> {
-    let mut saving = lock(base, features).await?;
-    let gossip = base.cluster.gossip();
-    if let Some(newer) = gossip.with(|gossip| gossip.newer_settings()) {
-        let has_missed_drop = gossip.with(|gossip| gossip.has_missed_drop(&newer));
-        if has_missed_drop
-            && (base.store.has_registers(TokenRange::ALL)?
-                || !base
-                    .store
-                    .scan(TokenRange::ALL, None, 1, 1)?
-                    .entries
-                    .is_empty())
-        {
-            let why = "a keyspace was dropped since";
-            saved_state::save_stale_mark(&base.store, why)?;
-            return Err(Error::OlderDisk { why: why.into() });
+pub(crate) async fn catch_up<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+) -> Result<bool, Error> {
+    let followed = gossiped::follow(base, features).await;
+    let is_complete = !features.catalog.is_on() || fetch::catch_up(base, &features.catalog).await;
+    features.review_tokens(base, true);
+    followed.map(|()| is_complete)
+}
+
+/// Follows gossip, and switches features on when all members have known them for long enough. Runs
+/// for as long as the node does.
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    worker: &Worker,
+) -> Ended {
+    let mut changes = base.cluster.changes();
+    let mut known_since = BTreeMap::new();
+    loop {
+        gossiped::follow(base, features).await?;
+        // A member asks the others during its quarantine.
+        let must_ask = !base.cluster.is_quarantined() && !*features.has_asked.lock();
+        if must_ask || features.catalog.is_on() && !base.keyspaces.is_known() {
+            catch_up(base, features).await?;
         }
-        save(base, features, &mut saving, &newer).await?;
-        let (version, writer) = (newer.version(), newer.writer());
-        tracing::info!(version, %writer, "cluster settings changed");
+        features.review_tokens(base, false);
+        let (coming, delay_s, leads) = base.cluster.gossip().with(|gossip| {
+            let delay_s = gossip.settings().feature_delay_s();
+            (gossip.features_to_come(), delay_s, gossip.is_proposer())
+        });
+        known_since.retain(|feature, _| coming.contains(feature));
+        for feature in coming {
+            let known_for = known_since
+                .entry(feature)
+                .or_insert_with(Instant::now)
+                .elapsed();
+            let is_due =
+                |delay_s| !feature.excludes_earlier_releases() || known_for.as_secs() >= delay_s;
+            if leads
+                && delay_s.is_some_and(is_due)
+                && base.keyspaces.is_known()
+                && !base.cluster.is_quarantined()
+            {
+                switch_on(base, features, feature, worker).await;
+            }
+        }
+        let pause = if base.keyspaces.is_known() {
+            LOOK_EVERY
+        } else {
+            base.config.gossip_interval()
+        };
+        worker.rest_until(changes.changed(), pause).await;
     }
-    Ok(())
 }
 
 async fn switch_on<T: Transport>(
     base: &Base<T>,
     features: &Features,
-    due: &[Feature],
+    feature: Feature,
     worker: &Worker,
 ) {
-    let changes: Vec<_> = due
-        .iter()
-        .map(|feature| (feature.name(), Some("on")))
-        .collect();
-    let names: Vec<&str> = due.iter().map(|feature| feature.name()).collect();
-    match change(base, features, &changes).await {
-        Ok(_) => tracing::info!(?names, "cluster features switched on"),
-        Err(error) => worker.note(format_args!("{names:?} not switched on: {error}")),
+    let name = feature.name();
+    let switched = if features.catalog.is_on() {
+        let mut order = Order::new(base, &features.catalog, ORDER_WAIT);
+        // An operator may have set it meanwhile.
+        let on = |entry: &crate::catalog::Entry| {
+            Ok(entry
+                .value
+                .is_none()
+                .then(|| (0, Some(names::ON.to_owned()))))
+        };
+        match order.decide(name, on).await {
+            Ok(_) => order.confirm(name, |_, _| true).await,
+            Err(error) => Err(error),
+        }
+    } else {
+        orders::change(base, features, &[(name, Some(names::ON))], Duration::ZERO)
+            .await
+            .map(drop)
+    };
+    match switched {
+        Ok(()) => tracing::info!(name, "cluster feature switched on"),
+        Err(error) => worker.note(format_args!("{name} not switched on: {error}")),
     }
+}
+
+fn failed(error: Error) -> AdminError {
+    AdminError::Failed(error.to_string())
 }

@@ -17,7 +17,6 @@ use futures_util::stream::{self, StreamExt};
 
 use super::SKEW;
 use crate::base::Base;
-use crate::keyspaces::Keyspaces;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
@@ -32,13 +31,12 @@ const TURN_MS: u64 = 60_000;
 /// Deletes expired values for as long as the node runs.
 pub(crate) async fn run<T: Transport>(
     base: &Base<T>,
-    keyspaces: &Keyspaces,
     expired: &AtomicU64,
     worker: &Worker,
 ) -> Ended {
     let mut after = None;
     loop {
-        let (deleted, next) = step(base, keyspaces, after.as_ref(), worker).await?;
+        let (deleted, next) = step(base, after.as_ref(), worker).await?;
         worker.did(deleted as u64, "keys");
         expired.fetch_add(deleted as u64, Relaxed);
         after = next;
@@ -52,7 +50,6 @@ pub(crate) async fn run<T: Transport>(
 /// Returns how many objects had expired values that this node deleted, and where to continue.
 async fn step<T: Transport>(
     base: &Base<T>,
-    keyspaces: &Keyspaces,
     after: Option<&Cursor>,
     worker: &Worker,
 ) -> Result<(usize, Option<Cursor>), crate::Error> {
@@ -68,7 +65,7 @@ async fn step<T: Transport>(
     let due = found
         .into_iter()
         .filter(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
-    let deletes = due.map(|expired| delete(base, keyspaces, expired.key, now_ms, worker));
+    let deletes = due.map(|expired| delete(base, expired.key, now_ms, worker));
     let deleted = stream::iter(deletes).buffer_unordered(AT_ONCE);
     let deleted = deleted.filter(|deleted| std::future::ready(*deleted));
     Ok((deleted.count().await, next))
@@ -84,7 +81,6 @@ fn is_turn(view: &View, token: Token, overdue_ms: u64) -> bool {
 
 async fn delete<T: Transport>(
     base: &Base<T>,
-    keyspaces: &Keyspaces,
     key: ObjectKey,
     now_ms: u64,
     worker: &Worker,
@@ -92,7 +88,10 @@ async fn delete<T: Transport>(
     let Ok(Some(state)) = base.store.get(&key) else {
         return false;
     };
-    let keyspace = keyspaces.get(key.keyspace());
+    let (age, keyspace) = base.keyspaces.find(key.keyspace());
+    if age.is_ne() {
+        return false;
+    }
     let request = PutRequest {
         value: None,
         content_type: None,

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 use self::store_probe::StoreProbe;
 use crate::base::{Base, deref_to_base};
 use crate::cluster_settings::Features;
+use crate::cluster_settings::orders::KEYSPACES_MAX;
+use crate::cluster_settings::tokens::TOKENS_MAX;
 use crate::hints::Hints;
 use crate::membership::bootstrap::Bootstrap;
 use crate::problems::{Effect, Kind, Problem};
@@ -66,6 +68,7 @@ pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>, worker: &Worker)
     loop {
         check(health);
         health.problems.log();
+        catch_up::gossip_standing(&health.registers);
         let own = own_kinds(&health.problems.all());
         // The value is short, so this cannot fail.
         let _ = health
@@ -105,6 +108,7 @@ pub(crate) fn check<T: Transport>(health: &HealthChecks<T>) {
     membership(health, &view);
     store(health);
     counts(health);
+    room(health);
     let problems = &health.problems;
     problems.replace(Kind::Certificate, own(certificate::problem(health)));
     let expired = certificate::has_expired(health).then_some("");
@@ -133,6 +137,8 @@ fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
     problems.replace(Kind::NoCluster, own((!knows_one).then(waits_for)));
     problems.replace(Kind::Joining, own((knows_one && !member).then_some("")));
     problems.replace(Kind::Start, own(starting.then_some("")));
+    let has_no_copy = member && !health.keyspaces.is_known();
+    problems.replace(Kind::Catalog, own(has_no_copy.then_some("")));
     problems.replace(Kind::IdInUse, own(conflict.then_some("")));
 
     let disagreement = clock::disagreement(&health.clock.check());
@@ -146,7 +152,7 @@ fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
     let mut left: BTreeSet<_> = left.copied().collect();
     // Every node catches up when the first linearizable keyspace is created, and after a start.
-    if health.features.keyspaces.serves_linearizable() && !starting {
+    if health.keyspaces.serves_linearizable() && !starting {
         left.extend(catch_up::unusable(&health.registers, view));
     }
     let left = Some(left.len()).filter(|left| *left > 0);
@@ -197,6 +203,31 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
         )
     });
     fixed.chain(quorums).collect()
+}
+
+/// Checks whether the catalog is nine tenths full.
+fn room<T: Transport>(health: &HealthChecks<T>) {
+    let (keyspaces, tokens) = (KEYSPACES_MAX / 10 * 9, TOKENS_MAX / 10 * 9);
+    let table = health.keyspaces.table();
+    let now_s = health.clock.now_ms() / 1_000;
+    let scarce = [
+        (
+            "keyspaces",
+            keyspaces,
+            KEYSPACES_MAX,
+            table.by_name.len() >= keyspaces && table.created().count() >= keyspaces,
+        ),
+        (
+            "tokens",
+            tokens,
+            TOKENS_MAX,
+            health.features.tokens.are_at_least(tokens, now_s),
+        ),
+    ];
+    let scarce = scarce.into_iter().filter(|(.., is_scarce)| *is_scarce);
+    let scarce =
+        scarce.map(|(what, count, limit, _)| (what, format!("at least {count} of {limit}")));
+    health.problems.replace(Kind::CatalogRoom, scarce);
 }
 
 /// Checks whether the store can be written and read.

@@ -106,6 +106,8 @@ impl<T: Transport> ChangeExecutor<T> {
         if let Some(facts) = due {
             let old = std::mem::take(&mut self.saved);
             self.saved = bootstrap_cluster(&self.base.store, old, &facts, bootstrap)?;
+            // First, so that no worker takes this for a cluster without settings.
+            self.features.found(&self.base)?;
             self.base.cluster.bootstrap_cluster(facts)?;
         }
         Ok(())
@@ -289,6 +291,7 @@ impl<T: Transport> ChangeExecutor<T> {
         for id in &partitions {
             self.registers.acceptor.demote(*id, None)?;
         }
+        self.features.catalog.demote();
         self.base.cluster.begin_refill(&partitions);
         saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
@@ -400,7 +403,7 @@ impl<T: Transport> ChangeExecutor<T> {
                 // Votes of an earlier time must not count in a partition that returns.
                 let released = registers::local::release_unowned(&self.registers);
                 // A node that joins must know the linearizable keyspaces.
-                let followed = cluster_settings::follow(&self.base, &self.features).await;
+                let followed = cluster_settings::catch_up(&self.base, &self.features).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     self.worker
                         .failed(format_args!("membership change not prepared: {error}"));
@@ -440,6 +443,14 @@ impl<T: Transport> ChangeExecutor<T> {
                 &self.streaming,
             )
             .await?;
+            // A majority of the next ring need not include one that has confirmed an order. This
+            // waits only for members that the change needs anyway.
+            while !matches!(
+                cluster_settings::catch_up(&self.base, &self.features).await,
+                Ok(true)
+            ) {
+                tokio::time::sleep(self.base.config.gossip_interval() / 4).await;
+            }
             registers::catch_up::with_next_ring(&self.registers).await;
             Ok(true)
         };

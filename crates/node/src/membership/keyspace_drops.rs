@@ -1,34 +1,27 @@
-//! Dropped keyspaces: deletes their data, and makes their names free again.
+//! Deletes the data of incarnations that a drop or a clear has ended.
 //!
-//! | step | at each member | until |
-//! |---|---|---|
-//! | 1. Announced | refuses requests of clients | the cluster settings of all members have the drop |
-//! | 2. Agreed | refuses copies from other nodes, and deletes its data | all members have done so, and earlier operations have ended |
-//! | 3. Finished | accepts requests again | |
-//!
-//! No member deletes anything before all of them know of the drop, so none can bring deleted data
-//! back, and a drop that lost against another change of the settings has deleted nothing.
+//! Nothing waits for this: no request reads such data, and no member takes it from another one.
 
 use std::time::Duration;
 
-use dynamokv_gossip::Gossip;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 
 use crate::Error;
 use crate::base::Base;
-use crate::cluster_settings::drops::{PURGED, refuse_writes};
-use crate::cluster_settings::{self, Features};
+use crate::cluster_settings::Features;
 use crate::registers::{Registers, local};
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
+/// The sum of all incarnations before the last complete pass. It grows with each drop and clear.
+const PURGED: &str = "catalog/purged";
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
 /// Longest interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Carries out drops for as long as the node runs.
+/// Deletes for as long as the node runs.
 pub(crate) async fn run<T: Transport>(
     base: &Base<T>,
     features: &Features,
@@ -36,61 +29,70 @@ pub(crate) async fn run<T: Transport>(
     worker: &Worker,
 ) -> Ended {
     let mut changes = base.cluster.changes();
-    loop {
-        carry_out(base, features, registers, worker).await?;
+    while !features.catalog.is_on() {
+        super::gossiped_drops::carry_out(base, features, registers, worker).await?;
         worker.rest_until(changes.changed(), LOOK_EVERY).await;
     }
-}
-
-async fn carry_out<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    registers: &Registers<T>,
-    worker: &Worker,
-) -> Result<(), Error> {
-    let gossip = base.cluster.gossip();
-    refuse_writes(&base.store, gossip);
-    let is_due = |keyspace: &Keyspace, number| {
-        gossip.with(|gossip| !gossip.has_purged(base.me, keyspace.as_str(), number))
-    };
-    let mut due = base.store.dropped_keyspaces();
-    due.retain(|keyspace, number| is_due(keyspace, *number));
-    for (keyspace, number) in &due {
-        let records =
-            purge(&base.store, keyspace).await? + local::purge(registers, keyspace).await?;
-        worker.did(records, "records");
-        tracing::info!(%keyspace, number, records, "dropped keyspace deleted");
-    }
-    if !due.is_empty() {
-        // A delivery of hints may have read deleted values, and goes on after a message is lost.
-        let drain = base.coordinator.drain();
-        drain.ended_before(base.cluster.refresh()).await;
-        // Copies of earlier writes may still be on their way, and are refused until then.
-        worker.pause(base.config.operations_ended_after()).await;
-    }
-    for (keyspace, number) in due {
-        let purged = gossip.with(|gossip| gossip.purged_with(keyspace.as_str(), number));
-        // Synced after the deletions, so it covers them.
-        let mut batch = Batch::new();
-        ObjectStore::stage_meta(&mut batch, PURGED, purged.to_string());
-        base.store.wait_fsync(base.store.write(batch)?).await?;
-        gossip.with(|gossip| gossip.set_purged(&purged))?;
-        gossip.gossip_now();
-    }
-    if gossip.with(|gossip| !gossip.settings().drops().is_empty() && gossip.is_proposer()) {
-        cluster_settings::advance(base, features, Gossip::settings_after_drops).await?;
-    }
-    Ok(())
-}
-
-/// Deletes all records of the keyspace, and returns their number. Hints without a record are
-/// deleted by the next delivery.
-async fn purge(store: &ObjectStore, keyspace: &Keyspace) -> Result<u64, Error> {
-    // Writes that began before the store refused them.
-    store.barrier();
-    let (mut records, mut after) = (0, None);
     loop {
-        let step = store.purge_keyspace(TokenRange::ALL, keyspace, after.as_ref(), STEP_RECORDS)?;
+        let table = base.keyspaces.table();
+        let ended: u64 = table
+            .by_name
+            .values()
+            .map(|defined| defined.keyspace.incarnation())
+            .sum();
+        let purged = base
+            .store
+            .meta_get(PURGED)
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        if ended > 0 && purged != ended.to_string() {
+            // Copies that were let in just before the order arrive meanwhile, and orders in quick
+            // succession share a pass.
+            worker.pause(base.config.gossip_interval()).await;
+            let table = base.keyspaces.table();
+            // Otherwise an ended incarnation could return with a restart, without its data.
+            features.catalog.sync().await?;
+            base.coordinator
+                .drain()
+                .ended_before(base.cluster.refresh())
+                .await;
+            let has_ended = |keyspace: &Keyspace| {
+                let defined = table.by_name.get(keyspace.as_str());
+                defined.is_some_and(|now| keyspace.incarnation() < now.keyspace.incarnation())
+            };
+            let records = purge(registers, has_ended, worker).await?;
+            // Synced after the deletions, so it covers them.
+            let mut batch = Batch::new();
+            ObjectStore::stage_meta(&mut batch, PURGED, ended.to_string());
+            base.store.wait_fsync(base.store.write(batch)?).await?;
+            tracing::info!(records, "data of dropped keyspaces deleted");
+        }
+        worker
+            .rest_until(features.purge_now.notified(), LOOK_EVERY)
+            .await;
+    }
+}
+
+/// Deletes all records of some keyspaces, and returns their number. Hints without a record are
+/// deleted by the next delivery. O(data).
+pub(super) async fn purge<T: Transport>(
+    registers: &Registers<T>,
+    is_purged: impl Fn(&Keyspace) -> bool,
+    worker: &Worker,
+) -> Result<u64, Error> {
+    // Writes that began before they were refused.
+    registers.store.barrier();
+    let (mut records, mut after) = (local::purge(registers, &is_purged).await?, None);
+    worker.did(records, "records");
+    loop {
+        let step = registers.store.purge_keyspaces(
+            TokenRange::ALL,
+            &is_purged,
+            after.as_ref(),
+            STEP_RECORDS,
+        )?;
+        worker.did(step.records, "records");
         records += step.records;
         after = step.next;
         if after.is_none() {

@@ -14,7 +14,6 @@ use crate::base::Base;
 use crate::blocking::Blocking;
 use crate::clock::Clock;
 use crate::cluster_settings::Features;
-use crate::cluster_settings::tokens::ClusterTokens;
 use crate::data_path::DataPath;
 use crate::health::HealthChecks;
 use crate::hints::Hints;
@@ -65,19 +64,19 @@ pub(super) fn assemble<T: Transport>(
         wall_clock,
         Some(Arc::clone(&pauses)),
     );
-    let features = Arc::new(Features::open(&store, cluster.gossip(), quotas)?);
-    let tokens = ClusterTokens::open(&store, cluster.gossip())?;
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
         config: config.clone(),
         blocking: Blocking::new(store.options().sync_mode),
         store,
         cluster,
+        keyspaces: Arc::default(),
         clock,
         transport,
         coordinator,
         problems: Arc::new(Problems::new(config.gossip_interval())),
     });
+    let features = Arc::new(Features::open(&base, quotas)?);
     let (base, features) = (|| Arc::clone(&base), || Arc::clone(&features));
     let registers = Arc::new(Registers::open(base(), features())?);
     let (hints, registers) = (|| Arc::clone(&hints), || Arc::clone(&registers));
@@ -89,7 +88,6 @@ pub(super) fn assemble<T: Transport>(
     });
     let tombstone_gc = TombstoneGc {
         base: base(),
-        features: features(),
         hints: hints(),
         pauses: Arc::clone(&pauses),
         delays: Arc::default(),
@@ -121,7 +119,7 @@ pub(super) fn assemble<T: Transport>(
         anti_entropy,
         tombstone_gc,
         health,
-        tokens,
+        drops: Default::default(),
         tickets: Default::default(),
         expired: 0.into(),
         workers: Default::default(),

@@ -22,7 +22,9 @@ use crate::saved_state::SavedMembership;
 use crate::service::Service;
 use crate::transport::Transport;
 use crate::workers::{Ended, Rules, Worker};
-use crate::{Error, cluster_settings, expiry, health, hint_delivery, quotas, tombstone_gc};
+use crate::{
+    Error, catalog, cluster_settings, expiry, health, hint_delivery, quotas, tombstone_gc,
+};
 
 /// Why the node stops. The first reason counts.
 #[derive(Clone)]
@@ -105,10 +107,11 @@ pub(super) fn spawn<T: Transport>(
         "store probe", LOCAL: n.health.probe.run(&n.core.store, &w);
         "health checks", LOCAL: health::run(&n.health, &w);
         "cluster settings", LOCAL:
-            cluster_settings::run(&n.core, &n.core.features, &n.tokens, &w);
+            cluster_settings::run(&n.core, &n.core.features, &w);
+        "catalog", LOCAL: catalog::fetch::run(&n.core, &n.core.features.catalog, &w);
         // A count that is abandoned would leave its partition in the tallies, as empty.
         "quota counting", CRITICAL: quotas::count(&n.core, &n.core.features.quotas, &w);
-        "quota reports", LOCAL: quotas::report(&n.core, &n.core.features.quotas, &w);
+        "quota reports", LOCAL: quotas::reports::run(&n.core, &n.core.features.quotas, &w);
         "membership changes", CRITICAL_MEMBER with progress: ChangeExecutor::new(
             Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.features),
             Arc::clone(&n.core.registers), progress, w).run();
@@ -120,7 +123,7 @@ pub(super) fn spawn<T: Transport>(
         "keyspace drops", MEMBER:
             keyspace_drops::run(&n.core, &n.core.features, &n.core.registers, &w);
         "expiry", MEMBER:
-            expiry::deletion::run(&n.core, &n.core.features.keyspaces, &n.expired, &w);
+            expiry::deletion::run(&n.core, &n.expired, &w);
         "tombstone collection", MEMBER: tombstone_gc::run(&n.tombstone_gc, &w);
         "keyspace creation", MEMBER:
             keyspace_creation::run(&n.core, &n.core.features, &n.core.registers, &w);

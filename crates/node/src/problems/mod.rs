@@ -73,6 +73,9 @@ kinds! {
     Start "start" NotReady after 3:
         "this node has started, and serves no requests until the other members accept that"
         => "check the network between the nodes"
+    Catalog "catalog" NotReady after 3:
+        "this node has no copy of the catalog, and serves no requests until it has fetched one"
+        => "check the network between the nodes; start the members that are down"
     IdInUse "id-in-use" NotReady after 3:
         "another live node has the same id: this one serves no requests until the other is silent"
         => "one of the two runs on a copy of the other's data directory: stop it, and start a \
@@ -163,6 +166,9 @@ kinds! {
     Worker "worker" Observed after 3:
         "a background worker fails repeatedly"
         => "`dynamokv workers` shows its errors; it is tried again automatically"
+    CatalogRoom "catalog-room" Observed after 0:
+        "the catalog is nearly full"
+        => "drop keyspaces or revoke tokens that are not needed"
     Copies "copies" Observed after 8:
         "there are too few members"
         => "start more nodes with `--seed`"

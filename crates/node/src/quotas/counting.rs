@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::RateLimiter;
 use dynamokv_register::Slot;
 use dynamokv_ring::TokenRange;
-use dynamokv_storage::{Error, ObjectKey, ObjectStore, StoreSnapshot, Usage};
+use dynamokv_storage::{Error, Keyspace, ObjectKey, ObjectStore, StoreSnapshot, Usage};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -21,14 +22,26 @@ use crate::workers::Worker;
 const STEP_BYTES: usize = 1 << 20;
 const OVERHEAD_BYTES: usize = 1 << 10;
 
-/// Brings the tallies in line with the partitions that this node owns. O(partitions), and O(data) of
-/// those that are new.
+/// Brings the tallies in line with the partitions that this node owns. O(partitions) for each
+/// new tally, or for all if these have changed since `counted_under`; and O(data) of new partitions.
 pub(super) async fn count_owned<T: Transport>(
     base: &Base<T>,
     quotas: &Quotas,
+    counted_under: &mut Option<Arc<View>>,
     worker: &Worker,
 ) -> Result<(), Error> {
-    let (tallies, view) = (quotas.tallies.load_full(), base.cluster.view());
+    let (all, view) = (quotas.tallies.load_full(), base.cluster.view());
+    let before = counted_under.replace(Arc::clone(&view));
+    // Between two changes a partition may have been lost and deleted, which no tally follows.
+    let has_missed_ring = before
+        .as_ref()
+        .is_some_and(|before| view.fence.number > before.fence.number + 1);
+    let is_same = before
+        .is_some_and(|before| before.fence == view.fence && before.forgotten == view.forgotten);
+    let tallies: BTreeMap<_, _> = all
+        .iter()
+        .filter(|(_, tally)| !is_same || !tally.lock().is_complete())
+        .collect();
     if tallies.is_empty() {
         return Ok(());
     }
@@ -38,9 +51,10 @@ pub(super) async fn count_owned<T: Transport>(
         let counts = view.current.owns(base.me, id) && !view.forgotten.contains(&id);
         for tally in tallies.values() {
             let mut tally = tally.lock();
-            if !counts {
+            if !counts || has_missed_ring {
                 tally.remove(range);
-            } else if !tally.has(range) {
+            }
+            if counts && !tally.has(range) {
                 tally.set_complete(false);
                 missing.push(range);
             }
@@ -64,7 +78,7 @@ pub(super) async fn count_owned<T: Transport>(
         for (name, tally) in lacking {
             let mut tally = tally.lock();
             match &counted {
-                Ok(sums) => tally.change(range.first, sums.get(name).copied().unwrap_or_default()),
+                Ok(sums) => tally.change(range.first, sums.get(*name).copied().unwrap_or_default()),
                 Err(_) => tally.remove(range),
             }
         }
@@ -88,8 +102,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Returns the usage by keyspace. Ordinary keys are read at one moment. Linearizable ones are read
     /// step by step, so the few that change meanwhile may count twice.
-    async fn count(&mut self, range: TokenRange) -> Result<BTreeMap<String, Usage>, Error> {
-        let mut sums = BTreeMap::<String, Usage>::new();
+    async fn count(&mut self, range: TokenRange) -> Result<BTreeMap<Keyspace, Usage>, Error> {
+        let mut sums = BTreeMap::<Keyspace, Usage>::new();
         let snapshot = self.store.snapshot();
         self.step_bytes += OVERHEAD_BYTES;
         for linearizable in [false, true] {
@@ -98,7 +112,7 @@ impl Reader<'_> {
                 self.pause_after_step().await;
                 let from = after.take();
                 let visit = |key: ObjectKey, usage, bytes| {
-                    *sums.entry(key.keyspace().to_string()).or_default() += usage;
+                    *sums.entry(key.keyspace().clone()).or_default() += usage;
                     self.step_bytes += bytes + OVERHEAD_BYTES;
                     if self.step_bytes < STEP_BYTES {
                         return ControlFlow::Continue(());

@@ -1,19 +1,19 @@
 //! Quotas of keyspaces: keys, bytes, and requests a second.
 //!
-//! Each node counts what it stores ([`counting`], [`tally`]) and what it is asked ([`rate`]), gossips
-//! that, and decides from its own numbers and the reported ones.
+//! Each node counts what it stores ([`counting`], [`tally`]) and what it is asked ([`rate`]), sends
+//! [`reports`] of that, and decides from its own numbers and the reported ones.
 
 pub(crate) mod counting;
 mod rate;
+pub(crate) mod reports;
 mod tally;
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use dynamokv_coordinator::{Error, Membership};
-use dynamokv_gossip::{KEY_USAGE, KeyspaceSettings, UsageReport};
+use dynamokv_coordinator::Error;
+use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,24 +22,45 @@ use tokio::time::Instant;
 use self::rate::Rate;
 use self::tally::Tally;
 use crate::base::Base;
+use crate::keyspaces::Map;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
 /// The meters of the keyspaces that have a quota.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
-    tallies: ArcSwap<BTreeMap<String, Arc<Mutex<Tally>>>>,
-    rates: ArcSwap<BTreeMap<String, Arc<Mutex<Rate>>>>,
+    tallies: ArcSwap<Map<Keyspace, Arc<Mutex<Tally>>>>,
+    rates: ArcSwap<Map<Keyspace, Arc<Mutex<Rate>>>>,
+    /// The text of this node's last reports.
+    pub(crate) reports: Mutex<String>,
     /// Wake the two workers after a change of the settings.
     count_now: Notify,
     report_now: Notify,
 }
 
 impl Quotas {
+    /// Returns whether a keyspace with these settings needs a meter.
+    pub(crate) fn are_needed(settings: &KeyspaceSettings) -> bool {
+        settings
+            .keys_max
+            .or(settings.bytes_max)
+            .or(settings.requests_per_second)
+            .is_some()
+    }
+
+    /// Returns the keys and bytes of one copy of a keyspace with a quota of them, once they are
+    /// counted.
+    pub(crate) fn usage(&self, keyspace: &Keyspace) -> Option<Usage> {
+        self.tallies.load().get(keyspace)?.lock().reported()
+    }
+
     /// Keeps the meters that the settings still need, and adds the missing ones.
-    pub(crate) fn apply(&self, keyspaces: &BTreeMap<String, KeyspaceSettings>) {
+    pub(crate) fn apply<'a>(
+        &self,
+        keyspaces: impl Iterator<Item = (&'a Keyspace, &'a KeyspaceSettings)>,
+    ) {
         let (known_tallies, known_rates) = (self.tallies.load(), self.rates.load());
-        let (mut tallies, mut rates) = (BTreeMap::new(), BTreeMap::new());
+        let (mut tallies, mut rates) = (Map::default(), Map::default());
         for (name, settings) in keyspaces {
             if settings.keys_max.or(settings.bytes_max).is_some() {
                 let known = known_tallies.get(name).cloned();
@@ -60,7 +81,7 @@ impl Quotas {
 
     /// Notes that the stored data of a key has grown or shrunk.
     pub(crate) fn resized(&self, key: &ObjectKey, change: Usage) {
-        if let Some(tally) = self.tallies.load().get(key.keyspace().as_str()) {
+        if let Some(tally) = self.tallies.load().get(key.keyspace()) {
             tally.lock().change(key.token(), change);
         }
     }
@@ -73,7 +94,7 @@ impl Quotas {
         let Some(limit) = settings.requests_per_second.map(NonZeroU64::get) else {
             return Ok(());
         };
-        match self.rates.load().get(name.as_str()) {
+        match self.rates.load().get(name) {
             Some(rate) if !rate.lock().take(Instant::now()) => Err(Error::RateLimited { limit }),
             _ => Ok(()),
         }
@@ -90,7 +111,7 @@ impl Quotas {
         growth: Usage,
     ) -> Result<(), Error> {
         let tallies = self.tallies.load();
-        let Some(tally) = tallies.get(name.as_str()) else {
+        let Some(tally) = tallies.get(name) else {
             return Ok(());
         };
         let after = tally.lock().estimate() + growth;
@@ -123,50 +144,11 @@ impl Quotas {
 
 /// Counts owned partitions for as long as the node runs.
 pub(crate) async fn count<T: Transport>(base: &Base<T>, quotas: &Quotas, worker: &Worker) -> Ended {
+    let mut counted_under = None;
     loop {
-        if let Err(error) = counting::count_owned(base, quotas, worker).await {
+        if let Err(error) = counting::count_owned(base, quotas, &mut counted_under, worker).await {
             worker.failed(error);
         }
         quotas.next_round(base, &quotas.count_now, worker).await;
     }
-}
-
-/// Exchanges reports for as long as the node runs.
-pub(crate) async fn report<T: Transport>(
-    base: &Base<T>,
-    quotas: &Quotas,
-    worker: &Worker,
-) -> Ended {
-    loop {
-        exchange_reports(base, quotas)?;
-        quotas.next_round(base, &quotas.report_now, worker).await;
-    }
-}
-
-/// Gives the meters what the other live members report, and gossips this node's reports.
-fn exchange_reports<T: Transport>(base: &Base<T>, quotas: &Quotas) -> Result<(), crate::Error> {
-    let gossip = base.cluster.gossip();
-    let view = base.cluster.view();
-    let others = |keyspace: &str| -> Vec<UsageReport> {
-        gossip.with(|gossip| {
-            let others = view.live.iter().filter(|node| **node != base.me);
-            let texts = others.filter_map(|node| gossip.kv(*node, KEY_USAGE));
-            texts
-                .filter_map(|text| UsageReport::find(text, keyspace))
-                .collect()
-        })
-    };
-    let mut own = BTreeMap::new();
-    for (name, tally) in quotas.tallies.load().iter() {
-        let others = others(name);
-        own.insert(name.clone(), tally.lock().next_round(others));
-    }
-    for (name, rate) in quotas.rates.load().iter() {
-        let others = others(name);
-        let report: &mut UsageReport = own.entry(name.clone()).or_default();
-        report.requests = rate.lock().next_round(&others, Instant::now());
-    }
-    let own = UsageReport::format_all(&own);
-    gossip.with(|gossip| gossip.set_kv(KEY_USAGE, own))?;
-    Ok(())
 }

@@ -74,6 +74,15 @@ impl Tally {
         self.report()
     }
 
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    /// The total of all reports in the last round.
+    pub(super) fn reported(&self) -> Option<Usage> {
+        self.reported
+    }
+
     /// Returns the usage of one copy of the keyspace.
     pub(super) fn estimate(&self) -> Usage {
         let is_exact = self.report().share == UsageReport::WHOLE_RING;

@@ -30,7 +30,8 @@ pub(crate) async fn replace<T: Transport>(
     // Those that an operator has asked to remove may never answer.
     let gone = base.cluster.gossip().with(|gossip| gossip.removals());
     let mut all_answered = true;
-    for key in keys {
+    let is_needed = |key: &&ObjectKey| !base.keyspaces.has_ended(key.keyspace());
+    for key in keys.iter().filter(is_needed) {
         let request = ReplicaRead {
             fence: view.fence,
             key: key.clone(),
@@ -50,6 +51,7 @@ pub(crate) async fn replace<T: Transport>(
         for answer in answers {
             if let ReplicaAnswer::Copy(copy) = answer
                 && !copy.state.is_empty()
+                && is_needed(&key)
             {
                 base.store.join(key, &copy.state, |_| {})?;
             }

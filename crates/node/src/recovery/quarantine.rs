@@ -232,9 +232,9 @@ pub(crate) async fn run<T: Transport>(
     loop {
         if quarantine.cluster.is_quarantined() {
             accepted(quarantine).await?;
-            // Its data must not travel before it knows which keyspaces were dropped.
-            match cluster_settings::follow(quarantine, &quarantine.features).await {
-                Ok(()) => {}
+            // It must know first which keyspaces were dropped, and which tokens revoked.
+            match cluster_settings::catch_up(quarantine, &quarantine.features).await {
+                Ok(_) => {}
                 Err(error @ Error::OlderDisk { .. }) => return Err(error),
                 Err(error) => {
                     worker.failed(error);
@@ -387,6 +387,7 @@ pub(crate) fn adopt_later_start<T: Transport>(
         "data directory was emptied or is an older copy: all partitions are refilled"
     );
     quarantine.registers.acceptor.demote_all();
+    quarantine.features.catalog.demote();
     saved_state::save_full_refill(&quarantine.store)?;
     quarantine.store.raise_generation(generation)?;
     quarantine.store.void_positions()?;

@@ -10,6 +10,7 @@ use prost::Message;
 
 use super::Registers;
 use super::peers::epoch;
+use crate::keyspaces::OTHER_INCARNATION;
 use crate::transport::Transport;
 
 /// Answers the encoded request of another node.
@@ -63,7 +64,14 @@ fn carry_out<T: Transport>(
             let (mut response, written) = acceptor.update(partition, &key, |slot| {
                 before = usage(slot);
                 // Under the lock, so that a survey of a later epoch misses nothing of this one.
-                admit(partition).map(|()| match action {
+                admit(partition)?;
+                // Likewise, so that no vote in an incarnation follows one in the next.
+                if registers.keyspaces.find(key.keyspace()).0.is_ne()
+                    || !registers.keyspaces.is_known()
+                {
+                    return Err(ReplicaError::Failed(OTHER_INCARNATION.to_owned()));
+                }
+                Ok(match action {
                     Action::Prepare(_) => slot.prepare(ballot),
                     Action::Accept(_) => slot.accept(ballot, &proposal.register),
                     _ => true,

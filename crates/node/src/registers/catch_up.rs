@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_gossip::KEY_LEARNER;
 use dynamokv_ring::PartitionId;
+use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
 use super::Registers;
@@ -32,13 +34,37 @@ pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker)
         {
             worker.note(error);
         }
+        gossip_standing(registers);
         worker.rest(registers.config.gossip_interval()).await;
     }
 }
 
+/// Gossips whether this node may lack registers that it owns. One that has only restarted has them.
+/// O(partitions).
+pub(crate) fn gossip_standing<T: Transport>(registers: &Registers<T>) {
+    let view = registers.cluster.view();
+    let mut owned = view
+        .current
+        .partition_ids()
+        .filter(|id| view.current.owns(registers.me, *id));
+    let is_learner = !registers.keyspaces.is_known()
+        || registers.keyspaces.serves_linearizable()
+            && owned.any(|id| !registers.acceptor.is_voter(id).unwrap_or(false));
+    let value = if is_learner && view.current.contains(registers.me) {
+        "1"
+    } else {
+        ""
+    };
+    // The value is short, so this cannot fail.
+    let _ = registers
+        .cluster
+        .gossip()
+        .with(|gossip| gossip.set_kv(KEY_LEARNER, value));
+}
+
 /// Returns the partitions that this node must catch up with. O(partitions).
 pub(crate) fn behind<T: Transport>(registers: &Registers<T>, view: &View) -> Vec<PartitionId> {
-    if !registers.features.keyspaces.has_linearizable() {
+    if !registers.keyspaces.has_linearizable() {
         return Vec::new();
     }
     let is_behind = |id: &PartitionId| {
@@ -60,7 +86,7 @@ pub(crate) fn unusable<T: Transport>(registers: &Registers<T>, view: &View) -> V
 /// Completes when a majority of the next ring has every register of the partitions that this node
 /// shares with other owners than before. Owners that stay do this too: there may be no new one.
 pub(crate) async fn with_next_ring<T: Transport>(registers: &Registers<T>) {
-    while registers.features.keyspaces.has_linearizable() {
+    while registers.keyspaces.has_linearizable() {
         let view = registers.cluster.view();
         let (current, Some(next)) = (view.current.as_ref(), view.next.as_deref()) else {
             break;
@@ -117,6 +143,13 @@ async fn catch_up_group<T: Transport>(
         let differing = differing.map(|(key, _)| key.clone()).collect();
         if !planted::is(Bug::CatchUpSkipped) {
             survey.rewrite(differing).await?;
+        }
+        // No round writes a register of an ended incarnation, but later versions lie above it.
+        for listed in page.keys.values().flatten() {
+            let key = ObjectKey::decode(&listed.key)?;
+            if registers.keyspaces.has_ended(key.keyspace()) {
+                acceptor.raise_floor(view.current.partition_of(key.token()), listed.promised)?;
+            }
         }
         after = page.next;
         if after.is_none() {

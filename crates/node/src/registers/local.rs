@@ -84,15 +84,18 @@ pub(crate) fn release_unowned<T: Transport>(registers: &Registers<T>) -> Result<
     Ok(())
 }
 
-/// Deletes the registers of a dropped keyspace, and returns their number.
+/// Deletes the registers of some keyspaces, and returns their number.
 pub(crate) async fn purge<T: Transport>(
     registers: &Registers<T>,
-    keyspace: &Keyspace,
+    is_purged: impl Fn(&Keyspace) -> bool,
 ) -> Result<u64, Error> {
     let (acceptor, view) = (&registers.acceptor, registers.cluster.view());
     let ring = view.current.as_ref();
-    // Writes that began before the store refused them.
+    // Writes that began before they were refused.
     acceptor.barrier();
+    if !registers.store.has_registers(TokenRange::ALL)? {
+        return Ok(0);
+    }
     let partitions: Vec<PartitionId> = ring.partition_ids().collect();
     let (mut records, mut after) = (0, None::<ObjectKey>);
     loop {
@@ -101,7 +104,7 @@ pub(crate) async fn purge<T: Transport>(
             .map_or(0, |key| ring.partition_of(key.token()).0);
         let page = acceptor.list(ring, &partitions[from as usize..], after.as_ref())?;
         for listed in &page.listed {
-            if after.insert(ObjectKey::decode(&listed.key)?).keyspace() == keyspace {
+            if is_purged(after.insert(ObjectKey::decode(&listed.key)?).keyspace()) {
                 acceptor.forget(ring, listed)?;
                 records += 1;
             }

@@ -62,6 +62,5 @@ impl<T> Registers<T> {
 
 /// Returns whether this node is a member of a cluster with registers.
 fn has_registers<T: Transport>(registers: &Registers<T>) -> bool {
-    registers.features.keyspaces.has_linearizable()
-        && registers.cluster.view().has_member(registers.me)
+    registers.keyspaces.has_linearizable() && registers.cluster.view().has_member(registers.me)
 }

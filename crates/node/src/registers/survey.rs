@@ -126,10 +126,11 @@ impl<'a, T: Transport> Survey<'a, T> {
         let registers = self.peers.registers;
         let rounds = stream::iter(keys).map(|key| async move {
             let key = ObjectKey::decode(&key)?;
-            if registers
-                .store
-                .dropped_keyspaces()
-                .contains_key(key.keyspace())
+            if registers.keyspaces.has_ended(key.keyspace())
+                || registers
+                    .store
+                    .dropped_keyspaces()
+                    .contains_key(key.keyspace())
             {
                 return Ok(());
             }

@@ -36,7 +36,11 @@ impl<T: Transport> Gate<T> {
             if !view.has_member(core.me) {
                 return Err(Error::NotMember);
             }
-            let keyspace = self.keyspace(&mut call)?;
+            let (keyspace, later) = core.keyspaces.admit(call.keyspace())?;
+            if let Some(incarnation) = later {
+                call = call.moved_to(incarnation);
+            }
+            self.keyspace(&keyspace, &mut call)?;
             self.quorum(&view, &keyspace, &mut call)?;
             keyspace
         };
@@ -76,8 +80,8 @@ impl<T: Transport> Gate<T> {
         Box::pin(ended).await.map_err(|_| Error::NotMember)
     }
 
-    /// Returns the settings of the keyspace, if it can serve the call.
-    fn keyspace(&self, call: &mut Call) -> Result<KeyspaceSettings, Error> {
+    /// Checks that a keyspace with these settings can serve the call.
+    fn keyspace(&self, keyspace: &KeyspaceSettings, call: &mut Call) -> Result<(), Error> {
         let features = &self.core.features;
         let of_items = match call {
             Call::Range(_) => Some("range"),
@@ -86,8 +90,6 @@ impl<T: Transport> Gate<T> {
         if of_items.is_some() && !features.is_on(Feature::Items) {
             return Err(Error::ItemsOff);
         }
-        let keyspace = features.keyspaces.get(call.keyspace());
-        keyspaces::check(&keyspace, call.keyspace())?;
         let quorum = if call.method().is_write() { "w" } else { "r" };
         let unsupported = of_items.or(call.options().quorum.map(|_| quorum));
         if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
@@ -103,7 +105,7 @@ impl<T: Transport> Gate<T> {
                 return Err(StorageError::ValueLength { bytes, limit }.into());
             }
         }
-        Ok(keyspace)
+        Ok(())
     }
 
     fn quorum(

@@ -110,7 +110,12 @@ pub(crate) fn scan<T: Transport>(
         core.replica.check_complete(view, *partition)
     };
     let partitions = stream_out::accepted(scan.partition, &scan.further, tells)?;
-    let settings = core.features.keyspaces.get(&scan.keyspace);
+    let (age, settings) = core.keyspaces.find(&scan.keyspace);
+    if age.is_ne() || !core.keyspaces.is_known() {
+        return Err(ReplicaError::Failed(
+            keyspaces::OTHER_INCARNATION.to_owned(),
+        ));
+    }
     if settings.linearizable {
         let states = registers::local::keys(&core.registers, ring, &partitions, scan)?;
         let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | role | a caller that may not use the key | [`Caller::authorize`] |
 //! | form | a malformed field, or one beyond a fixed limit | [`translate`] |
-//! | start | all, while the node is in quarantine or no member | [`gate`] |
+//! | start | all, while the node is in quarantine, no member, or without a catalog | [`gate`] |
 //! | keyspace | what its state, its kind or the cluster's features do not allow | [`gate`] |
 //! | quorum | R or W above N | [`gate`] |
 //! | deadline | a timeout of zero or above the limit | [`gate`] |

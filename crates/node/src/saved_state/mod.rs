@@ -19,6 +19,9 @@ use crate::{Error, NodeConfig};
 
 /// [`ClusterFacts`], encoded by `rpc`.
 const FACTS: &str = "cluster/facts";
+const FOUNDER: &str = "cluster/founder";
+/// Exists while this node has all that it has promised or accepted for the catalog.
+pub(crate) const CATALOG_VOTER: &str = "catalog/voter";
 /// The stage that this node gossiped last, as the text of a [`StageMark`].
 const MARK: &str = "cluster/change";
 /// The removals that this node confirmed, as gossiped.
@@ -231,8 +234,23 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
 
 /// Saves this node as the first member of a new cluster.
 pub(crate) fn save_new_cluster(store: &ObjectStore, facts: &ClusterFacts) -> Result<(), Error> {
-    store.meta_put(FACTS, encode_facts(facts))?;
+    let mut batch = Batch::new();
+    ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
+    ObjectStore::stage_meta(&mut batch, FOUNDER, "yes");
+    store.write(batch)?;
+    // `meta_put` syncs, and so makes the batch before it durable as well.
     Ok(store.meta_put(MEMBER, "yes")?)
+}
+
+/// Returns whether this node has created its cluster, with a release that has the catalog.
+pub(crate) fn is_founder(store: &ObjectStore) -> Result<bool, Error> {
+    Ok(store.meta_get(FOUNDER)?.is_some())
+}
+
+/// Makes this node a learner from its next start on, of registers and of the catalog.
+fn stage_lost_votes(batch: &mut Batch) {
+    Acceptor::stage_loss(batch);
+    ObjectStore::stage_meta_removal(batch, CATALOG_VOTER);
 }
 
 /// Loads the partitions that need a refill, out of `partitions`.
@@ -269,7 +287,7 @@ pub(crate) fn save_refill(
 pub(crate) fn save_full_refill(store: &ObjectStore) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta_removal(&mut batch, REFILL_LATEST_ONLY);
-    Acceptor::stage_loss(&mut batch);
+    stage_lost_votes(&mut batch);
     store.write(batch)?;
     // `meta_put` syncs, and so makes the batch before it durable as well.
     Ok(store.meta_put(REFILL, ALL)?)
@@ -301,7 +319,7 @@ pub(crate) fn save_refill_after_loss(engine: &dyn Engine) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, REFILL, ALL);
     ObjectStore::stage_meta_removal(&mut batch, REFILL_LATEST_ONLY);
-    Acceptor::stage_loss(&mut batch);
+    stage_lost_votes(&mut batch);
     engine.write(batch)?;
     Ok(engine.sync()?)
 }
@@ -317,7 +335,7 @@ pub(crate) fn save_restored_cluster(
     stage_nodes(&mut batch, &BTreeMap::new());
     ObjectStore::stage_meta(&mut batch, REFILL, "");
     // The snapshots of the members are of different moments.
-    Acceptor::stage_loss(&mut batch);
+    stage_lost_votes(&mut batch);
     store.write(batch)?;
     // `meta_put` syncs, and so makes the batch before it durable as well.
     Ok(store.meta_put(REMOVALS, "")?)
@@ -345,7 +363,7 @@ pub(crate) fn load_removed(store: &ObjectStore) -> Result<Option<u64>, Error> {
 pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
-    Acceptor::stage_loss(&mut batch);
+    stage_lost_votes(&mut batch);
     for entry in [
         MARK,
         REMOVALS,

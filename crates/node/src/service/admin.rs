@@ -12,16 +12,18 @@ use dynamokv_storage::planted::{self, Bug};
 
 use super::admin_format::{
     count, locate, members, object_key, open_change, pending_requests, problem, ring_shares,
-    settings, transfers, unmet,
+    transfers, unmet,
 };
-use super::{Service, admin_tokens, exchanges, keyspace_size, preview, snapshot};
-use crate::cluster_settings;
+use super::{
+    Service, admin_settings, admin_tokens, exchanges, keyspace_count, keyspace_size, preview,
+    snapshot,
+};
 use crate::config::DurabilityMode;
 use crate::health::certificate;
 use crate::problems::Problem;
 use crate::saved_state::{self, WeightAndZone};
 use crate::transport::Transport;
-use crate::{Error, health, registers};
+use crate::{health, registers};
 
 impl<T: Transport> AdminService for Service<T> {
     async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
@@ -76,11 +78,16 @@ impl<T: Transport> AdminService for Service<T> {
 
     async fn members(&self, _: pb::MembersRequest) -> Result<pb::MembersResponse, AdminError> {
         let view = self.core.cluster.view();
-        let members = self
+        let mut members = self
             .core
             .cluster
             .gossip()
             .with(|gossip| members(gossip, &view));
+        let me = self.core.me.to_string();
+        if let Some(own) = members.iter_mut().find(|member| member.node == me) {
+            own.details
+                .extend(admin_settings::progress(&self.core, &self.drops));
+        }
         Ok(pb::MembersResponse { members })
     }
 
@@ -144,14 +151,10 @@ impl<T: Transport> AdminService for Service<T> {
         &self,
         request: pb::ReadLocalRequest,
     ) -> Result<pb::ReadLocalResponse, AdminError> {
-        let key = object_key(&request.keyspace, request.key)?;
-        let copy = if self
-            .core
-            .features
-            .keyspaces
-            .get(key.keyspace())
-            .linearizable
-        {
+        let named = object_key(&request.keyspace, request.key)?;
+        let present = self.core.keyspaces.present(named.keyspace());
+        let key = named.clone().moved_to(present);
+        let copy = if self.core.keyspaces.get(key.keyspace()).linearizable {
             registers::local::own_copy(&self.core.registers, &key)
                 .map_err(|error| error.to_string())
         } else {
@@ -161,7 +164,7 @@ impl<T: Transport> AdminService for Service<T> {
                 .map_err(|error| error.to_string())
         };
         let copy = copy.map_err(AdminError::Failed)?;
-        Ok(local_copy(&key, &copy))
+        Ok(local_copy(&named, &copy))
     }
 
     async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
@@ -250,58 +253,59 @@ impl<T: Transport> AdminService for Service<T> {
         Ok(transfers(self.streaming.borrow().as_ref(), &config))
     }
 
-    async fn settings(&self, _: pb::SettingsRequest) -> Result<pb::SettingsResponse, AdminError> {
-        let gossip = self.core.cluster.gossip();
-        Ok(gossip.with(|gossip| settings(gossip)))
+    async fn settings(
+        &self,
+        request: pb::SettingsRequest,
+    ) -> Result<pb::SettingsResponse, AdminError> {
+        let shown = async { admin_settings::show(&self.core, |_| !request.without_keyspaces) };
+        Ok(self.core.blocking.run(shown).await)
     }
 
     async fn change_settings(
         &self,
         request: pb::ChangeSettingsRequest,
     ) -> Result<pb::SettingsResponse, AdminError> {
-        if request.changes.is_empty() {
-            return Err(AdminError::InvalidArgument("changes: is empty".to_owned()));
-        }
-        let changes = request.changes.iter();
-        let changes: Vec<_> = changes
-            .map(|change| (change.name.as_str(), change.value.as_deref()))
-            .collect();
-        let changed = cluster_settings::change(&self.core, &self.core.features, &changes).await;
-        changed.map_err(|error| match error {
-            Error::Gossip(error @ dynamokv_gossip::Error::FeatureUnknown { .. }) => {
-                AdminError::Precondition(error.to_string())
-            }
-            Error::Gossip(error) => AdminError::InvalidArgument(error.to_string()),
-            other => AdminError::Failed(other.to_string()),
-        })?;
-        self.settings(pb::SettingsRequest {}).await
+        self.core
+            .blocking
+            .run(admin_settings::change(&self.core, &self.drops, request))
+            .await
     }
 
     async fn keyspace_size(
         &self,
         request: pb::KeyspaceSizeRequest,
     ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
-        let size =
-            keyspace_size::estimate(&self.core, &self.core.features.keyspaces, &request.keyspace);
+        let size = keyspace_size::estimate(&self.core, &request.keyspace);
         self.core.blocking.run(size).await
+    }
+
+    async fn count_keyspaces(
+        &self,
+        request: pb::CountKeyspacesRequest,
+    ) -> Result<pb::CountKeyspacesResponse, AdminError> {
+        keyspace_count::count(&self.core, request.cursor).await
     }
 
     async fn create_token(
         &self,
         request: pb::CreateTokenRequest,
     ) -> Result<pb::CreateTokenResponse, AdminError> {
-        admin_tokens::create(&self.core, &self.tokens, request).await
+        admin_tokens::create(&self.core, request).await
     }
 
-    async fn tokens(&self, _: pb::TokensRequest) -> Result<pb::TokensResponse, AdminError> {
-        Ok(admin_tokens::list(&self.core))
+    async fn tokens(&self, request: pb::TokensRequest) -> Result<pb::TokensResponse, AdminError> {
+        Ok(self
+            .core
+            .blocking
+            .run(async { admin_tokens::list(&self.core, request) })
+            .await)
     }
 
     async fn revoke_token(
         &self,
         request: pb::RevokeTokenRequest,
     ) -> Result<pb::RevokeTokenResponse, AdminError> {
-        admin_tokens::revoke(&self.core, &self.tokens, &request.id).await
+        admin_tokens::revoke(&self.core, &request.id).await
     }
 
     async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
@@ -319,6 +323,9 @@ impl<T: Transport> AdminService for Service<T> {
                 true => gossip.request_removal_without_majority(node),
                 false => gossip.request_removal(node),
             }?;
+            if planted::is(Bug::RemovalsCheckedApart) {
+                gossip.request_removal_without_majority(node)?;
+            }
             let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
             Ok(removals.to_owned())
         });

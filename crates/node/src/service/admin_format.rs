@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{
-    Change, ChangeProgress, ClusterFacts, ClusterSettings, Definition, Feature, Gossip,
-    KeyspaceSettings, NodeState, PendingRequest, Stage, Status,
+    Change, ChangeProgress, ClusterFacts, Gossip, NodeState, PendingRequest, Stage, Status,
 };
 use dynamokv_handoff::{Progress, Stream, TransferConfig};
 use dynamokv_ring::{Member, NodeId, Placement};
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
 
+use crate::cluster_settings::names::TOKEN;
 use crate::health::KEY_PROBLEMS;
 use crate::problems::Problem;
 use crate::rebalance::stream_in::StreamInStatus;
@@ -224,75 +224,14 @@ fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
         details: state
             .kv
             .iter()
+            // Before the catalog, tokens travel in gossip. Only operators may list them.
+            .filter(|(key, _)| !key.starts_with(TOKEN))
             .map(|(key, entry)| (key.clone(), entry.value.clone()))
             .collect(),
         problems: state
             .value(KEY_PROBLEMS)
             .map(|kinds| kinds.split(',').map(str::to_owned).collect())
             .unwrap_or_default(),
-    }
-}
-
-/// Returns the cluster settings that this node applies.
-pub(super) fn settings(gossip: &Gossip) -> pb::SettingsResponse {
-    let settings = gossip.settings();
-    let known = Definition::ALL.iter().map(|definition| {
-        let Definition {
-            name,
-            feature,
-            default,
-            meaning,
-        } = *definition;
-        let value = settings.get(name);
-        let default = match feature {
-            Some(Feature::Replicas) => gossip.facts().map_or_else(
-                || default.to_owned(),
-                |facts| facts.current.replicas.to_string(),
-            ),
-            _ => default.to_owned(),
-        };
-        let off = feature.filter(|feature| !settings.is_on(*feature));
-        pb::ClusterSetting {
-            name: name.to_owned(),
-            value: value.map_or(default, str::to_owned),
-            set: value.is_some(),
-            meaning: meaning.to_owned(),
-            unaware: off.map_or_else(Vec::new, |feature| names(gossip.unaware_of(feature))),
-        }
-    });
-    let is_known = |name: &str| Definition::ALL.iter().any(|known| known.name == name);
-    let others = settings.iter().filter(|(name, _)| !is_known(name));
-    let (drops, pending) = (settings.drops(), settings.pending_keyspaces());
-    let others = others.map(|(name, value)| {
-        let keyspace = KeyspaceSettings::keyspace_of(name);
-        let drop = keyspace.and_then(|keyspace| Some((keyspace, drops.number(keyspace)?)));
-        pb::ClusterSetting {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            set: true,
-            meaning: match keyspace {
-                Some(_) => "settings of a keyspace: see `dynamokv keyspace`".to_owned(),
-                None if name == ClusterSettings::LAST_DROP => {
-                    "version that ordered the last finished drop of a keyspace".to_owned()
-                }
-                None => String::new(),
-            },
-            unaware: match drop {
-                Some((keyspace, number)) => names(gossip.drop_waits_for(keyspace, number)),
-                None if pending.iter().any(|name| Some(name.as_str()) == keyspace) => {
-                    names(gossip.creation_waits_for())
-                }
-                None => Vec::new(),
-            },
-        }
-    });
-    let mut all: Vec<pb::ClusterSetting> = known.chain(others).collect();
-    all.sort_by(|one, other| one.name.cmp(&other.name));
-    let writer = (settings.version() > 0).then(|| settings.writer().to_string());
-    pb::SettingsResponse {
-        version: settings.version(),
-        writer: writer.unwrap_or_default(),
-        settings: all,
     }
 }
 

@@ -5,13 +5,14 @@ use std::time::Duration;
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_security::{Grant, Identity};
 
-use crate::base::Base;
-use crate::cluster_settings::tokens::{self, ClusterTokens, Refused};
+use super::admin_format::names;
+use super::admin_settings::wait;
+use crate::cluster_settings::{ORDER_WAIT, token_orders};
+use crate::data_path::DataPath;
 use crate::transport::Transport;
 
 pub(super) async fn create<T: Transport>(
-    base: &Base<T>,
-    tokens: &ClusterTokens,
+    core: &DataPath<T>,
     request: pb::CreateTokenRequest,
 ) -> Result<pb::CreateTokenResponse, AdminError> {
     let wrong = |field| {
@@ -30,18 +31,35 @@ pub(super) async fn create<T: Transport>(
     let identity = Identity::new(&request.name, roles.map_err(wrong("roles"))?);
     let identity = identity.map_err(wrong("name"))?;
     let valid_for = Duration::from_secs(request.valid_for_s);
-    let token = tokens::create(base, tokens, identity, valid_for)
-        .await
-        .map_err(refused)?;
+    let (token, lacking) = token_orders::create(
+        core,
+        &core.features,
+        (identity, valid_for),
+        wait(request.wait_ms),
+    )
+    .await?;
     Ok(pb::CreateTokenResponse {
         id: format!("{:016x}", token.id()),
         token: token.secret().to_owned(),
+        lacking: names(lacking),
     })
 }
 
-pub(super) fn list<T: Transport>(base: &Base<T>) -> pb::TokensResponse {
-    let now_s = base.clock.now_ms() / 1_000;
-    let tokens = tokens::all(base).into_values().map(|record| pb::TokenInfo {
+pub(super) fn list<T: Transport>(
+    core: &DataPath<T>,
+    request: pb::TokensRequest,
+) -> pb::TokensResponse {
+    let now_s = core.clock.now_ms() / 1_000;
+    let limit = if request.limit == 0 {
+        usize::MAX
+    } else {
+        request.limit as usize
+    };
+    let mut records =
+        token_orders::list(core, &core.features, request.first, limit.saturating_add(1));
+    let next = records.get(limit).map(|record| record.id);
+    records.truncate(limit);
+    let tokens = records.into_iter().map(|record| pb::TokenInfo {
         id: format!("{:016x}", record.id),
         name: record.identity.name().to_owned(),
         roles: record
@@ -55,26 +73,18 @@ pub(super) fn list<T: Transport>(base: &Base<T>) -> pb::TokensResponse {
     });
     pb::TokensResponse {
         tokens: tokens.collect(),
+        next,
     }
 }
 
 pub(super) async fn revoke<T: Transport>(
-    base: &Base<T>,
-    tokens: &ClusterTokens,
+    core: &DataPath<T>,
     id: &str,
 ) -> Result<pb::RevokeTokenResponse, AdminError> {
     let id = u64::from_str_radix(id, 16)
         .map_err(|_| AdminError::InvalidArgument("id: must be 16 hexadecimal digits".to_owned()))?;
-    tokens::revoke(base, tokens, id).await.map_err(refused)?;
+    token_orders::revoke(core, &core.features, id, ORDER_WAIT).await?;
     Ok(pb::RevokeTokenResponse {})
-}
-
-fn refused(refused: Refused) -> AdminError {
-    match refused {
-        Refused::Invalid(reason) => AdminError::InvalidArgument(reason),
-        Refused::Precondition(reason) => AdminError::Precondition(reason),
-        Refused::Failed(error) => AdminError::Failed(error.to_string()),
-    }
 }
 
 const VALID_FOR_MAX_S: u64 = 36_500 * 24 * 3_600;

@@ -9,7 +9,6 @@ use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 
 use super::admin_format::keyspace_named;
 use crate::base::Base;
-use crate::keyspaces::Keyspaces;
 use crate::quotas::counting::{walk_linearizable, walk_ordinary};
 use crate::transport::Transport;
 
@@ -22,10 +21,9 @@ const STEP_RECORDS: usize = 1_000;
 /// Reads partitions that this node owns, and multiplies what they have by their share of the ring.
 pub(super) async fn estimate<T: Transport>(
     base: &Base<T>,
-    keyspaces: &Keyspaces,
     keyspace: &str,
 ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
-    let keyspace = keyspace_named(keyspace)?;
+    let keyspace = base.keyspaces.present(&keyspace_named(keyspace)?);
     let view = base.cluster.view();
     let ring = view.current.as_ref();
     let mut sample = Sample::default();
@@ -33,13 +31,14 @@ pub(super) async fn estimate<T: Transport>(
         if sample.records >= RECORDS_MAX {
             break;
         }
-        let read = sample.read(base, keyspaces, ring.range_of(partition), &keyspace);
+        let read = sample.read(base, ring.range_of(partition), &keyspace);
         read.map_err(|error| AdminError::Failed(error.to_string()))?;
         tokio::task::yield_now().await;
     }
     Ok(pb::KeyspaceSizeResponse {
         keys: sample.scaled(sample.keys),
         bytes: sample.scaled(sample.bytes),
+        used_bytes: Some(sample.scaled(sample.used_bytes)),
         estimated: sample.tokens < ALL_TOKENS,
     })
 }
@@ -53,6 +52,7 @@ struct Sample {
     records: usize,
     keys: u64,
     bytes: u64,
+    used_bytes: u64,
 }
 
 const ALL_TOKENS: u128 = 1 << u64::BITS;
@@ -61,7 +61,6 @@ impl Sample {
     fn read<T: Transport>(
         &mut self,
         base: &Base<T>,
-        keyspaces: &Keyspaces,
         range: TokenRange,
         keyspace: &Keyspace,
     ) -> Result<(), dynamokv_storage::Error> {
@@ -71,6 +70,7 @@ impl Sample {
             if key.keyspace() == keyspace {
                 self.keys += usage.keys.unsigned_abs();
                 self.bytes += bytes as u64;
+                self.used_bytes += usage.bytes.unsigned_abs();
             }
             if read < STEP_RECORDS {
                 return ControlFlow::Continue(());
@@ -78,7 +78,7 @@ impl Sample {
             last = key.token();
             ControlFlow::Break(())
         };
-        if keyspaces.get(keyspace).linearizable {
+        if base.keyspaces.get(keyspace).linearizable {
             walk_linearizable(&base.store, range, None, count)?;
         } else {
             walk_ordinary(&base.store.snapshot(), range, None, count)?;

@@ -7,8 +7,10 @@
 
 mod admin;
 mod admin_format;
+mod admin_settings;
 mod admin_tokens;
 mod exchanges;
+mod keyspace_count;
 mod keyspace_size;
 mod peer;
 mod preview;
@@ -27,7 +29,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::anti_entropy::AntiEntropy;
-use crate::cluster_settings::tokens::ClusterTokens;
 use crate::data_path::DataPath;
 use crate::health::{self, HealthChecks, file_descriptors};
 use crate::hints::Hints;
@@ -45,7 +46,7 @@ pub struct Service<T> {
     pub(crate) anti_entropy: Arc<AntiEntropy<T>>,
     pub(crate) tombstone_gc: TombstoneGc<T>,
     pub(crate) health: HealthChecks<T>,
-    pub(crate) tokens: ClusterTokens,
+    pub(crate) drops: admin_settings::RecentDrops,
     /// Held while the restart ticket of another node is read and changed.
     pub(crate) tickets: Mutex<()>,
     /// Number of keys whose expired values this node has deleted.
@@ -71,7 +72,7 @@ impl<T: Transport> Service<T> {
     /// Serves all services on one listener. The health service reports the node healthy while it
     /// serves reads and writes.
     pub(crate) fn serve(self: Arc<Self>, listener: impl Listener, guard: Guard) -> RunningServer {
-        let guard = Arc::new(guard.with_tokens(Arc::clone(&self.tokens.valid)));
+        let guard = Arc::new(guard.with_tokens(Arc::clone(&self.core.features.tokens.valid)));
         let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
         let workers = self.workers.lock().clone();
         let builder = ServerBuilder::new(self.core.config.server());

@@ -1,10 +1,11 @@
 //! Answers other nodes.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv_api::Failure;
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
     ReplicaRead, ReplicaWrite, View,
@@ -16,9 +17,10 @@ use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerServi
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
-use std::sync::Arc;
+use prost::Message as _;
 
-use super::Service;
+use super::{Service, keyspace_count};
+use crate::catalog::Question;
 use crate::rebalance::stream_out::{self, Wanted};
 use crate::recovery::restart_ticket;
 use crate::request::{items, keys};
@@ -67,7 +69,7 @@ impl<T: Transport> PeerService for Service<T> {
 
     async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
         self.admit_once_started().await?;
-        if !read.as_fallback {
+        if !read.as_fallback || self.core.keyspaces.has_ended(read.key.keyspace()) {
             self.check_ordinary(&read.key)?;
         }
         self.core.replica.read(&read)
@@ -78,15 +80,42 @@ impl<T: Transport> PeerService for Service<T> {
         registers::answer::encoded(&self.core.registers, fence, request).await
     }
 
+    async fn ask_catalog(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        let (core, features) = (&self.core, &self.core.features);
+        if fence.cluster != core.cluster.fence().cluster {
+            return Err(Refusal::OtherCluster.into());
+        }
+        let catalog = &features.catalog;
+        let answer = async {
+            Ok(match Question::decode(request)? {
+                // The default of a response tells that this node does not know of the switch yet.
+                Question::Merge(_) | Question::Fetch(_) if !catalog.is_on() => Vec::new(),
+                Question::Merge(record) => catalog
+                    .answer_merge(core, fence, *record)
+                    .await?
+                    .encode_to_vec(),
+                Question::Fetch(fetch) => catalog.answer_fetch(core, fence, &fetch).encode_to_vec(),
+                Question::Creations(()) => features.creations.lock().0.encode_to_vec(),
+                Question::Usage(()) => features.quotas.reports.lock().encode_to_vec(),
+                Question::Count(cursor) => keyspace_count::count_own(core, cursor)
+                    .await?
+                    .encode_to_vec(),
+            })
+        };
+        core.blocking.run(answer).await.map(Bytes::from)
+    }
+
     async fn forward_put(&self, mut forwarded: Forwarded) -> Result<PutReply, Error> {
         self.gate.await_start().await?;
         self.check_ordinary(&forwarded.put.key)
-            .map_err(|_| Error::KeyspacePending)?;
-        let settings = self
-            .core
-            .features
-            .keyspaces
-            .get(forwarded.put.key.keyspace());
+            .map_err(|error| Error::Reported {
+                node: self.core.me,
+                kind: ErrorKind::NotApplied,
+                message: format!("not applied: {error}; retry later"),
+                reason: Reason::Refused.name().into(),
+                limit: None,
+            })?;
+        let settings = self.core.keyspaces.get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
         let written = self.core.coordinator.put_forwarded(forwarded).await;
@@ -168,6 +197,7 @@ impl<T: Transport> PeerService for Service<T> {
 
     async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
         let view = self.admit(&fence)?;
+        self.check_ordinary(&scan.key)?;
         let page = async { items::scan(&self.core, &view, &scan) };
         self.core.blocking.run(page).await
     }
@@ -241,20 +271,15 @@ impl<T: Transport> Service<T> {
         }
     }
 
-    /// Refuses a coordinator that does not know yet that the keyspace is linearizable.
+    /// Refuses a coordinator that does not know yet that the keyspace is linearizable, or has another
+    /// incarnation.
     fn check_ordinary(&self, key: &ObjectKey) -> Result<(), ReplicaError> {
-        if self
-            .core
-            .features
-            .keyspaces
-            .get(key.keyspace())
-            .linearizable
-        {
-            return Err(ReplicaError::Failed(
-                "the keyspace is linearizable".to_owned(),
-            ));
-        }
-        Ok(())
+        let reason = match self.core.keyspaces.find(key.keyspace()) {
+            (age, _) if age.is_lt() => keyspaces::OTHER_INCARNATION,
+            (_, settings) if settings.linearizable => "the keyspace is linearizable",
+            _ => return Ok(()),
+        };
+        Err(ReplicaError::Failed(reason.to_owned()))
     }
 
     fn admit(&self, fence: &Fence) -> Result<Arc<View>, ReplicaError> {

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 use crate::base::{Base, deref_to_base};
 use crate::clock;
-use crate::cluster_settings::Features;
 use crate::hints::Hints;
 use crate::recipients::{accepted_by_all, by_recipient};
 use crate::transport::Transport;
@@ -50,7 +49,6 @@ type Found = (ObjectKey, StateHash);
 /// What the collection of tombstones uses, and what it waits for.
 pub(crate) struct TombstoneGc<T> {
     pub(crate) base: Arc<Base<T>>,
-    pub(crate) features: Arc<Features>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) delays: Arc<Delays>,
@@ -269,7 +267,7 @@ impl<T: Transport> Round<'_, T> {
         let grace = if planted::is(Bug::TombstoneCollectedEarly) {
             Duration::ZERO
         } else {
-            let keyspace = self.gc.features.keyspaces.get(key.keyspace());
+            let keyspace = self.gc.keyspaces.get(key.keyspace());
             grace(
                 &self.gc.config,
                 keyspace.ttl_max_s.filter(|_| !keyspace.pending),

@@ -127,6 +127,23 @@ impl ViewPublisher {
         self.view.load().fence
     }
 
+    /// Returns the names of nodes, separated by commas.
+    pub(crate) fn names(&self, nodes: impl IntoIterator<Item = NodeId>) -> String {
+        let known = self.gossip.with(|gossip| gossip.memory());
+        let name = |id| {
+            known
+                .get(&id)
+                .map_or_else(|| id.to_string(), |known| known.name.clone())
+        };
+        let own = self
+            .gossip
+            .with(|gossip| gossip.local().profile.name.clone());
+        let names = nodes
+            .into_iter()
+            .map(|id| if id == self.me { own.clone() } else { name(id) });
+        names.collect::<Vec<_>>().join(", ")
+    }
+
     /// The members whose data cannot be read any more: those that the open change removes, and
     /// those that all others have given up since.
     pub(crate) fn given_up(&self) -> BTreeSet<NodeId> {

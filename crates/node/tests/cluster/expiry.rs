@@ -173,11 +173,11 @@ async fn a_keyspace_that_has_had_a_lasting_value_gets_no_longest_ttl() {
         ..DeleteRequest::default()
     };
     client.delete_request(delete).await.unwrap();
-    eventually("expiry is on", async || {
-        let ordered = client.order_keyspace("sessions", Some("ttl-max-s=5"));
-        ordered.await.is_ok()
-    })
-    .await;
+    let refused = client
+        .order_keyspace("sessions", Some("ttl-max-s=5"))
+        .await
+        .unwrap_err();
+    assert!(refused.message().contains("it has keys"), "{refused}");
     client.await_keyspace("sessions", None).await;
     client.put_request(session(Some(0))).await.unwrap();
 }

@@ -1,4 +1,5 @@
-//! A dropped keyspace is deleted on all members, and its name is free again only then.
+//! Without the catalog, a dropped keyspace is deleted on all members, and its name is free again only
+//! then.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use dynamokv::rpc::pb::{
 use dynamokv::storage::{Family, FaultEngine};
 use tonic::{Code, Status};
 
-use crate::support::{Client, TestNode, bodies, cluster_with, eventually, memory};
+use crate::support::{Client, TestNode, bodies, cluster_with, eventually, memory, upgraded};
 
 const KEYS: usize = 50;
 
@@ -41,7 +42,11 @@ async fn order_drop(client: &Client) -> Result<(), Status> {
 
 /// Returns the setting of the keyspace that the node knows.
 async fn setting(node: &TestNode) -> Option<ClusterSetting> {
-    let settings = node.client().admin().settings(SettingsRequest {}).await;
+    let settings = node
+        .client()
+        .admin()
+        .settings(SettingsRequest::default())
+        .await;
     let mut settings = settings.unwrap().into_inner().settings.into_iter();
     settings.find(|setting| setting.name == "keyspace/sessions")
 }
@@ -55,6 +60,7 @@ async fn filled_cluster() -> (Vec<TestNode>, FaultEngine) {
         config.tombstone_grace_s = 4;
         config.hint_age_max_s = 1;
         match number {
+            1 => upgraded(memory()),
             3 => Arc::new(disk.clone()),
             _ => memory(),
         }

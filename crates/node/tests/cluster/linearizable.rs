@@ -122,7 +122,8 @@ async fn only_an_empty_keyspace_becomes_linearizable_and_it_stays_so_until_a_dro
     let refused = client.create("key", "x").await.unwrap_err().to_string();
     assert!(refused.contains("--kind linearizable"), "{refused}");
     client.put("key", "ordinary").await.unwrap();
-    order_creation(address).await;
+    let refused = order(address, Some("linearizable")).await.unwrap_err();
+    assert!(refused.message().contains("it has keys"), "{refused}");
     for node in &nodes {
         await_settings(node.address(), None).await;
     }

@@ -3,6 +3,7 @@
 
 mod anti_entropy;
 mod bad_input;
+mod catalog;
 mod deletes;
 mod expiry;
 mod gateway;

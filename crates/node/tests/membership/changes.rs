@@ -55,6 +55,7 @@ async fn order_replicas(client: &Client, replicas: usize) -> Result<(), tonic::S
     };
     let request = ChangeSettingsRequest {
         changes: vec![change],
+        ..Default::default()
     };
     client.admin().change_settings(request).await.map(drop)
 }

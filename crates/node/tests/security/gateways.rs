@@ -60,6 +60,7 @@ async fn callers_keep_their_own_roles_behind_a_gateway() {
         name: "shop".to_owned(),
         roles: vec!["write/carts".to_owned()],
         valid_for_s: 3_600,
+        ..Default::default()
     };
     let created = admin.create_token(request).await.unwrap().into_inner();
     let token: Token = created.token.parse().unwrap();
@@ -117,6 +118,7 @@ async fn a_gateway_answers_nothing_for_a_wrong_token() {
         name: "shop".to_owned(),
         roles: vec!["read".to_owned()],
         valid_for_s: 3_600,
+        ..Default::default()
     };
     let good = admin
         .create_token(request.clone())

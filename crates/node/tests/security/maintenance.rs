@@ -15,6 +15,7 @@ fn settings(changes: &[(&str, Option<&str>)]) -> ChangeSettingsRequest {
     });
     ChangeSettingsRequest {
         changes: changes.collect(),
+        ..Default::default()
     }
 }
 
@@ -29,12 +30,13 @@ async fn maintain_runs_the_cluster_and_reaches_no_data() {
         name: "shop".to_owned(),
         roles: vec!["write".to_owned()],
         valid_for_s: 3_600,
+        ..Default::default()
     };
     let created = operator.create_token(token.clone()).await.unwrap();
 
     let harmless = ("feature-delay-s", Some("60"));
     admin.change_settings(settings(&[harmless])).await.unwrap();
-    admin.tokens(TokensRequest {}).await.unwrap();
+    admin.tokens(TokensRequest::default()).await.unwrap();
     let id = created.into_inner().id;
     admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
     let place = SetPlaceRequest {

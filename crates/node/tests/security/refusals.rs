@@ -181,6 +181,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
             name: "shop".to_owned(),
             roles: vec!["write".to_owned()],
             valid_for_s,
+            ..Default::default()
         };
         admin.create_token(request).await.unwrap().into_inner()
     };

@@ -12,6 +12,7 @@ fn request(roles: &[&str]) -> CreateTokenRequest {
         name: "shop".to_owned(),
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
         valid_for_s: 3_600,
+        ..Default::default()
     }
 }
 
@@ -89,5 +90,41 @@ async fn only_operators_create_tokens_and_only_for_clients() {
         let refused = admin.create_token(request(roles)).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(reason), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_down_never_accepts_a_token_that_was_revoked_meanwhile() {
+    let certificates = Certificates::new();
+    let mut nodes = cluster(&certificates).await;
+    let mut admin = raw(&certificates.client("operator operate"), nodes[0].address()).admin();
+    // More than gossip has keys for.
+    for _ in 0..260 {
+        admin.create_token(request(&["read"])).await.unwrap();
+    }
+    for _ in 0..3 {
+        let created = admin
+            .create_token(request(&["read"]))
+            .await
+            .unwrap()
+            .into_inner();
+        let shop = certificates
+            .nobody()
+            .with_token(created.token.parse().unwrap());
+        eventually("it accepts the token", async || {
+            connect(&shop, nodes[2].address()).await.is_ok()
+        })
+        .await;
+        nodes[2].kill().await;
+        admin
+            .revoke_token(RevokeTokenRequest { id: created.id })
+            .await
+            .unwrap();
+        nodes[2].restart().await.unwrap();
+        eventually("it knows of the revocation", async || {
+            let refused = connect(&shop, nodes[2].address()).await.err().unwrap();
+            refused.to_string().contains("revoked")
+        })
+        .await;
     }
 }

@@ -15,9 +15,9 @@ use dynamokv::gossip::{GossipTransport, KeyspaceSettings, Message, TransportErro
 use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
 use dynamokv::register::{Action, Request};
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::pb::{ChangeSettingsRequest, SettingChange};
+use dynamokv::rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsRequest, SettingsResponse};
 use dynamokv::rpc::{
-    AdminService, ItemScan, ItemStates, KeyScan, KeyStates, KvService, PeerService,
+    AdminError, AdminService, ItemScan, ItemStates, KeyScan, KeyStates, KvService, PeerService,
 };
 use dynamokv::storage::{Family, MemoryEngine, ObjectKey, SyncMode};
 use dynamokv::vclock::CausalContext;
@@ -39,7 +39,7 @@ pub(crate) struct Network {
     services: Arc<Mutex<BTreeMap<NodeId, Arc<Service<Network>>>>>,
     pub(crate) broken: Arc<AtomicBool>,
     pub(crate) keeps_hints: Arc<AtomicBool>,
-    /// How long the answers of a node to scans and to prepares take.
+    /// How long the answers of a node to scans, to prepares and about the catalog take.
     pub(crate) delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
 }
 
@@ -154,6 +154,22 @@ impl HandoverTransport for Network {
             return Err(ReplicaError::Failed("not now".to_owned()));
         }
         service.send_hints(fence, entries.to_vec()).await
+    }
+
+    async fn ask_catalog(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        _: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        let answer = self.reach(to)?.ask_catalog(fence, request).await;
+        self.delay(to).await;
+        answer
+    }
+
+    fn carries_catalog(&self) -> bool {
+        true
     }
 
     reached! {
@@ -272,22 +288,41 @@ pub(crate) async fn put(
     through.service().put(request).await.unwrap()
 }
 
-/// Gives a keyspace its settings, and waits until all nodes serve it.
-pub(crate) async fn set_keyspace(nodes: &[Parts<Network>], name: &str, value: &str) {
-    let setting = SettingChange {
+/// Gives an order for a keyspace.
+pub(crate) async fn order(
+    through: &Parts<Network>,
+    name: &str,
+    value: &str,
+) -> Result<SettingsResponse, AdminError> {
+    let changes = vec![SettingChange {
         name: KeyspaceSettings::name_of(name),
         value: Some(value.to_owned()),
+    }];
+    let request = ChangeSettingsRequest {
+        changes,
+        ..ChangeSettingsRequest::default()
     };
-    let order = ChangeSettingsRequest {
-        changes: vec![setting],
-    };
-    let service = nodes[0].service();
-    until(async || service.change_settings(order.clone()).await.is_ok()).await;
-    let is_open = |parts: &Parts<Network>| {
-        let keyspaces = parts.gossip().with(|gossip| gossip.settings().keyspaces());
-        keyspaces
-            .get(name)
-            .is_some_and(|settings| !settings.pending)
-    };
-    until(async || nodes.iter().all(is_open)).await;
+    through.service().change_settings(request).await
+}
+
+/// Returns the settings that a node has of a keyspace.
+pub(crate) async fn keyspace(node: &Parts<Network>, name: &str) -> Option<String> {
+    let all = node
+        .service()
+        .settings(SettingsRequest::default())
+        .await
+        .unwrap()
+        .settings;
+    let found = all
+        .into_iter()
+        .find(|setting| setting.name == KeyspaceSettings::name_of(name));
+    found.map(|setting| setting.value)
+}
+
+/// Gives a keyspace its settings on all nodes.
+pub(crate) async fn set_keyspace(nodes: &[Parts<Network>], name: &str, value: &str) {
+    order(&nodes[0], name, value).await.unwrap();
+    for node in nodes {
+        assert_eq!(keyspace(node, name).await.unwrap(), value);
+    }
 }

@@ -16,7 +16,7 @@ impl From<(Fence, &KeyScan)> for pb::FetchKeysRequest {
     fn from((fence, scan): (Fence, &KeyScan)) -> Self {
         Self {
             fence: Some(fence.into()),
-            keyspace: scan.keyspace.to_string(),
+            keyspace: scan.keyspace.stored_name().to_owned(),
             partition: scan.partition.0,
             after: scan.after.as_ref().map(Into::into),
             limit: scan.limit as u64,
@@ -29,7 +29,7 @@ impl TryFrom<pb::FetchKeysRequest> for (Fence, KeyScan) {
     type Error = Error;
 
     fn try_from(message: pb::FetchKeysRequest) -> Result<Self> {
-        let keyspace = Keyspace::new(&message.keyspace);
+        let keyspace = Keyspace::from_stored_name(&message.keyspace);
         let scan = KeyScan {
             keyspace: keyspace.map_err(|error| Error::field("keyspace", error))?,
             partition: PartitionId(message.partition),

@@ -76,6 +76,38 @@ impl Call {
         }
     }
 
+    /// Returns the call for another incarnation of its keyspace.
+    #[must_use]
+    pub fn moved_to(self, keyspace: Keyspace) -> Self {
+        let moved = |key: ObjectKey| key.moved_to(keyspace.clone());
+        match self {
+            Self::Get(get) => Self::Get(GetRequest {
+                key: moved(get.key),
+                ..get
+            }),
+            Self::Put(put, condition) => Self::Put(
+                PutRequest {
+                    key: moved(put.key),
+                    ..put
+                },
+                condition,
+            ),
+            Self::Range(range) => Self::Range(ItemsRequest {
+                key: moved(range.key),
+                ..range
+            }),
+            Self::List(listing) => Self::List(Listing {
+                // The cursor of an older release may be a key of any keyspace.
+                after: listing.after.map(|after| match after.keyspace() {
+                    of if *of == listing.keyspace => moved(after),
+                    _ => after,
+                }),
+                keyspace,
+                ..listing
+            }),
+        }
+    }
+
     /// Quorum, mode, timeout and ttl.
     pub fn options(&mut self) -> &mut Options {
         match self {
@@ -123,9 +155,15 @@ where
         }
         Reply::List(page) => {
             let keys = page.keys.iter().map(|key| key.key().clone()).collect();
-            Keys::new(keys, page.next.as_ref().map(ObjectKey::encode)).into()
+            Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()
         }
     })
+}
+
+/// Contexts and cursors name no incarnation: a client knows none.
+fn as_named(key: ObjectKey) -> ObjectKey {
+    let named = key.keyspace().in_incarnation(0);
+    key.moved_to(named)
 }
 
 fn with_state(mut values: Values, state: Option<&State>) -> Values {
@@ -138,6 +176,7 @@ fn with_state(mut values: Values, state: Option<&State>) -> Values {
 
 fn item((key, state): (ObjectKey, State)) -> Item {
     let page = Part::after(state, &CausalContext::new(), Part::BYTES_MAX);
+    let key = as_named(key);
     let sort = key.sort().cloned().unwrap_or_default();
     Item::new(
         sort,

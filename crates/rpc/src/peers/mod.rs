@@ -358,6 +358,41 @@ impl Peers {
     }
 }
 
+impl Peers {
+    /// Sends an encoded request about the catalog of the cluster, and returns the encoded response.
+    ///
+    /// # Errors
+    /// Why the node did not answer it.
+    pub async fn ask_catalog(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        let request = pb::ReplicaRequest {
+            delta: Some(request),
+            for_catalog: true,
+            ..Default::default()
+        };
+        self.ask_encoded(to, fence, request, timeout).await
+    }
+
+    async fn ask_encoded(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: pb::ReplicaRequest,
+        timeout: Duration,
+    ) -> Result<Bytes, ReplicaError> {
+        match self.replicate(to, fence, request, timeout).await? {
+            Some(replica_result::Outcome::State(response)) => Ok(response.state),
+            Some(replica_result::Outcome::Failure(failure)) => Err(failure.into()),
+            _ => Err(unreadable(Error::field("outcome", "no encoded response"))),
+        }
+    }
+}
+
 impl ReplicaTransport for Peers {
     fn write(
         &self,
@@ -402,14 +437,7 @@ impl ReplicaTransport for Peers {
             for_acceptor: true,
             ..Default::default()
         };
-        match self.replicate(to, fence, request, timeout).await? {
-            Some(replica_result::Outcome::State(response)) => Ok(response.state),
-            Some(replica_result::Outcome::Failure(failure)) => Err(failure.into()),
-            _ => Err(unreadable(Error::field(
-                "outcome",
-                "no response of an acceptor",
-            ))),
-        }
+        self.ask_encoded(to, fence, request, timeout).await
     }
 
     async fn forward(

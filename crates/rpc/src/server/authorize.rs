@@ -18,6 +18,7 @@ use super::codec::Answer;
 use super::traced::serves;
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
+use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::pb::workers_server::SERVICE_NAME as WORKERS;
@@ -55,6 +56,8 @@ fn need(path: &str) -> Need {
         Need::Role(Role::Node)
     } else if serves(path, CLIENTS) || serves(path, WORKERS) {
         Need::Identity
+    } else if serves(path, KEYSPACES) {
+        Need::Role(Role::Maintain)
     } else if serves(path, RAW) {
         match method() {
             "RawGet" | "RawScan" => Need::Role(Role::Read),

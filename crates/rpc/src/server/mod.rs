@@ -7,6 +7,7 @@ mod batch;
 mod codec;
 mod health;
 mod keys;
+mod keyspaces;
 mod kv;
 mod load;
 mod order;
@@ -176,13 +177,18 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves `Admin`. The limit of requests does not apply, so operators have access under
+    /// Serves `Admin` and `Keyspaces`. The limit of requests does not apply, so operators have access under
     /// overload.
     #[must_use]
     pub fn admin(mut self, service: Arc<impl AdminService>) -> Self {
+        let keyspaces = keyspaces::Handler(Arc::clone(&service));
         self.routes
-            .add_service(AdminServer::new(admin::Handler::new(service)));
-        self.services.push(pb::admin_server::SERVICE_NAME);
+            .add_service(AdminServer::new(admin::Handler::new(service)))
+            .add_service(pb::keyspaces_server::KeyspacesServer::new(keyspaces));
+        self.services.extend([
+            pb::admin_server::SERVICE_NAME,
+            pb::keyspaces_server::SERVICE_NAME,
+        ]);
         self
     }
 

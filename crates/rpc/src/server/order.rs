@@ -1,6 +1,6 @@
 //! Runs the orders of operators to their end, and records them in the audit log.
 
-use dynamokv_security::{Access, Caller, Role, audit_order};
+use dynamokv_security::{Access, Caller, Role, audit_order, serial_number};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -60,6 +60,18 @@ impl Orders {
             let name = identity.name();
             record.outcome = format!("{name} does not have the role `operate`, which {part} needs");
             return Err(status_of(status::denied(record.outcome.clone())));
+        }
+        let is_own = |subject: &str| {
+            let named = subject
+                .strip_prefix("certificate/")
+                .and_then(|text| serial_number(text).ok());
+            named.is_some() && named.as_deref() == record.caller.serial()
+        };
+        if record.changes.iter().any(|(subject, _)| is_own(subject)) {
+            record.outcome = "a caller cannot deny its own certificate; use another one".to_owned();
+            return Err(status::of_admin(&AdminError::Precondition(
+                record.outcome.clone(),
+            )));
         }
         let (answer, answered) = oneshot::channel();
         let work = access.scope(serve(order));

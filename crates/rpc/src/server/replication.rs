@@ -4,7 +4,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use dynamokv_coordinator::{Fence, ReplicaAnswer, ReplicaError, ReplicaWrite};
 use dynamokv_serve::Limit;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -65,9 +64,8 @@ impl<S: PeerService, I> Replication<S, I> {
                 let span = tracing::debug_span!("request", id = %request.request_id);
                 tracing::debug!(parent: &span, is_write = request.delta.is_some(), "taken");
             }
-            if request.for_acceptor {
-                let request = request.delta.unwrap_or_default();
-                let answered = ask_acceptor(Arc::clone(&self.service), id, fence, request);
+            if request.for_acceptor || request.for_catalog {
+                let answered = ask_encoded(Arc::clone(&self.service), fence, request);
                 self.reads.push(holding(Arc::clone(&permit), answered));
                 continue;
             }
@@ -168,13 +166,19 @@ fn copy(
     }
 }
 
-async fn ask_acceptor<S: PeerService>(
+async fn ask_encoded<S: PeerService>(
     service: Arc<S>,
-    id: u64,
     fence: Fence,
-    request: Bytes,
+    request: pb::ReplicaRequest,
 ) -> pb::ReplicaResult {
-    match service.ask_acceptor(fence, request).await {
+    let (id, encoded) = (request.id, request.delta.unwrap_or_default());
+    let answered = if request.for_catalog {
+        // Boxed, so that the future of a vote stays small.
+        Box::pin(service.ask_catalog(fence, encoded)).await
+    } else {
+        service.ask_acceptor(fence, encoded).await
+    };
+    match answered {
         Ok(state) => {
             let response = pb::ReplicaState {
                 state,

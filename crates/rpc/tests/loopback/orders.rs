@@ -49,7 +49,10 @@ async fn cancelled_drop(keyspace: &str) -> (Running, Arc<FakeAdmin>) {
         name: format!("keyspace/{keyspace}"),
         value: Some("drop".to_owned()),
     }];
-    let request = pb::ChangeSettingsRequest { changes };
+    let request = pb::ChangeSettingsRequest {
+        changes,
+        ..Default::default()
+    };
     tokio::select! {
         answer = client.change_settings(request) => panic!("{answer:?}"),
         () = fake.begun.notified() => {}

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use dynamokv::Parts;
 use dynamokv::ring::NodeId;
-use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, LeaveRequest, RemoveRequest, SetPlaceRequest, SettingChange,
-};
+use dynamokv::rpc::pb::{LeaveRequest, RemoveRequest, SetPlaceRequest};
 use dynamokv::rpc::{AdminError, AdminService};
 
 use super::{LONG, SHORT};
+use crate::admin::Admin;
 use crate::dice::Dice;
 use crate::host::Host;
 use crate::network::Place;
@@ -243,21 +242,9 @@ impl Operator {
     pub(super) async fn set_replicas(&self, place: usize, dice: &mut Dice) {
         let least = self.world.plan().replicas as u64;
         let replicas = dice.within(least, least + 2).to_string();
-        let Some(parts) = self.parts(place) else {
-            return;
-        };
-        let change = SettingChange {
-            name: "replicas".to_owned(),
-            value: Some(replicas.clone()),
-        };
-        let request = ChangeSettingsRequest {
-            changes: vec![change],
-        };
-        let answer = parts.service().change_settings(request).await;
-        self.world.note(
-            Place::Node(place),
-            format_args!("{replicas} copies: {}", answer.is_ok()),
-        );
+        if let Some(admin) = Admin::at(&self.world, place) {
+            let _ = admin.set(&self.world, "replicas", &replicas).await;
+        }
     }
 
     /// One at a time: the next disk goes only when what this one had is on enough disks again. Whether this one went.

@@ -120,6 +120,7 @@ impl Setup {
             name: "stranger".to_owned(),
             roles: vec!["write/elsewhere".to_owned()],
             valid_for_s: 3_600,
+            ..Default::default()
         };
         let created = nodes[0].client().admin().create_token(request).await;
         let token = created.unwrap().into_inner().token;

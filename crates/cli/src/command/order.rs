@@ -1,0 +1,106 @@
+//! Gives orders that the members confirm, and tells for which ones they wait.
+
+use std::io::Write;
+use std::time::Duration;
+
+use dynamokv::gossip::Feature;
+use dynamokv_rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsResponse};
+
+use crate::error::{Error, Result};
+use crate::node::{Admin, Client};
+use crate::view::names_of;
+
+/// Interval at which an order without an answer is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+
+/// Changes settings. `hint` says how to find out whether an unconfirmed order has taken effect.
+pub(super) async fn change_settings(
+    admin: &Admin,
+    changes: Vec<SettingChange>,
+    without_other_keyspaces: bool,
+    hint: &'static str,
+) -> Result<SettingsResponse> {
+    let (wait_ms, patient) = admin.for_order();
+    let request = ChangeSettingsRequest {
+        changes,
+        without_other_keyspaces,
+        wait_ms,
+    };
+    let call = async |mut client: Client, request| client.change_settings(request).await;
+    let answer = watched(admin, patient.change(request, call, hint)).await;
+    let answer = answer.map_err(|error| match error {
+        Error::Refused(_) => error.with_hint("nothing was changed; do what the message says"),
+        other => other,
+    })?;
+    tell_lacking(admin, &answer.lacking).await;
+    Ok(answer)
+}
+
+/// Changes one setting. The response has no other keyspace.
+pub(super) async fn change_setting(
+    admin: &Admin,
+    name: String,
+    value: Option<String>,
+    hint: &'static str,
+) -> Result<SettingsResponse> {
+    change_settings(admin, vec![SettingChange { name, value }], true, hint).await
+}
+
+/// Completes an order, and names the members that it waits for meanwhile.
+pub(super) async fn watched<A>(admin: &Admin, order: impl Future<Output = A>) -> A {
+    let watch = async {
+        let mut told = Vec::new();
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let waits_for = admin.settings(false).await.unwrap_or_default().waits_for;
+            if !waits_for.iter().all(|node| told.contains(node)) {
+                note(&format!("waiting for {}", names(admin, &waits_for).await));
+                told.extend(waits_for);
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = order => answer,
+        never = watch => never,
+    }
+}
+
+/// Names the members that lack a confirmed order.
+pub(super) async fn tell_lacking(admin: &Admin, lacking: &[String]) {
+    if !lacking.is_empty() {
+        let names = names(admin, lacking).await;
+        note(&format!(
+            "warning: not in force yet on {names}: a member gets it as soon as it reaches another"
+        ));
+    }
+}
+
+/// Returns the value of the setting `catalog`; `None` if the release of the node has none.
+pub(super) fn catalog_in(answer: &SettingsResponse) -> Option<&str> {
+    let catalog = answer
+        .settings
+        .iter()
+        .find(|setting| setting.name == Feature::Catalog.name());
+    catalog.map(|setting| setting.value.as_str())
+}
+
+/// Fails if the release of the node has no catalog. It would call the order malformed.
+pub(super) async fn require_catalog(admin: &Admin) -> Result<()> {
+    if catalog_in(&admin.settings(false).await?).is_some() {
+        return Ok(());
+    }
+    let message = format!("the release of {} does not know this order", admin.address);
+    Err(Error::Refused(message)
+        .with_hint("upgrade all nodes, then run `dynamokv settings catalog=on`"))
+}
+
+/// Prints a line that is no part of the result.
+pub(super) fn note(line: &str) {
+    // The order does not depend on a reader.
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
+
+async fn names(admin: &Admin, nodes: &[String]) -> String {
+    names_of(&admin.members().await.unwrap_or_default(), nodes)
+}

@@ -1,0 +1,105 @@
+//! Keyspaces as operators handle them.
+
+use dynamokv_testkit::cluster;
+
+use crate::program::{Dynamokv, exit};
+
+async fn stderr(shell: &Dynamokv, command: &str, code: i32) -> String {
+    let output = shell.run(&command.split(' ').collect::<Vec<_>>()).await;
+    assert_eq!(exit(&output), code, "{command}: {output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn update_changes_what_it_names_and_set_warns_of_what_it_takes_away() {
+    let nodes = cluster(3).await;
+    let shell = Dynamokv::through([nodes[0].address()]);
+    let shown = async || shell.json(&["keyspace", "show", "s"]).await["keyspaces"][0].clone();
+    stderr(&shell, "keyspace update s --strict", 6).await;
+    stderr(
+        &shell,
+        "keyspace create s --ttl 30m --last-writer --strict",
+        0,
+    )
+    .await;
+    assert!(
+        stderr(&shell, "keyspace create s", 6)
+            .await
+            .contains("keyspace update")
+    );
+    stderr(&shell, "keyspace update s", 2).await;
+    stderr(&shell, "keyspace update s --ttl 1h --unset ttl", 2).await;
+    for mistyped in ["drop t --yes", "set t --strict"] {
+        assert!(
+            stderr(&shell, &format!("keyspace {mistyped}"), 0)
+                .await
+                .contains("was not created")
+        );
+    }
+    stderr(&shell, "keyspace update s --kind linearizable --strict", 6).await;
+    assert_eq!(
+        stderr(&shell, "keyspace update s --keys-max 9 --unset strict", 0).await,
+        ""
+    );
+    let updated = shown().await;
+    let values =
+        ["ttl_s", "last_writer", "strict", "keys_max"].map(|name| updated[name].to_string());
+    assert_eq!(values, ["1800", "true", "false", "9"]);
+    let warnings = stderr(&shell, "keyspace set s --keys-max 10", 0).await;
+    assert_eq!(warnings.lines().count(), 2, "{warnings}");
+    assert!(
+        warnings.contains("`last-writer` is removed")
+            && warnings.contains("`ttl-s=1800` is removed")
+    );
+    assert!(shown().await["ttl_s"].is_null());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_keyspaces_with_data_are_found_whichever_nodes_have_it() {
+    let nodes = cluster(5).await;
+    let shell = Dynamokv::through([nodes[0].address()]);
+    stderr(&shell, "keyspace create locks --kind linearizable", 0).await;
+    for keyspace in ["a", "b", "c", "d", "e", "gone", "locks"] {
+        stderr(&shell, &format!("put -k {keyspace} key value"), 0).await;
+    }
+    stderr(&shell, "keyspace clear gone --yes", 0).await;
+    let sizes = async || {
+        let all = shell.json(&["keyspace", "list", "--all"]).await;
+        let all = all["keyspaces"].as_array().unwrap().iter();
+        all.map(|of| {
+            format!(
+                "{} {} {}",
+                of["name"].as_str().unwrap(),
+                of["keys"],
+                of["bytes"]
+            )
+        })
+        .collect::<Vec<_>>()
+    };
+    // One owner counts, and it may get its copy after the write is acknowledged.
+    let expected = ["a 1 8", "b 1 8", "c 1 8", "d 1 8", "e 1 8", "locks 1 8"];
+    dynamokv_testkit::eventually("all are counted", async || sizes().await == expected).await;
+    for keyspace in ["a", "b", "c", "d", "e"] {
+        let shown = shell.json(&["keyspace", "show", keyspace]).await;
+        assert_eq!(shown["keyspaces"][0]["created"], false, "{shown}");
+    }
+    stderr(&shell, "keyspace show gone", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_order_names_the_members_that_lack_it_and_those_that_it_waits_for() {
+    let mut nodes = cluster(3).await;
+    let shell = Dynamokv::through([nodes[0].address()]);
+    nodes[2].kill().await;
+    let warnings = stderr(&shell, "keyspace drop carts --yes", 0).await;
+    assert!(
+        warnings.contains("not in force yet on n3") && warnings.contains("discarded"),
+        "{warnings}"
+    );
+    nodes[1].kill().await;
+    let waited = stderr(&shell, "keyspace create carts --wait-ms 3000", 5).await;
+    assert!(
+        waited.starts_with("waiting for n") && waited.contains("it has waited for n"),
+        "{waited}"
+    );
+}

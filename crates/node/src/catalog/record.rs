@@ -1,0 +1,216 @@
+//! What a member has of one name. Records are merged, in any order and any number of times.
+
+use prost::Message;
+
+/// Orders the attempts to change an entry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(crate) struct Ballot {
+    /// Above every number that the proposer had seen; 0 for an entry that needs no vote.
+    #[prost(uint64, tag = "1")]
+    pub(crate) number: u64,
+    /// Tells attempts with the same number apart.
+    #[prost(fixed64, tag = "2")]
+    pub(crate) nonce: u64,
+}
+
+/// The value of a name. Of two confirmed entries, the greater one holds.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(crate) struct Entry {
+    /// Counts the steps that are never undone: incarnations of a keyspace, the revocation of a
+    /// token, or denials of a certificate and their ends.
+    #[prost(uint64, tag = "1")]
+    pub(crate) rank: u64,
+    #[prost(message, required, tag = "2")]
+    pub(crate) ballot: Ballot,
+    /// Counts the orders that have changed it.
+    #[prost(uint64, tag = "3")]
+    pub(crate) version: u64,
+    #[prost(string, optional, tag = "4")]
+    pub(crate) value: Option<String>,
+    /// The node that took the last order.
+    #[prost(fixed64, tag = "5")]
+    pub(crate) writer: u64,
+    /// The ids of the last orders, the latest first. An interrupted one finds itself here.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub(crate) orders: Vec<u64>,
+    /// When it may be forgotten, in seconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "7")]
+    pub(crate) kept_until_s: Option<u64>,
+}
+
+/// Number of orders that an entry remembers.
+const ORDERS_MAX: usize = 32;
+
+impl Entry {
+    /// Returns the entry that an order makes of this one, still without a ballot.
+    pub(super) fn after(
+        &self,
+        (order, writer): (u64, u64),
+        rank: u64,
+        value: Option<String>,
+    ) -> Self {
+        let earlier = self.orders.iter().copied().take(ORDERS_MAX - 1);
+        Self {
+            rank,
+            version: self.version + 1,
+            value,
+            writer,
+            orders: [order].into_iter().chain(earlier).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether an order that was proposed as `version` made this entry or an earlier one;
+    /// `None` if too many have followed to tell.
+    pub(super) fn includes(&self, order: u64, version: u64) -> Option<bool> {
+        let Some(back) = self.version.checked_sub(version) else {
+            return Some(false);
+        };
+        Some(*self.orders.get(usize::try_from(back).ok()?)? == order)
+    }
+}
+
+/// The confirmed entry of a name, and the votes for the next one.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Record {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(message, required, tag = "2")]
+    pub(crate) entry: Entry,
+    /// The highest ballot. A member grants a ballot only while it is this one.
+    #[prost(message, required, tag = "3")]
+    pub(super) promised: Ballot,
+    /// The proposal with the highest ballot above that of `entry`. A majority may have accepted it.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub(super) proposal: Option<Box<Entry>>,
+}
+
+impl Record {
+    /// The record of a confirmed entry.
+    pub(crate) fn of(name: impl Into<String>, entry: Entry) -> Self {
+        Self {
+            name: name.into(),
+            promised: entry.ballot,
+            entry,
+            proposal: None,
+        }
+    }
+
+    /// The request of phase 1.
+    pub(super) fn prepare(name: &str, promised: Ballot) -> Self {
+        Self {
+            promised,
+            ..Self::of(name, Entry::default())
+        }
+    }
+
+    /// The request of phase 2.
+    pub(super) fn propose(name: &str, proposal: Entry) -> Self {
+        let promise = Self::prepare(name, proposal.ballot);
+        Self {
+            proposal: Some(proposal.into()),
+            ..promise
+        }
+    }
+
+    /// Adds what another record of the same name has.
+    pub(super) fn merge(&mut self, other: Self) {
+        if other.entry > self.entry {
+            self.entry = other.entry;
+        }
+        self.promised = self.promised.max(other.promised);
+        let is_open = |proposal: &Entry| {
+            proposal.ballot > self.entry.ballot && proposal.rank >= self.entry.rank
+        };
+        let proposals = self.proposal.take().into_iter().chain(other.proposal);
+        let open = proposals.filter(|proposal| is_open(proposal));
+        self.proposal = open.max_by_key(|proposal| proposal.ballot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Two orders that each add their letter, on three members, with every message delivered to any
+    /// majority or to fewer, and copies between members at any time.
+    #[derive(Clone, Default)]
+    struct World {
+        members: [Record; 3],
+        /// For each order: the members that have granted its phase, and its proposal in phase 2.
+        orders: [(BTreeSet<usize>, Record, Option<Entry>); 2],
+        confirmed: Vec<Entry>,
+    }
+
+    impl World {
+        fn deliver(&mut self, order: usize, to: usize) {
+            let ballot = Ballot {
+                number: 1,
+                nonce: order as u64,
+            };
+            let (granted, found, proposal) = &mut self.orders[order];
+            let request = match proposal.clone() {
+                None => Record::prepare("", ballot),
+                Some(proposal) => Record::propose("", proposal),
+            };
+            self.members[to].merge(request);
+            found.merge(self.members[to].clone());
+            if self.members[to].promised != ballot || !granted.insert(to) || granted.len() != 2 {
+                return;
+            }
+            if let Some(proposal) = proposal {
+                self.members[to].merge(Record::of("", proposal.clone()));
+                return self.confirmed.push(proposal.clone());
+            }
+            let own = found
+                .entry
+                .after((order as u64, 0), 0, Some(order.to_string()));
+            let next = found.proposal.clone().map_or(own, |open| *open);
+            (*granted, *proposal) = (BTreeSet::new(), Some(Entry { ballot, ..next }));
+        }
+
+        fn key(&self) -> String {
+            format!("{:?}", (&self.members, &self.orders, &self.confirmed))
+        }
+    }
+
+    #[test]
+    fn in_no_interleaving_two_orders_are_confirmed_as_the_same_version() {
+        let (mut seen, mut open, mut both) = (BTreeSet::new(), vec![World::default()], 0);
+        while let Some(world) = open.pop() {
+            if let [first, second] = &world.confirmed[..] {
+                assert!(first.version != second.version || first.orders == second.orders);
+                both += 1;
+                continue;
+            }
+            for (from, to) in (0..3).flat_map(|from| (0..3).map(move |to| (from, to))) {
+                let mut next = world.clone();
+                match from {
+                    // One direction stands for all: the members are alike.
+                    2 => next.members[to].merge(world.members[(to + 1) % 3].clone()),
+                    order => next.deliver(order, to),
+                }
+                if seen.insert(xxhash_rust::xxh3::xxh3_128(next.key().as_bytes())) {
+                    open.push(next);
+                }
+            }
+        }
+        assert!(both > 0);
+    }
+
+    #[test]
+    fn an_entry_tells_whether_an_order_made_it_until_it_has_forgotten() {
+        let mut entry = Entry::default().after((7, 0), 0, None);
+        assert_eq!(entry.includes(7, 2), Some(false));
+        for other in 100..100 + ORDERS_MAX as u64 {
+            assert_eq!(
+                (entry.includes(7, 1), entry.includes(8, 1)),
+                (Some(true), Some(false))
+            );
+            entry = entry.after((other, 0), 0, None);
+        }
+        assert_eq!(entry.includes(7, 1), None);
+    }
+}

@@ -1,0 +1,150 @@
+//! What an operator's order makes of a keyspace.
+
+use std::collections::BTreeMap;
+
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_rpc::AdminError;
+
+/// An order for a keyspace, with the text of its settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyspaceOrder<'a> {
+    /// Replaces the settings; `None` takes them away.
+    Set(Option<&'a str>),
+    Create(&'a str),
+    Update(&'a str),
+    Drop,
+    Clear,
+}
+
+impl<'a> KeyspaceOrder<'a> {
+    pub(super) fn of(value: Option<&'a str>) -> Self {
+        match value.map(|value| value.split_once(' ').unwrap_or((value, ""))) {
+            Some(("create", settings)) => Self::Create(settings),
+            Some(("update", settings)) => Self::Update(settings),
+            // Exactly these words: the check of roles knows no other form.
+            _ if value == Some(KeyspaceSettings::DROP) => Self::Drop,
+            _ if value == Some("clear") => Self::Clear,
+            _ => Self::Set(value),
+        }
+    }
+
+    /// Returns the order as the gossiped record takes it: all settings, or [`KeyspaceSettings::DROP`].
+    ///
+    /// # Errors
+    /// Why a keyspace with the settings `before` cannot take it.
+    pub(super) fn value(
+        self,
+        name: &str,
+        before: Option<KeyspaceSettings>,
+    ) -> Result<Option<String>, AdminError> {
+        let refused = |reason| {
+            Err(AdminError::Precondition(format!(
+                "keyspace {name:?} {reason}"
+            )))
+        };
+        match (self, before) {
+            (Self::Create(_), Some(before)) if before.pending => refused(
+                "is being created; `dynamokv keyspace list` shows what that waits for, and a drop cancels it",
+            ),
+            (Self::Create(_), Some(before)) if before.dropped.is_none() => {
+                refused("exists already; change it with `dynamokv keyspace update`")
+            }
+            (Self::Update(_), None) => {
+                refused("was not created; do that with `dynamokv keyspace create`")
+            }
+            (Self::Update(changes), Some(before)) => updated(before, changes).map(Some),
+            (Self::Create(settings), _) => Ok(Some(settings.to_owned())),
+            (Self::Set(settings), _) => Ok(settings.map(str::to_owned)),
+            (Self::Drop, _) => Ok(Some(KeyspaceSettings::DROP.to_owned())),
+            (Self::Clear, _) => refused("cannot be cleared before `dynamokv settings catalog=on`"),
+        }
+    }
+}
+
+/// Applies changes such as `keys-max=5 strict -ttl-s`.
+fn updated(before: KeyspaceSettings, changes: &str) -> Result<String, AdminError> {
+    let invalid = |error: dynamokv_gossip::Error| AdminError::InvalidArgument(error.to_string());
+    let name_of = |word: &str| word.split('=').next().unwrap_or_default().to_owned();
+    let before = before.to_string();
+    let mut words: BTreeMap<String, &str> = before
+        .split_whitespace()
+        .map(|word| (name_of(word), word))
+        .collect();
+    for change in changes.split_whitespace() {
+        match change.strip_prefix('-') {
+            Some(name) if REMOVABLE.contains(&name) => words.remove(name),
+            Some(name) => {
+                let known = REMOVABLE.join("`, `");
+                let message = format!("{name:?} cannot be removed; these can: `{known}`");
+                return Err(AdminError::InvalidArgument(message));
+            }
+            None => words.insert(name_of(change), change),
+        };
+    }
+    let words: Vec<&str> = words.into_values().collect();
+    Ok(words
+        .join(" ")
+        .parse::<KeyspaceSettings>()
+        .map_err(invalid)?
+        .to_string())
+}
+
+/// The kind and `ttl-max-s` are fixed within an incarnation.
+const REMOVABLE: [&str; 9] = [
+    "bytes-max",
+    "keys-max",
+    "last-writer",
+    "read-quorum",
+    "requests-per-second",
+    "strict",
+    "ttl-s",
+    "value-bytes-max",
+    "write-quorum",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(order: &str, before: Option<&str>) -> Result<Option<String>, AdminError> {
+        KeyspaceOrder::of(Some(order)).value("k", before.map(|text| text.parse().unwrap()))
+    }
+
+    #[test]
+    fn an_update_changes_only_what_it_names() {
+        let before = Some("keys-max=1 last-writer ttl-s=60");
+        for (order, after) in [
+            ("update", "keys-max=1 last-writer ttl-s=60"),
+            (
+                "update strict keys-max=2",
+                "keys-max=2 last-writer strict ttl-s=60",
+            ),
+            ("update -ttl-s -last-writer -strict", "keys-max=1"),
+            ("keys-max=2", "keys-max=2"),
+        ] {
+            assert_eq!(value(order, before), Ok(Some(after.to_owned())), "{order}");
+        }
+        for wrong in [
+            "update -ttl",
+            "update -ttl-max-s",
+            "update keys-max=0",
+            "update x",
+        ] {
+            assert!(
+                matches!(value(wrong, before), Err(AdminError::InvalidArgument(_))),
+                "{wrong}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_new_keyspace_is_created_and_only_a_created_one_updated() {
+        assert_eq!(value("create", None), Ok(Some(String::new())));
+        for (order, before) in [("create strict", Some("")), ("update strict", None)] {
+            assert!(
+                matches!(value(order, before), Err(AdminError::Precondition(_))),
+                "{order}"
+            );
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The names of the entries of the catalog. Operators use the same ones.
+
+use dynamokv_gossip::KeyspaceSettings;
+
+/// Name of the entry with which each catalog begins.
+pub(super) const ORIGIN: &str = "origin";
+pub(super) const ON: &str = "on";
+pub(crate) const TOKEN: &str = "token/";
+const CERTIFICATE: &str = "certificate/";
+/// The value of a certificate.
+pub(crate) const DENIED: &str = "denied";
+
+/// What an entry is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Name<'a> {
+    /// The version of the gossiped record that switched the catalog on.
+    Origin,
+    Setting(&'a str),
+    Keyspace(&'a str),
+    /// By its serial number.
+    Certificate(&'a str),
+    Token(u64),
+}
+
+impl<'a> Name<'a> {
+    pub(crate) fn of(name: &'a str) -> Self {
+        let token = || u64::from_str_radix(name.strip_prefix(TOKEN)?, 16).ok();
+        (name == ORIGIN)
+            .then_some(Self::Origin)
+            .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
+            .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
+            .or_else(|| token().map(Self::Token))
+            .unwrap_or(Self::Setting(name))
+    }
+}
+
+impl std::fmt::Display for Name<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Origin => f.write_str(ORIGIN),
+            Self::Setting(name) => f.write_str(name),
+            Self::Keyspace(name) => f.write_str(&KeyspaceSettings::name_of(name)),
+            Self::Certificate(serial) => write!(f, "{CERTIFICATE}{serial}"),
+            Self::Token(id) => write!(f, "{TOKEN}{id:016x}"),
+        }
+    }
+}

@@ -1,0 +1,589 @@
+//! Keyspaces and settings that a majority confirms, on nodes with real connections.
+
+use std::sync::Arc;
+
+use dynamokv::rpc::pb::{
+    ChangeSettingsRequest, CreateTokenRequest, GetRequest, ItemKey, ListKeysRequest, PutRequest,
+    RangeRequest, RemoveRequest, SettingChange, SettingsRequest, SettingsResponse, TokensRequest,
+    kv_client::KvClient,
+};
+use dynamokv::storage::{Batch, Family, FaultEngine};
+use futures_util::future::join_all;
+use tonic::{Code, Status};
+
+use crate::support::{
+    Client, TestNode, bodies, cluster, cluster_with, eventually, grow, memory, set_keyspace,
+    settle, upgraded,
+};
+
+fn request(keyspace: &str, key: &str) -> PutRequest {
+    PutRequest {
+        keyspace: keyspace.to_owned(),
+        key: key.to_owned().into(),
+        value: "v".into(),
+        ..PutRequest::default()
+    }
+}
+
+async fn get(client: &Client, keyspace: &str, key: &str) -> Result<Vec<String>, Status> {
+    let request = GetRequest {
+        keyspace: keyspace.to_owned(),
+        key: key.to_owned().into(),
+        ..GetRequest::default()
+    };
+    Ok(bodies(&client.get_request(request).await?.values))
+}
+
+async fn set(node: &TestNode, name: &str, value: &str) -> Result<SettingsResponse, Status> {
+    let changes = vec![SettingChange {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    }];
+    let request = ChangeSettingsRequest {
+        changes,
+        ..ChangeSettingsRequest::default()
+    };
+    Ok(node
+        .client()
+        .admin()
+        .change_settings(request)
+        .await?
+        .into_inner())
+}
+
+async fn value(node: &TestNode, name: &str) -> Option<String> {
+    let all = node
+        .client()
+        .admin()
+        .settings(SettingsRequest::default())
+        .await
+        .unwrap();
+    let mut settings = all.into_inner().settings.into_iter();
+    settings
+        .find(|setting| setting.name == name)
+        .map(|setting| setting.value)
+}
+
+async fn await_ready(node: &TestNode) {
+    eventually("the node is ready", async || {
+        node.client().status().await.ready
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_at_the_same_time_all_hold_or_say_that_they_do_not() {
+    let nodes = cluster(3).await;
+    let through = |n: usize| &nodes[n % 3];
+    let own =
+        (0..30).map(async |n| set(through(n), &format!("keyspace/k{n}"), "create strict").await);
+    assert!(
+        join_all(own)
+            .await
+            .iter()
+            .all(|answer| answer.as_ref().unwrap().lacking.is_empty())
+    );
+    let rivals = (0..3).map(async |n| {
+        set(
+            through(n),
+            "keyspace/k",
+            &format!("create keys-max={}", n + 1),
+        )
+        .await
+    });
+    let rivals = join_all(rivals).await;
+    let winner = rivals.iter().position(Result::is_ok).unwrap();
+    let refused = rivals.iter().filter_map(|answer| answer.as_ref().err());
+    assert_eq!(
+        refused.map(Status::code).collect::<Vec<_>>(),
+        [Code::FailedPrecondition; 2]
+    );
+    let updates = ["last-writer", "strict", "ttl-s=60"]
+        .into_iter()
+        .enumerate();
+    let updates = updates.map(async |(n, word)| {
+        set(through(n), "keyspace/k", &format!("update {word}"))
+            .await
+            .unwrap()
+    });
+    join_all(updates).await;
+    for node in &nodes {
+        let all = format!("keys-max={} last-writer strict ttl-s=60", winner + 1);
+        assert_eq!(value(node, "keyspace/k").await, Some(all));
+        for n in 0..30 {
+            assert_eq!(
+                value(node, &format!("keyspace/k{n}")).await.unwrap(),
+                "strict"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleared_keyspace_is_empty_and_usable_at_once_with_a_member_down() {
+    let mut nodes = cluster(3).await;
+    let client = nodes[0].client();
+    set(&nodes[0], "keyspace/chat", "create keys-max=100")
+        .await
+        .unwrap();
+    let item = |sort: &'static str| PutRequest {
+        item: Some(ItemKey {
+            key: "room".into(),
+            sort: sort.into(),
+        }),
+        ..request("chat", "")
+    };
+    for old in [
+        request("chat", "old"),
+        item("0"),
+        request("default", "other"),
+    ] {
+        client
+            .put_request(PutRequest { w: Some(3), ..old })
+            .await
+            .unwrap();
+    }
+    let away = nodes[2].id();
+    nodes[2].kill().await;
+    assert_eq!(
+        set(&nodes[0], "keyspace/chat", "clear")
+            .await
+            .unwrap()
+            .lacking,
+        [away]
+    );
+
+    let client = nodes[1].client();
+    assert_eq!(get(&client, "chat", "old").await.unwrap(), [""; 0]);
+    for new in [request("chat", "a"), request("chat", "b"), item("1")] {
+        client.put_request(new).await.unwrap();
+    }
+    let range = RangeRequest {
+        keyspace: "chat".to_owned(),
+        key: "room".into(),
+        ..RangeRequest::default()
+    };
+    let items = client.range(range.clone()).await.unwrap().items;
+    assert_eq!(
+        items.iter().map(|item| &item.sort[..]).collect::<Vec<_>>(),
+        [b"1"]
+    );
+    // The context of a range, and the cursor of a listing, are valid in the new incarnation.
+    let replacing = PutRequest {
+        context: items[0].context.clone(),
+        value: "w".into(),
+        ..item("1")
+    };
+    client.put_request(replacing).await.unwrap();
+    assert_eq!(
+        bodies(&client.range(range).await.unwrap().items[0].values),
+        ["w"]
+    );
+    let mut kv = KvClient::connect(format!("http://{}", nodes[1].address()))
+        .await
+        .unwrap();
+    let mut listing = ListKeysRequest {
+        keyspace: "chat".to_owned(),
+        limit: Some(1),
+        ..ListKeysRequest::default()
+    };
+    let mut keys = Vec::new();
+    loop {
+        let page = kv
+            .list_keys(listing.clone())
+            .await
+            .unwrap()
+            .into_inner()
+            .message()
+            .await
+            .unwrap()
+            .unwrap();
+        keys.extend(page.keys);
+        listing.cursor = page.cursor;
+        if listing.cursor.is_empty() {
+            break;
+        }
+    }
+    keys.sort();
+    assert_eq!(keys, ["a", "b"]);
+
+    nodes[2].restart().await.unwrap();
+    await_ready(&nodes[2]).await;
+    assert_eq!(
+        get(&nodes[2].client(), "chat", "old").await.unwrap(),
+        [""; 0]
+    );
+    let old = dynamokv::storage::ObjectKey::new("chat", "old").unwrap();
+    for node in &nodes {
+        let store = node.running().parts().store();
+        eventually("the old data is deleted", async || {
+            store.get(&old).unwrap().is_none()
+        })
+        .await;
+        assert_eq!(
+            get(&node.client(), "default", "other").await.unwrap(),
+            ["v"]
+        );
+        assert_eq!(value(node, "keyspace/chat").await.unwrap(), "keys-max=100");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_keep_rising_and_a_dropped_name_takes_another_kind() {
+    let mut nodes = cluster(3).await;
+    let client = nodes[1].client();
+    client.put_request(request("locks", "key")).await.unwrap();
+    let refused = set(&nodes[0], "keyspace/locks", "create linearizable")
+        .await
+        .unwrap_err();
+    assert!(refused.message().contains("it has keys"), "{refused}");
+    assert_eq!(get(&client, "locks", "key").await.unwrap(), ["v"]);
+    set(&nodes[0], "keyspace/locks", "drop").await.unwrap();
+    set(&nodes[0], "keyspace/locks", "create linearizable")
+        .await
+        .unwrap();
+    let mut last = None;
+    for _ in 0..3 {
+        let absent = PutRequest {
+            if_version: Some(0),
+            ..request("locks", "key")
+        };
+        let version = client.put_request(absent).await.unwrap().version;
+        assert!(version > last);
+        last = version;
+        set(&nodes[2], "keyspace/locks", "clear").await.unwrap();
+    }
+    nodes[2].kill().await;
+    for order in ["drop", "create linearizable"] {
+        set(&nodes[0], "keyspace/locks", order).await.unwrap();
+    }
+    assert!(
+        client
+            .put_request(request("locks", "key"))
+            .await
+            .unwrap()
+            .version
+            > last
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyspace_that_was_not_created_can_be_refused() {
+    let nodes = cluster(3).await;
+    set(&nodes[0], "require-keyspaces", "on").await.unwrap();
+    let client = nodes[2].client();
+    let refused = client
+        .put_request(request("sesions", "a"))
+        .await
+        .unwrap_err();
+    assert!(refused.message().contains("was not created"), "{refused}");
+    set(&nodes[0], "keyspace/sessions", "create").await.unwrap();
+    for keyspace in ["sessions", "default"] {
+        client.put_request(request(keyspace, "a")).await.unwrap();
+    }
+    set(&nodes[0], "keyspace/sessions", "drop").await.unwrap();
+    assert_eq!(
+        get(&client, "sessions", "a").await.unwrap_err().code(),
+        Code::FailedPrecondition
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_never_answers_by_the_defaults_and_serves_alone_by_its_copy() {
+    let mut nodes = cluster(3).await;
+    set(&nodes[0], "keyspace/locks", "create linearizable")
+        .await
+        .unwrap();
+    nodes[2].config.id = Some(nodes[2].id());
+    for round in 0..5 {
+        nodes[2].kill().await;
+        nodes[2].replace_disk(memory());
+        nodes[2].restart().await.unwrap();
+        let absent = PutRequest {
+            if_version: Some(0),
+            ..request("locks", &format!("key-{round}"))
+        };
+        eventually("the emptied node serves", async || {
+            let answer = nodes[2].client().put_request(absent.clone()).await;
+            assert!(
+                !answer
+                    .as_ref()
+                    .is_err_and(|refused| refused.code() == Code::InvalidArgument),
+                "{answer:?}"
+            );
+            answer.is_ok()
+                || answer.is_err_and(|refused| refused.code() == Code::FailedPrecondition)
+        })
+        .await;
+    }
+    set(
+        &nodes[0],
+        "keyspace/small",
+        "create value-bytes-max=1 write-quorum=1",
+    )
+    .await
+    .unwrap();
+    for node in &mut nodes {
+        node.kill().await;
+    }
+    nodes[0].restart().await.unwrap();
+    await_ready(&nodes[0]).await;
+    let large = PutRequest {
+        value: "vv".into(),
+        ..request("small", "key")
+    };
+    assert_eq!(
+        nodes[0]
+            .client()
+            .put_request(large)
+            .await
+            .unwrap_err()
+            .code(),
+        Code::InvalidArgument
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn usage_reports_that_exceed_a_gossip_value_arrive() {
+    let nodes = cluster(4).await;
+    let name = |n| format!("{n:0>64}");
+    for n in 0..120 {
+        set(
+            &nodes[0],
+            &format!("keyspace/{}", name(n)),
+            "create keys-max=1000",
+        )
+        .await
+        .unwrap();
+    }
+    for key in 0..7 {
+        let request = PutRequest {
+            w: Some(3),
+            ..request(&name(5), &format!("key-{key}"))
+        };
+        nodes[0].client().put_request(request).await.unwrap();
+    }
+    for node in &nodes {
+        eventually("the node knows the usage", async || {
+            let all = node
+                .client()
+                .admin()
+                .settings(SettingsRequest::default())
+                .await
+                .unwrap();
+            all.get_ref()
+                .settings
+                .iter()
+                .any(|setting| setting.keys == Some(7))
+                && node.client().members().await.iter().all(|member| {
+                    member
+                        .details
+                        .get("keyspace-usage")
+                        .is_some_and(|text| text.starts_with('#'))
+                })
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_cluster_takes_its_keyspaces_and_tokens_into_the_catalog() {
+    let disk = FaultEngine::new(Family::CLUSTER);
+    let mut nodes = cluster_with(3, |number, config| {
+        config.exchange_interval_ms = 50;
+        match number {
+            1 => upgraded(memory()),
+            2 => memory(),
+            _ => Arc::new(disk.clone()),
+        }
+    })
+    .await;
+    set_keyspace(&nodes, "carts", "strict").await;
+    let token = CreateTokenRequest {
+        name: "shop".to_owned(),
+        roles: vec!["read".to_owned()],
+        valid_for_s: 3_600,
+        ..CreateTokenRequest::default()
+    };
+    nodes[1].client().admin().create_token(token).await.unwrap();
+    let members = nodes[1].client().members().await;
+    assert!(
+        members
+            .iter()
+            .flat_map(|member| member.details.keys())
+            .all(|key| !key.starts_with("token"))
+    );
+    nodes[0]
+        .client()
+        .put_request(request("carts", "key"))
+        .await
+        .unwrap();
+    assert_eq!(value(&nodes[0], "catalog").await.unwrap(), "off");
+    let refused = set(&nodes[0], "keyspace/carts", "clear").await.unwrap_err();
+    assert!(refused.message().contains("catalog=on"), "{refused}");
+
+    nodes[2].stop().await;
+    let before = disk.image(0);
+    nodes[2].restart().await.unwrap();
+    await_ready(&nodes[2]).await;
+    set(&nodes[0], "catalog", "on").await.unwrap();
+    assert_eq!(
+        set(&nodes[0], "keyspace/carts", "update keys-max=9")
+            .await
+            .unwrap()
+            .lacking,
+        [""; 0]
+    );
+    assert_eq!(
+        set(&nodes[1], "catalog", "off").await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
+    // Neither a disk from before the switch nor a new member brings other settings.
+    nodes[2].kill().await;
+    nodes[2].replace_disk(Arc::new(before));
+    nodes[2].restart().await.unwrap();
+    grow(&mut nodes, 4).await;
+    for node in &nodes {
+        assert_eq!(
+            value(node, "keyspace/carts").await.unwrap(),
+            "keys-max=9 strict"
+        );
+        let tokens = node
+            .client()
+            .admin()
+            .tokens(TokensRequest::default())
+            .await
+            .unwrap();
+        assert_eq!(tokens.get_ref().tokens.len(), 1);
+        eventually("the data is there", async || {
+            get(&node.client(), "carts", "key")
+                .await
+                .is_ok_and(|values| values == ["v"])
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
+    for is_emptied in [true, false] {
+        let mut nodes = cluster(3).await;
+        set(&nodes[0], "keyspace/locks", "create linearizable")
+            .await
+            .unwrap();
+        let dead = nodes[2].id();
+        nodes[1].config.id = Some(nodes[1].id());
+        nodes[2].kill().await;
+        nodes[1].kill().await;
+        if is_emptied {
+            nodes[1].replace_disk(memory());
+        }
+        nodes[1].restart().await.unwrap();
+        await_ready(&nodes[1]).await;
+        eventually("its standing is known", async || {
+            let members = nodes[0].client().members().await;
+            let it = members.iter().find(|member| member.name == "n2").unwrap();
+            it.live
+                && it
+                    .details
+                    .get("learner")
+                    .is_some_and(|value| !value.is_empty())
+                    == is_emptied
+        })
+        .await;
+        let remove = async |without_majority| {
+            let request = RemoveRequest {
+                node: dead.clone(),
+                without_majority,
+            };
+            nodes[0].client().admin().remove(request).await
+        };
+        let answer = remove(false).await;
+        assert_eq!(answer.is_err(), is_emptied, "{answer:?}");
+        if is_emptied {
+            // The catalog has no majority of voters either, which the removal does not need.
+            remove(true).await.unwrap();
+        }
+        settle(&nodes, 2).await;
+        set(&nodes[1], "keyspace/carts", "create").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_one_request_are_checked_together_and_switches_still_guard() {
+    let nodes = cluster(1).await;
+    let change = async |changes: [(&str, &str); 2]| {
+        let changes = changes.map(|(name, value)| SettingChange {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        });
+        let request = ChangeSettingsRequest {
+            changes: changes.into(),
+            ..ChangeSettingsRequest::default()
+        };
+        nodes[0]
+            .client()
+            .admin()
+            .change_settings(request)
+            .await
+            .map_err(|refused| refused.code())
+            .map(drop)
+    };
+    let ttl = ("keyspace/sessions", "ttl-s=60");
+    assert_eq!(
+        change([("expiry", "off"), ttl]).await,
+        Err(Code::InvalidArgument)
+    );
+    assert_eq!(value(&nodes[0], "expiry").await.unwrap(), "on");
+    change([("expiry", "off"), ("keyspace-drops", "off")])
+        .await
+        .unwrap();
+    change([ttl, ("expiry", "on")]).await.unwrap();
+    for order in ["drop", "clear"] {
+        let refused = set(&nodes[0], "keyspace/sessions", order)
+            .await
+            .unwrap_err();
+        assert!(refused.message().contains("keyspace-drops=on"), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_record_is_fetched_again_before_the_node_serves() {
+    let disk = memory();
+    let mut nodes = cluster_with(3, |number, _| {
+        if number == 1 {
+            Arc::clone(&disk)
+        } else {
+            memory()
+        }
+    })
+    .await;
+    set(&nodes[0], "keyspace/carts", "create strict")
+        .await
+        .unwrap();
+    for node in &mut nodes {
+        node.stop().await;
+    }
+    let mut batch = Batch::new();
+    for name in ["origin", "keyspace/carts"] {
+        batch.put(
+            &Family::META,
+            format!("user/catalog/records/{name}"),
+            "damaged",
+        );
+    }
+    disk.write(batch).unwrap();
+    nodes[0].restart().await.unwrap();
+    eventually("it says that it has no copy", async || {
+        let refused = nodes[0]
+            .client()
+            .put_request(request("carts", "key"))
+            .await
+            .unwrap_err();
+        refused.message().contains("catalog")
+    })
+    .await;
+    nodes[1].restart().await.unwrap();
+    await_ready(&nodes[0]).await;
+    assert_eq!(value(&nodes[0], "keyspace/carts").await.unwrap(), "strict");
+}

@@ -1,0 +1,220 @@
+//! Orders while members are cut off from each other.
+
+use std::time::Duration;
+
+use dynamokv::Parts;
+use dynamokv::coordinator::{Error, GetRequest, Options};
+use dynamokv::ring::NodeId;
+use dynamokv::rpc::pb::{
+    ChangeSettingsRequest, CreateTokenRequest, RevokeTokenRequest, SettingChange, SettingsRequest,
+    TokensRequest,
+};
+use dynamokv::rpc::{AdminError, AdminService, KvService};
+use dynamokv::storage::{ObjectKey, visible_values};
+use dynamokv::vclock::CausalContext;
+use tokio::time::sleep;
+
+use crate::network::{Network, keyspace, members, order, put, until};
+
+async fn values(through: &Parts<Network>, key: &ObjectKey) -> Result<usize, Error> {
+    let (key, options) = (key.clone(), Options::default());
+    let reply = through.service().get(GetRequest { key, options }).await?;
+    Ok(visible_values(&reply.state).len())
+}
+
+async fn is_revoked(node: &Parts<Network>) -> bool {
+    let listed = node
+        .service()
+        .tokens(TokensRequest::default())
+        .await
+        .unwrap();
+    listed.tokens[0].revoked
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minority_confirms_no_order_but_spreads_a_revocation() {
+    let network = Network::default();
+    let nodes: [_; 5] = members(3, &network).await;
+    let request = CreateTokenRequest {
+        name: "shop".to_owned(),
+        roles: vec!["read".to_owned()],
+        valid_for_s: 3_600,
+        ..CreateTokenRequest::default()
+    };
+    let id = nodes[0].service().create_token(request).await.unwrap().id;
+    network.apart.lock().extend([NodeId(4), NodeId(5)]);
+
+    let confirmed = order(&nodes[0], "carts", "create strict").await.unwrap();
+    assert_eq!(
+        confirmed.lacking,
+        [NodeId(4).to_string(), NodeId(5).to_string()]
+    );
+    let waiting = async {
+        sleep(Duration::from_millis(100)).await;
+        nodes[4]
+            .service()
+            .settings(SettingsRequest::default())
+            .await
+            .unwrap()
+            .waits_for
+    };
+    let (rival, waits_for) = tokio::join!(order(&nodes[4], "carts", "create last-writer"), waiting);
+    assert!(matches!(rival, Err(AdminError::Unknown(_))), "{rival:?}");
+    assert_eq!(waits_for, [1, 2, 3].map(|id| NodeId(id).to_string()));
+    let revoked = nodes[4]
+        .service()
+        .revoke_token(RevokeTokenRequest { id })
+        .await;
+    assert!(
+        matches!(revoked, Err(AdminError::Unknown(_))),
+        "{revoked:?}"
+    );
+    assert!(is_revoked(&nodes[3]).await && !is_revoked(&nodes[0]).await);
+
+    network.apart.lock().clear();
+    for node in &nodes {
+        until(async || is_revoked(node).await && keyspace(node, "carts").await.is_some()).await;
+        assert_eq!(keyspace(node, "carts").await.unwrap(), "strict");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_member_takes_while_it_lacks_a_clear_is_discarded() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+    let [old, meanwhile, new] =
+        ["old", "meanwhile", "new"].map(|key| ObjectKey::new("carts", key).unwrap());
+    put(&nodes[0], &old, Some("v"), CausalContext::new()).await;
+    network.apart.lock().insert(NodeId(3));
+    order(&nodes[0], "carts", "clear").await.unwrap();
+    put(&nodes[2], &meanwhile, Some("v"), CausalContext::new()).await;
+    put(&nodes[1], &new, Some("v"), CausalContext::new()).await;
+    network.apart.lock().clear();
+    for node in &nodes {
+        until(async || values(node, &new).await.ok() == Some(1)).await;
+        for key in [&old, &meanwhile] {
+            assert_eq!(values(node, key).await.unwrap(), 0);
+            until(async || node.store().get(key).unwrap().is_none()).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_linearizable_keyspace_is_cleared_only_with_most_owners_of_each_partition() {
+    let network = Network::default();
+    let nodes: [_; 5] = members(3, &network).await;
+    order(&nodes[0], "locks", "create linearizable")
+        .await
+        .unwrap();
+    let key = ObjectKey::new("locks", "key").unwrap();
+    let owners = nodes[0].view().current.owners(key.token()).to_vec();
+    let node = |id: NodeId| nodes.iter().find(|parts| parts.id() == id).unwrap();
+    put(node(owners[0]), &key, Some("v"), CausalContext::new()).await;
+    network.apart.lock().extend(&owners[..2]);
+    // The two go on deciding the key, so the order must not end with success.
+    for repeated in ["clear", "drop", "drop"] {
+        let cleared = order(node(owners[2]), "locks", repeated).await;
+        assert!(
+            matches!(cleared, Err(AdminError::Unknown(_))),
+            "{cleared:?}"
+        );
+        assert_eq!(values(node(owners[0]), &key).await.unwrap(), 1);
+    }
+    network.apart.lock().remove(&owners[1]);
+    until(async || order(node(owners[2]), "locks", "drop").await.is_ok()).await;
+    assert!(values(node(owners[0]), &key).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_linearizable_keyspace_waits_for_every_member_and_names_it() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+    network.apart.lock().insert(NodeId(3));
+    let waited = order(&nodes[0], "locks", "create linearizable")
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&waited, AdminError::Unknown(why) if why.contains(&NodeId(3).to_string())),
+        "{waited}"
+    );
+    network.apart.lock().clear();
+    for node in &nodes {
+        until(async || keyspace(node, "locks").await.as_deref() == Some("linearizable")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_that_only_its_node_has_does_not_take_effect_when_that_returns() {
+    // Without a later order, and with one that changes nothing.
+    for later in [None, Some("strict")] {
+        let network = Network::default();
+        let nodes: [_; 3] = members(3, &network).await;
+        order(&nodes[0], "carts", "strict").await.unwrap();
+        let step = Duration::from_millis(100);
+        network
+            .delays
+            .lock()
+            .extend([(NodeId(1), step), (NodeId(2), step)]);
+        // The others have promised, and their answers are on the way.
+        let cut_off = async {
+            sleep(step / 2).await;
+            network.apart.lock().insert(NodeId(3));
+        };
+        let (dropped, ()) = tokio::join!(order(&nodes[2], "carts", "drop"), cut_off);
+        assert!(
+            matches!(dropped, Err(AdminError::Unknown(_))),
+            "{dropped:?}"
+        );
+        match later {
+            Some(settings) => drop(order(&nodes[1], "carts", settings).await.unwrap()),
+            None => until(async || nodes[0].settled_catalog().is_some()).await,
+        }
+        network.apart.lock().clear();
+        let first = || nodes[0].settled_catalog();
+        until(async || {
+            nodes
+                .iter()
+                .all(|node| first().is_some() && node.settled_catalog() == first())
+        })
+        .await;
+        assert_eq!(keyspace(&nodes[2], "carts").await.unwrap(), "strict");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+    let deny = async |node: &Parts<Network>, value: Option<&str>| {
+        let (name, value) = ("certificate/0A".to_owned(), value.map(str::to_owned));
+        let changes = vec![SettingChange { name, value }];
+        node.service()
+            .change_settings(ChangeSettingsRequest {
+                changes,
+                ..Default::default()
+            })
+            .await
+    };
+    let is_denied = async |node: &Parts<Network>| {
+        let all = node
+            .service()
+            .settings(SettingsRequest::default())
+            .await
+            .unwrap();
+        all.settings
+            .iter()
+            .any(|setting| setting.name == "certificate/a")
+    };
+    for value in [Some("denied"), None] {
+        deny(&nodes[0], value).await.unwrap();
+        assert_eq!(is_denied(&nodes[2]).await, value.is_some());
+    }
+    network.apart.lock().insert(NodeId(3));
+    assert!(matches!(
+        deny(&nodes[2], Some("denied")).await,
+        Err(AdminError::Unknown(_))
+    ));
+    assert!(is_denied(&nodes[2]).await);
+    network.apart.lock().clear();
+    until(async || is_denied(&nodes[0]).await).await;
+}

@@ -1,0 +1,116 @@
+//! An operator's calls to the node at a place.
+
+use std::sync::Arc;
+
+use dynamokv::Parts;
+use dynamokv::gossip::{Feature, KeyspaceSettings};
+use dynamokv::rpc::pb::{
+    ChangeSettingsRequest, ClusterSetting, SettingChange, SettingsRequest, SettingsResponse,
+};
+use dynamokv::rpc::{AdminError, AdminService};
+
+use crate::network::Place;
+use crate::transport::Wires;
+use crate::world::World;
+
+/// One life of a node.
+pub(crate) struct Admin {
+    pub(crate) place: usize,
+    pub(crate) parts: Arc<Parts<Wires>>,
+}
+
+impl Admin {
+    /// The node at a place, if it would answer.
+    pub(crate) fn at(world: &World, place: usize) -> Option<Self> {
+        let parts = world.host(place, |host| {
+            host.parts().filter(|_| !host.is_suspended()).cloned()
+        })?;
+        Some(Self { place, parts })
+    }
+
+    /// The same, if it also uses the catalog.
+    pub(crate) fn with_catalog(world: &World, place: usize) -> Option<Self> {
+        Self::at(world, place).filter(Self::has_catalog)
+    }
+
+    /// All nodes that would answer.
+    pub(crate) fn all(world: &World) -> Vec<Self> {
+        world
+            .running()
+            .into_iter()
+            .filter_map(|place| Self::at(world, place))
+            .collect()
+    }
+
+    pub(crate) fn has_catalog(&self) -> bool {
+        self.parts
+            .gossip()
+            .with(|gossip| gossip.settings().is_on(Feature::Catalog))
+    }
+
+    /// Whether this life of the node has not ended.
+    pub(crate) fn lasts(&self, world: &World) -> bool {
+        world.host(self.place, |host| {
+            host.parts()
+                .is_some_and(|now| Arc::ptr_eq(now, &self.parts))
+        })
+    }
+
+    /// Changes a setting.
+    pub(crate) async fn set(
+        &self,
+        world: &World,
+        name: &str,
+        value: &str,
+    ) -> Result<SettingsResponse, AdminError> {
+        let change = SettingChange {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        let request = ChangeSettingsRequest {
+            changes: vec![change],
+            ..ChangeSettingsRequest::default()
+        };
+        let answer = self.parts.service().change_settings(request).await;
+        let outcome = answer.as_ref().map(|answer| &answer.lacking);
+        world.note(
+            Place::Node(self.place),
+            format_args!("{name}={value}: {outcome:?}"),
+        );
+        answer
+    }
+
+    /// Gives an order for a keyspace.
+    pub(crate) async fn order(
+        &self,
+        world: &World,
+        keyspace: &str,
+        value: &str,
+    ) -> Result<SettingsResponse, AdminError> {
+        self.set(world, &KeyspaceSettings::name_of(keyspace), value)
+            .await
+    }
+
+    /// What the node has of a keyspace.
+    pub(crate) async fn keyspace(&self, keyspace: &str) -> Option<ClusterSetting> {
+        let answer = self
+            .parts
+            .service()
+            .settings(SettingsRequest::default())
+            .await;
+        keyspace_in(&answer.ok()?, keyspace).cloned()
+    }
+}
+
+pub(crate) fn keyspace_in<'a>(
+    answer: &'a SettingsResponse,
+    keyspace: &str,
+) -> Option<&'a ClusterSetting> {
+    let mut settings = answer.settings.iter();
+    settings.find(|setting| KeyspaceSettings::keyspace_of(&setting.name) == Some(keyspace))
+}
+
+/// Whether an order that failed in this way may take effect.
+pub(crate) fn may_hold(error: &AdminError) -> bool {
+    matches!(error, AdminError::Unknown(_) | AdminError::Failed(_))
+}
