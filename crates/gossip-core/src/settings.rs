@@ -511,13 +511,16 @@ impl Gossip {
         self.set_kv(KEY_SETTINGS, settings.to_string())
     }
 
-    /// Gossips which features this release supports.
+    /// Gossips which features this release supports, except for [`Feature::Catalog`]: a program that
+    /// has a catalog adds that to [`KEY_FEATURES`] itself.
     ///
     /// # Errors
     /// As for [`set_settings`](Self::set_settings).
     pub fn announce_features(&mut self) -> Result<bool> {
-        let names = Feature::KNOWN.iter().map(|feature| feature.name());
-        let names: Vec<&str> = names.collect();
+        let own = Feature::KNOWN
+            .iter()
+            .filter(|feature| **feature != Feature::Catalog);
+        let names: Vec<&str> = own.map(|feature| feature.name()).collect();
         self.set_kv(KEY_FEATURES, names.join(","))
     }
 
