@@ -221,7 +221,7 @@ pub enum Error {
     /// The removal could lose acknowledged writes to linearizable keys. Bring a node back, or accept
     /// the loss.
     #[error(
-        "without {id} some linearizable keys lose a majority of their owners, and so perhaps their last writes: bring one of the \
+        "without {id} some linearizable keys lose a majority of their owners, with those that are removed or have not caught up, and so perhaps their last writes: bring one of the \
          nodes back, or accept the loss with `dynamokv remove --without-majority`"
     )]
     OwnersLost {

@@ -257,3 +257,11 @@ fn a_quota_counts_a_partition_anew_that_was_away() {
     );
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// The copied node is a learner, and cannot catch up without the dead one. Their removal is refused
+/// until the operator insists.
+#[test]
+fn a_dead_owner_is_removed_beside_one_whose_snapshot_ran_elsewhere() {
+    let report = elsewhere(Plan::new(1756165498487709, 500), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

@@ -484,8 +484,9 @@ impl Operator {
             };
             let mut answer = asked.service().remove(request.clone()).await;
             // A node that ran on a foreign snapshot has nothing of its own, so the operator insists.
+            // So too if the copied node has become a learner by it: its own disk is whole.
             let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
-            if interim == Some(node) && answer.as_ref().is_err_and(warns) {
+            if loss == Loss::Foreign && answer.as_ref().is_err_and(warns) {
                 let request = RemoveRequest {
                     without_majority: true,
                     ..request
