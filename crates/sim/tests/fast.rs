@@ -265,3 +265,10 @@ fn a_dead_owner_is_removed_beside_one_whose_snapshot_ran_elsewhere() {
     let report = elsewhere(Plan::new(1756165498487709, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// A write of an ended incarnation was retried, and stored its own copy again after the deletion.
+#[test]
+fn a_write_in_progress_leaves_no_data_of_an_ended_incarnation() {
+    let report = elsewhere(Plan::new(1756165498488319, 328), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

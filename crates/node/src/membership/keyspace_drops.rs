@@ -1,11 +1,15 @@
 //! Deletes the data of incarnations that a drop or a clear has ended.
 //!
 //! Nothing waits for this: no request reads such data, and no member takes it from another one.
+//! A write that began before the order can still store its own copy until its timeout ends, so a
+//! second pass follows after the longest timeout.
 
 use std::time::Duration;
 
+use dynamokv_api::Method;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
+use tokio::time::Instant;
 
 use crate::Error;
 use crate::base::Base;
@@ -14,7 +18,7 @@ use crate::registers::{Registers, local};
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
-/// The sum of all incarnations before the last complete pass. It grows with each drop and clear.
+/// The sum of all incarnations before the last second pass. It grows with each drop and clear.
 const PURGED: &str = "catalog/purged";
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
@@ -33,6 +37,7 @@ pub(crate) async fn run<T: Transport>(
         super::gossiped_drops::carry_out(base, features, registers, worker).await?;
         worker.rest_until(changes.changed(), LOOK_EVERY).await;
     }
+    let mut first_pass: Option<(u64, Instant)> = None;
     loop {
         let table = base.keyspaces.table();
         let ended: u64 = table
@@ -46,7 +51,11 @@ pub(crate) async fn run<T: Transport>(
             .ok()
             .flatten()
             .unwrap_or_default();
-        if ended > 0 && purged != ended.to_string() {
+        let since_first = first_pass
+            .filter(|(sum, _)| *sum == ended)
+            .map(|(_, at)| at.elapsed());
+        let is_due = since_first.is_none_or(|since| since >= Method::TIMEOUT_MAX);
+        if ended > 0 && purged != ended.to_string() && is_due {
             // Copies that were let in just before the order arrive meanwhile, and orders in quick
             // succession share a pass.
             worker.pause(base.config.gossip_interval()).await;
@@ -62,11 +71,15 @@ pub(crate) async fn run<T: Transport>(
                 defined.is_some_and(|now| keyspace.incarnation() < now.keyspace.incarnation())
             };
             let records = purge(registers, has_ended, worker).await?;
-            // Synced after the deletions, so it covers them.
-            let mut batch = Batch::new();
-            ObjectStore::stage_meta(&mut batch, PURGED, ended.to_string());
-            base.store.wait_fsync(base.store.write(batch)?).await?;
-            tracing::info!(records, "data of dropped keyspaces deleted");
+            if since_first.is_none() {
+                first_pass = Some((ended, Instant::now()));
+                tracing::info!(records, "data of dropped keyspaces deleted");
+            } else {
+                // Synced after the deletions, so it covers them.
+                let mut batch = Batch::new();
+                ObjectStore::stage_meta(&mut batch, PURGED, ended.to_string());
+                base.store.wait_fsync(base.store.write(batch)?).await?;
+            }
         }
         worker
             .rest_until(features.purge_now.notified(), LOOK_EVERY)
