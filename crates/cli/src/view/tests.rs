@@ -419,12 +419,13 @@ fn keyspaces() -> Keyspaces {
             "keys-max=1000000 read-quorum=3 requests-per-second=5000 strict",
         ),
         ("locks", "linearizable pending"),
+        ("orders-2019", "dropped=7"),
         ("sessions", "last-writer ttl-s=1800 value-bytes-max=65536"),
     ];
     let settings = known.map(|(name, value)| ClusterSetting {
         name: format!("keyspace/{name}"),
         value: value.to_owned(),
-        unaware: if value.ends_with("pending") {
+        unaware: if value.ends_with("pending") || value.starts_with("dropped") {
             vec![members()[2].node.clone()]
         } else {
             Vec::new()
