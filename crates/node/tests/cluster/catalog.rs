@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, CreateTokenRequest, GetRequest, ItemKey, ListKeysRequest, PutRequest,
-    RangeRequest, RemoveRequest, SettingChange, SettingsRequest, SettingsResponse, TokensRequest,
-    kv_client::KvClient,
+    ChangeSettingsRequest, ClusterSetting, CreateTokenRequest, GetRequest, ItemKey,
+    ListKeysRequest, PutRequest, RangeRequest, RemoveRequest, SettingChange, SettingsRequest,
+    SettingsResponse, TokensRequest, kv_client::KvClient,
 };
 use dynamokv::storage::{Batch, Family, FaultEngine};
 use futures_util::future::join_all;
@@ -51,15 +51,15 @@ async fn set(node: &TestNode, name: &str, value: &str) -> Result<SettingsRespons
         .into_inner())
 }
 
+async fn settings(node: &TestNode) -> impl Iterator<Item = ClusterSetting> {
+    let mut admin = node.client().admin();
+    let all = admin.settings(SettingsRequest::default()).await.unwrap();
+    all.into_inner().settings.into_iter()
+}
+
 async fn value(node: &TestNode, name: &str) -> Option<String> {
-    let all = node
-        .client()
-        .admin()
-        .settings(SettingsRequest::default())
+    settings(node)
         .await
-        .unwrap();
-    let mut settings = all.into_inner().settings.into_iter();
-    settings
         .find(|setting| setting.name == name)
         .map(|setting| setting.value)
 }
@@ -365,16 +365,7 @@ async fn usage_reports_that_exceed_a_gossip_value_arrive() {
     }
     for node in &nodes {
         eventually("the node knows the usage", async || {
-            let all = node
-                .client()
-                .admin()
-                .settings(SettingsRequest::default())
-                .await
-                .unwrap();
-            all.get_ref()
-                .settings
-                .iter()
-                .any(|setting| setting.keys == Some(7))
+            settings(node).await.any(|setting| setting.keys == Some(7))
                 && node.client().members().await.iter().all(|member| {
                     member
                         .details
