@@ -254,5 +254,5 @@ const CLIENT: u32 = 986;
 const ORDINARY: &str = "cleared";
 const LINEARIZABLE: &str = "cleared-locks";
 const THINK_MAX: Duration = Duration::from_millis(500);
-/// The second pass of a node comes 60 to 70 s after its first.
+/// The second pass of a node comes at most 70 s after its first.
 const PURGING_MAX: Duration = Duration::from_secs(100);

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use dynamokv_api::Method;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 use tokio::time::Instant;
@@ -54,7 +53,7 @@ pub(crate) async fn run<T: Transport>(
         let since_first = first_pass
             .filter(|(sum, _)| *sum == ended)
             .map(|(_, at)| at.elapsed());
-        let is_due = since_first.is_none_or(|since| since >= Method::TIMEOUT_MAX);
+        let is_due = since_first.is_none_or(|since| since >= base.config.operations_ended_after());
         if ended > 0 && purged != ended.to_string() && is_due {
             // Copies that were let in just before the order arrive meanwhile, and orders in quick
             // succession share a pass.
