@@ -464,6 +464,8 @@ async fn a_removal_counts_an_emptied_owner_as_lost_and_a_restarted_one_not() {
             .unwrap();
         let dead = nodes[2].id();
         nodes[1].config.id = Some(nodes[1].id());
+        // A refill that lacks an owner is tried again at this interval, and the removal waits for it.
+        nodes[1].config.exchange_interval_ms = 200;
         nodes[2].kill().await;
         nodes[1].kill().await;
         if is_emptied {
