@@ -1,4 +1,4 @@
-use crate::{NodeId, PartitionRing, TokenRing};
+use crate::{Member, NodeId, PartitionRing, TokenRing};
 use alloc::string::String;
 
 /// Invalid input. A call that fails has changed nothing.
@@ -28,6 +28,36 @@ pub enum Error {
     DuplicateMember {
         /// The duplicate id.
         id: NodeId,
+    },
+    /// Two members have the same name. Remove one of them, or rename it.
+    #[error("duplicate member name {name:?}: each member must have its own")]
+    DuplicateName {
+        /// The duplicate name.
+        name: String,
+    },
+    /// Two different names have the same [id](NodeId::from_name). Rename one of the members.
+    #[error("the member names {first:?} and {second:?} have the same id: rename one of them")]
+    NameCollision {
+        /// The name that came first.
+        first: String,
+        /// The other name.
+        second: String,
+    },
+    /// A member has the weight 0. Leave it out if it is to have no keys.
+    #[error("invalid weight 0 of the member {name:?}: must be at least 1")]
+    ZeroWeight {
+        /// The name of the member.
+        name: String,
+    },
+    /// The weights are so small that the tokens of a [`TokenRing`] cannot give the members their
+    /// shares. Multiply all weights by 100.
+    #[error(
+        "the weight {weight} is too small for a token ring, where an ordinary node has {ordinary}: multiply all weights by {ordinary}",
+        ordinary = Member::ORDINARY_WEIGHT
+    )]
+    SmallWeights {
+        /// The least weight.
+        weight: u32,
     },
     /// No virtual nodes, or too many with these weights. Choose another `vnodes`, or smaller
     /// weights.

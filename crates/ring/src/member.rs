@@ -19,7 +19,9 @@ use crate::NodeId;
 pub struct Member {
     /// The node.
     pub id: NodeId,
-    /// Relative capacity: an ordinary node has 100, and one with 200 holds twice as much.
+    /// Relative capacity: an ordinary node has 100, and one with 200 holds twice as much. Only the
+    /// ratios matter in a [`PartitionRing`](crate::PartitionRing); a
+    /// [`TokenRing`](crate::TokenRing::new) refuses weights on a much smaller scale.
     pub weight: NonZeroU32,
     /// Failure domain.
     pub zone: Zone,

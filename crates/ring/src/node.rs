@@ -1,9 +1,11 @@
 use core::fmt;
 use core::str::FromStr;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::Error;
 
-/// Permanent id of a node, drawn at random when the node is created.
+/// Permanent id of a node, drawn at random when the node is created, or derived from its name.
 ///
 /// It is written as 16 hexadecimal digits and parsed from exactly that form, so a decimal number is
 /// never taken for an id.
@@ -17,6 +19,16 @@ use crate::Error;
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
+
+impl NodeId {
+    /// Returns the id of a name: its XXH3-64, the same on every machine and in every release.
+    ///
+    /// Two names have the same id by a chance of 2^-64. The hash is not cryptographic, so such
+    /// names can be searched for; a [`NamedRing`](crate::NamedRing) refuses them.
+    pub fn from_name(name: &str) -> Self {
+        NodeId(xxh3_64(name.as_bytes()))
+    }
+}
 
 /// The text is written as one string: this takes a third of the time of the standard formatting,
 /// and each response to a client contains some ids.

@@ -64,10 +64,15 @@ impl TokenRing {
     /// number, at least one, for the others. The order of the members does not matter. Without
     /// members, no partition has an owner.
     ///
+    /// The tokens of a member depend on its own weight alone, so that a join moves no key between
+    /// the others. Weights such as 1, 2 and 4 are therefore not scaled up, but refused: their few
+    /// tokens would give shares by chance.
+    ///
     /// # Errors
     /// [`Error::Tokens`] if `vnodes` is 0 or there are more than [`Self::TOKENS_MAX`] tokens,
     /// [`Error::Replicas`] unless `replicas` is in 1..=16, [`Error::DuplicateMember`] for a
-    /// duplicate id.
+    /// duplicate id. [`Error::SmallWeights`] if there are several members, all lighter than 100,
+    /// and one with a weight below 10 would have fewer than 100 tokens.
     pub fn new(
         vnodes: u32,
         replicas: usize,
@@ -84,6 +89,7 @@ impl TokenRing {
                 tokens: total,
             });
         }
+        check_weights(vnodes, &members)?;
         let tokens = tokens(vnodes, &members);
         let spread = Spread::new(&members, replicas);
         let mut ends: Vec<Token> = tokens.iter().map(|vnode| vnode.token).collect();
@@ -146,6 +152,26 @@ fn count(vnodes: u32, member: &Member) -> u64 {
     let ordinary = u64::from(Member::ORDINARY_WEIGHT.get());
     let scaled = u64::from(vnodes) * u64::from(member.weight.get());
     ((scaled + ordinary / 2) / ordinary).max(1)
+}
+
+/// Refuses weights on a smaller scale than that of an ordinary node. Beside an ordinary node, a
+/// light one is meant to hold almost nothing, and its few tokens do that.
+fn check_weights(vnodes: u32, members: &[Member]) -> Result<()> {
+    /// A lower weight is taken for one of another scale.
+    const WEIGHT_MIN: u32 = 10;
+    /// With so many tokens, a share deviates by about a tenth.
+    const TOKENS_ENOUGH: u64 = 100;
+
+    let is_light = |member: &Member| member.weight < Member::ORDINARY_WEIGHT;
+    let lightest = members.iter().min_by_key(|member| member.weight);
+    match lightest.map(|member| (member.weight.get(), count(vnodes, member))) {
+        Some((weight @ ..WEIGHT_MIN, ..TOKENS_ENOUGH))
+            if members.len() > 1 && members.iter().all(is_light) =>
+        {
+            Err(Error::SmallWeights { weight })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the tokens of all members in order. If two are equal, the member with the lower id keeps
@@ -292,6 +318,7 @@ mod tests {
                     Some(Member::new(NodeId(id)).with_weight(weight).with_zone(zone.to_string()))
                 })
                 .collect();
+            prop_assume!(check_weights(vnodes, &members).is_ok());
             let ring = TokenRing::new(vnodes, replicas, members.clone())
                 .map_err(|error| TestCaseError::fail(error.to_string()))?;
             let edges: Vec<u64> = tokens(vnodes, &members)

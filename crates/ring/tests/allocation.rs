@@ -2,7 +2,7 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use allocation_counter::measure;
-use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, Token, TokenRing};
+use dynamokv_ring::{Member, NamedRing, NodeId, PartitionRing, Placement, Token, TokenRing};
 
 #[test]
 fn look_ups_do_not_allocate() {
@@ -11,9 +11,11 @@ fn look_ups_do_not_allocate() {
     let successive = stateless.next(3, members().skip(1)).unwrap();
     let classic = TokenRing::new(64, 3, members()).unwrap();
     let placements: [&dyn Placement; 3] = [&stateless, &successive, &classic];
+    let named = NamedRing::new(1024, 3, (1..=50).map(|id| format!("node {id}"))).unwrap();
 
     let mut owners = 0;
     let look_ups = measure(|| {
+        assert_eq!(named.owners("key").count(), 3);
         for placement in placements {
             for number in 0..10_000u128 {
                 let token = Token::of(b"default", &number.to_le_bytes());

@@ -5,17 +5,21 @@ use std::num::NonZeroU32;
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, TokenRing};
 use proptest::prelude::*;
 
-/// Members with random ids, uneven weights and several zones.
+/// Members with random ids, several zones, and uneven weights that both rings take.
 pub(crate) fn mixed_members(
     count: impl Into<prop::collection::SizeRange>,
 ) -> impl Strategy<Value = Vec<Member>> {
-    prop::collection::btree_map(any::<u64>(), (1u32..=400, 0u8..5), count).prop_map(|nodes| {
+    let nodes = prop::collection::btree_map(any::<u64>(), (1u32..=400, 0u8..5), count);
+    let members = nodes.prop_map(|nodes| {
         let member = |(id, (weight, zone)): (u64, (u32, u8))| {
             Member::new(NodeId(id))
                 .with_weight(NonZeroU32::new(weight).unwrap())
                 .with_zone(zone.to_string())
         };
-        nodes.into_iter().map(member).collect()
+        nodes.into_iter().map(member).collect::<Vec<_>>()
+    });
+    members.prop_filter("weights are too small", |members| {
+        TokenRing::new(1, 1, members.clone()).is_ok()
     })
 }
 

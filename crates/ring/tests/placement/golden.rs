@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, Token, TokenRing};
+use dynamokv_ring::{Member, NamedRing, NodeId, PartitionRing, Placement, Token, TokenRing};
 use xxhash_rust::xxh3::xxh3_64;
 
 #[test]
@@ -18,6 +18,15 @@ fn tokens_never_change_and_match_other_xxh3_implementations() {
     for (keyspace, key, token) in tokens {
         assert_eq!(Token::of(keyspace, key), Token(token));
     }
+}
+
+#[test]
+fn names_never_change_their_ids_or_keys() {
+    // The published XXH3-64 of no bytes.
+    assert_eq!(NodeId::from_name(""), NodeId(0x2d06_8005_38d3_94c2));
+    assert_eq!(NodeId::from_name("ash"), NodeId(xxh3_64(b"ash")));
+    let ring = NamedRing::new(256, 1, ["ash"]).unwrap();
+    assert_eq!(ring.partition_of("a").0, 0x79);
 }
 
 #[test]

@@ -112,6 +112,9 @@ proptest! {
         replicas in 1usize..=4,
         at: prop::sample::Index,
     ) {
+        // A token ring takes any part of these members.
+        let raised = |m: Member| { let weight = m.weight.saturating_add(9); m.with_weight(weight) };
+        let members: Vec<Member> = members.into_iter().map(raised).collect();
         let variants = |bits, replicas, members: &[Member]| {
             placements(bits, replicas, members).map(|placement| placement.fingerprint())
         };

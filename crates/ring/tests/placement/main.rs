@@ -8,5 +8,7 @@ mod golden;
 mod identifiers;
 mod lists;
 mod movement;
+mod names;
 mod partitions;
 mod successive;
+mod weights;

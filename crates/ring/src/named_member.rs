@@ -1,0 +1,87 @@
+use alloc::string::String;
+use core::num::NonZeroU32;
+
+use crate::{Error, Member, NodeId, Result, Zone};
+
+/// A member of a [`NamedRing`](crate::NamedRing). A name converts into an ordinary member, and a
+/// pair of name and weight into a weighted one.
+///
+/// ```
+/// # use dynamokv_ring::{NamedMember, NamedRing};
+/// let big = NamedMember::new("big").with_weight(200).with_zone("rack 2");
+/// let ring = NamedRing::new(256, 2, [big, "small".into()])?;
+/// assert_eq!(ring.owners("report").count(), 2);
+/// # Ok::<(), dynamokv_ring::Error>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
+#[non_exhaustive]
+pub struct NamedMember {
+    /// The name, which determines the keys of the member.
+    pub name: String,
+    /// Relative capacity, at least 1. A member without a given weight has 100.
+    pub weight: u32,
+    /// Failure domain.
+    pub zone: Zone,
+}
+
+impl NamedMember {
+    /// Returns an ordinary member in the zone without a name.
+    pub fn new(name: impl Into<String>) -> Self {
+        NamedMember {
+            name: name.into(),
+            weight: Member::ORDINARY_WEIGHT.get(),
+            zone: Zone::default(),
+        }
+    }
+
+    /// Returns the same member with another weight.
+    #[must_use]
+    pub fn with_weight(self, weight: u32) -> Self {
+        NamedMember { weight, ..self }
+    }
+
+    /// Returns the same member in another zone.
+    #[must_use]
+    pub fn with_zone(self, zone: impl Into<Zone>) -> Self {
+        NamedMember {
+            zone: zone.into(),
+            ..self
+        }
+    }
+
+    /// Returns the member that a placement knows, and its name.
+    pub(crate) fn split(self) -> Result<(Member, String)> {
+        let NamedMember { name, weight, zone } = self;
+        let Some(weight) = NonZeroU32::new(weight) else {
+            return Err(Error::ZeroWeight { name });
+        };
+        let id = NodeId::from_name(&name);
+        Ok((Member { id, weight, zone }, name))
+    }
+}
+
+impl From<&str> for NamedMember {
+    fn from(name: &str) -> Self {
+        NamedMember::new(name)
+    }
+}
+
+impl From<String> for NamedMember {
+    fn from(name: String) -> Self {
+        NamedMember::new(name)
+    }
+}
+
+impl From<&String> for NamedMember {
+    fn from(name: &String) -> Self {
+        NamedMember::new(name)
+    }
+}
+
+impl<N: Into<String>> From<(N, u32)> for NamedMember {
+    fn from((name, weight): (N, u32)) -> Self {
+        NamedMember::new(name).with_weight(weight)
+    }
+}

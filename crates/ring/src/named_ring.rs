@@ -1,0 +1,147 @@
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::{Error, Member, NamedMember, NodeId, PartitionId, PartitionRing, Placement};
+use crate::{Result, Token};
+
+/// A placement whose members are named by strings, and whose keys are bytes.
+///
+/// The id of a member is [`NodeId::from_name`], and the token of a key is [`Token::of`] with an
+/// empty keyspace. A look-up costs that of the placement, and O(log members) for each name.
+///
+/// After a change, [`diff`](crate::diff) and [`releases`](crate::releases) say which partitions to
+/// copy and which to delete:
+///
+/// ```
+/// # use dynamokv_ring::{NamedRing, diff, releases};
+/// let none = NamedRing::new(256, 2, [""; 0])?;
+/// let three = none.next(2, ["ash", "birch", "cedar"])?;
+/// let four = three.next(2, ["ash", "birch", "cedar", "dogwood"])?;
+///
+/// // First copy the keys whose `partition_of` is `step.partition`.
+/// let moves = diff(three.placement(), four.placement())?;
+/// assert!(moves.iter().all(|step| four.name(step.to) == Some("dogwood")));
+/// // Then use the new ring, and delete what the former owners no longer need.
+/// assert_eq!(releases(three.placement(), four.placement())?.len(), 2 * 256 / 4);
+/// # Ok::<(), dynamokv_ring::Error>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedRing<P = PartitionRing> {
+    placement: P,
+    names: BTreeMap<NodeId, String>,
+}
+
+impl NamedRing {
+    /// Places the members by [`PartitionRing::new`].
+    ///
+    /// # Errors
+    /// Those of [`with_placement`](Self::with_placement) and of [`PartitionRing::new`].
+    pub fn new(
+        partitions: u32,
+        replicas: usize,
+        members: impl IntoIterator<Item = impl Into<NamedMember>>,
+    ) -> Result<Self> {
+        Self::with_placement(members, |members| {
+            PartitionRing::new(partitions, replicas, members)
+        })
+    }
+
+    /// Returns the ring after a membership change, by [`PartitionRing::next`].
+    ///
+    /// # Errors
+    /// Those of [`with_placement`](Self::with_placement) and of [`PartitionRing::next`].
+    /// [`Error::NameCollision`] also if a new name has the id of a present one.
+    pub fn next(
+        &self,
+        replicas: usize,
+        members: impl IntoIterator<Item = impl Into<NamedMember>>,
+    ) -> Result<Self> {
+        let next = Self::with_placement(members, |members| self.placement.next(replicas, members))?;
+        // Else the new member would be taken to have the data of the one that it replaces.
+        for (id, name) in &next.names {
+            if let Some(present) = self.names.get(id).filter(|present| *present != name) {
+                let (first, second) = (present.clone(), name.clone());
+                return Err(Error::NameCollision { first, second });
+            }
+        }
+        Ok(next)
+    }
+}
+
+impl<P: Placement> NamedRing<P> {
+    /// Places the members by any placement, which `place` creates from them.
+    ///
+    /// ```
+    /// # use dynamokv_ring::{NamedRing, TokenRing};
+    /// let ring = NamedRing::with_placement(["ash", "birch"], |all| TokenRing::new(128, 1, all))?;
+    /// assert!(matches!(ring.owner("report"), Some("ash" | "birch")));
+    /// # Ok::<(), dynamokv_ring::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::DuplicateName`], [`Error::NameCollision`], [`Error::ZeroWeight`], or the error of
+    /// `place`.
+    pub fn with_placement(
+        members: impl IntoIterator<Item = impl Into<NamedMember>>,
+        place: impl FnOnce(Vec<Member>) -> Result<P>,
+    ) -> Result<Self> {
+        let (mut placed, mut names) = (Vec::new(), BTreeMap::new());
+        for member in members {
+            let (member, name) = member.into().split()?;
+            match names.remove(&member.id) {
+                Some(first) if first == name => return Err(Error::DuplicateName { name }),
+                Some(first) => {
+                    return Err(Error::NameCollision {
+                        first,
+                        second: name,
+                    });
+                }
+                None => names.insert(member.id, name),
+            };
+            placed.push(member);
+        }
+        let placement = place(placed)?;
+        Ok(NamedRing { placement, names })
+    }
+
+    /// Returns the first owner of a key, or `None` if the ring has no members.
+    pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<&str> {
+        self.owners(key).next()
+    }
+
+    /// Returns the preference list of a key, as [`Placement::owners_of`]. Does not allocate.
+    pub fn owners(&self, key: impl AsRef<[u8]>) -> impl Iterator<Item = &str> {
+        let owners = self.placement.owners_of(self.partition_of(key));
+        owners.iter().filter_map(|&id| self.name(id))
+    }
+
+    /// Returns every member once, the owners of the key first, as [`Placement::ranking_of`].
+    pub fn ranking(&self, key: impl AsRef<[u8]>) -> Vec<&str> {
+        let ranking = self.placement.ranking_of(self.partition_of(key));
+        ranking.into_iter().filter_map(|id| self.name(id)).collect()
+    }
+
+    /// Returns the partition of a key.
+    pub fn partition_of(&self, key: impl AsRef<[u8]>) -> PartitionId {
+        self.placement.partition_of(Token::of(b"", key.as_ref()))
+    }
+
+    /// Returns the name of the member with this id. O(log members).
+    pub fn name(&self, id: NodeId) -> Option<&str> {
+        self.names.get(&id).map(String::as_str)
+    }
+
+    /// Returns the members ordered by id, from which a caller derives those of the next ring.
+    pub fn members(&self) -> impl Iterator<Item = NamedMember> {
+        self.placement.members().iter().filter_map(|member| {
+            let named = NamedMember::new(self.name(member.id)?).with_weight(member.weight.get());
+            Some(named.with_zone(member.zone.clone()))
+        })
+    }
+
+    /// Returns the placement, which knows the members by their ids.
+    pub fn placement(&self) -> &P {
+        &self.placement
+    }
+}
