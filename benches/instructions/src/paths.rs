@@ -134,7 +134,7 @@ const FENCE: Fence = Fence {
 fn put_step() -> Result {
     let (view, token) = (view()?, key()?.token());
     rounds(|| {
-        let plan = WritePlan::new(black_box(&view), token, 2, QuorumMode::Sloppy)?;
+        let plan = WritePlan::of(black_box(&view), token, &[2; 2], QuorumMode::Sloppy)?;
         let mut put = PutOp::new(plan);
         put.start();
         put.on_local(Ok(()));

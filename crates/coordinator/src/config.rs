@@ -3,6 +3,8 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use crate::replication;
+
 /// Defaults of requests, and limits of the coordinator. A node sets them from its own settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
@@ -10,18 +12,15 @@ pub struct Config {
     pub read_quorum: NonZeroUsize,
     /// W: number of replicas that must have a durable copy of a write.
     pub write_quorum: NonZeroUsize,
-    /// Timeout of requests that have none of their own.
+    /// See [`replication::Config::timeout`].
     pub timeout: Duration,
-    /// Greatest timeout that a request may have.
+    /// See [`replication::Config::timeout_max`].
     pub timeout_max: Duration,
-    /// Time without an answer after which another node is asked as well: a hedge for reads, a hint
-    /// for writes. Short enough to hide one stalled replica, long enough not to double the traffic
-    /// of a busy cluster.
+    /// See [`replication::Config::slow_after`].
     pub slow_after: Duration,
-    /// Greatest number of requests in progress. Further ones are refused as overloaded.
+    /// See [`replication::Config::in_flight_max`].
     pub in_flight_max: NonZeroUsize,
-    /// Greatest number of answered writes that still wait for their last replicas. Beyond it,
-    /// missing copies become hints at once, which is durable but costs a delivery.
+    /// See [`replication::Config::background_max`].
     pub background_max: NonZeroUsize,
     /// How long nodes remember a write with an idempotency key. Tombstones must be kept longer, by
     /// at least the greatest timeout, because a repeated write brings back the value that it finds.
@@ -33,16 +32,31 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
+        let usual = replication::Config::default();
         Self {
             read_quorum: NonZeroUsize::MIN.saturating_add(1),
             write_quorum: NonZeroUsize::MIN.saturating_add(1),
-            timeout: Duration::from_secs(2),
-            timeout_max: Duration::from_secs(60),
-            slow_after: Duration::from_millis(200),
-            in_flight_max: NonZeroUsize::MIN.saturating_add(4095),
-            background_max: NonZeroUsize::MIN.saturating_add(4095),
+            timeout: usual.timeout,
+            timeout_max: usual.timeout_max,
+            slow_after: usual.slow_after,
+            in_flight_max: usual.in_flight_max,
+            background_max: usual.background_max,
             idempotency_window: Duration::from_secs(120),
             idempotency_records_max: NonZeroUsize::MIN.saturating_add(393_215),
         }
+    }
+}
+
+impl From<&Config> for replication::Config {
+    fn from(config: &Config) -> Self {
+        let mut general = Self::default();
+        general.read_quorum = Some(config.read_quorum);
+        general.write_quorum = Some(config.write_quorum);
+        general.timeout = config.timeout;
+        general.timeout_max = config.timeout_max;
+        general.slow_after = config.slow_after;
+        general.in_flight_max = config.in_flight_max;
+        general.background_max = config.background_max;
+        general
     }
 }

@@ -2,24 +2,25 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod config;
+mod coordinator;
 mod deprecated;
-mod drain;
-mod driver;
 mod idempotency;
+mod object;
+mod object_store;
 mod pause;
 mod replica;
 mod request;
 mod transport;
+mod write;
 
 pub use config::Config;
-pub use drain::{Drain, DrainGuard};
-pub use driver::{Coordinator, Scan, WallClock};
+pub use coordinator::{Coordinator, WallClock};
 pub use pause::{Clock, PauseDetector, RunPeriod};
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
 };
-pub use transport::{HintSink, Membership, ReplicaTransport};
+pub use transport::{HintSink, ReplicaTransport};
 
 pub use deprecated::*;
 pub use dynamokv_quorum::{
@@ -27,4 +28,9 @@ pub use dynamokv_quorum::{
     LocalRole, PutAction, PutOp, PutVerdict, QuorumMode, RECOVERING, ReadPlan, Refusal,
     ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, ScanAsk, ScanOp, Scanned, View,
     WritePlan, present_version,
+};
+pub use dynamokv_replication::{self as replication, Drain, DrainGuard, Membership, Scan};
+pub use {
+    bytes::Bytes, dynamokv_quorum as quorum, dynamokv_ring as ring, dynamokv_storage as storage,
+    dynamokv_vclock as vclock,
 };

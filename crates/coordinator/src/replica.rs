@@ -2,173 +2,91 @@
 
 use std::sync::Arc;
 
-use dynamokv_ring::{NodeId, PartitionId, Token, TokenRange};
+use dynamokv_replication::{Found, Read, Write};
+use dynamokv_ring::{NodeId, PartitionId, Token};
 #[cfg(feature = "planted-bugs")]
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Applied, Batch, Delta, ObjectKey, ObjectStore, StateHash, Value, WriteSeq};
 use dynamokv_vclock::CausalContext;
-use futures_util::future::join_all;
-use tokio::sync::Notify;
-use tokio::time::Instant;
 
-use crate::idempotency::IdempotencyCache;
+use crate::object::Object;
+use crate::object_store::Objects;
 use crate::{
-    Config, HintSink, LocalRole, Membership, RECOVERING, Refusal, ReplicaAnswer, ReplicaError,
-    ReplicaRead, ReplicaState, ReplicaWrite, View,
+    HintSink, LocalRole, Membership, RECOVERING, ReplicaAnswer, ReplicaError, ReplicaRead,
+    ReplicaState, ReplicaWrite, View, replication,
 };
 
-/// Serves the requests of coordinators: checks that the sender's view is new enough and that this
-/// node has the requested role, then reads or writes the store.
+/// A [`replication::Replica`] of the objects in an [`ObjectStore`].
 pub struct Replica<M, H> {
-    store: Arc<ObjectStore>,
-    membership: Arc<M>,
-    hints: Arc<H>,
-    idempotency: IdempotencyCache,
-    damage_replaced: Notify,
+    pub(crate) general: Arc<replication::Replica<Objects<H>, M>>,
 }
 
 impl<M: Membership, H: HintSink> Replica<M, H> {
     /// Creates a replica over `store`.
     pub fn new(store: Arc<ObjectStore>, membership: Arc<M>, hints: Arc<H>) -> Self {
+        let general = replication::Replica::new(Objects::new(store, hints), membership);
         Self {
-            store,
-            membership,
-            hints,
-            idempotency: IdempotencyCache::new(&Config::default()),
-            damage_replaced: Notify::new(),
+            general: Arc::new(general),
         }
     }
 
-    /// The recent writes with an idempotency key.
-    pub(crate) fn idempotency(&self) -> &IdempotencyCache {
-        &self.idempotency
+    pub(crate) fn objects(&self) -> &Objects<H> {
+        self.general.store()
     }
 
     /// The store.
     pub fn store(&self) -> &Arc<ObjectStore> {
-        &self.store
+        &self.objects().store
     }
 
     /// Joins a delta, and completes when the copy is durable. A hint always waits for an fsync,
     /// since its sender then stops trying to reach the replica that it is for.
     ///
     /// # Errors
-    /// A [`Refusal`] if nothing was done, or a failure of the store.
+    /// A [`Refusal`](crate::Refusal) if nothing was done, or a failure of the store.
     pub async fn write(&self, request: ReplicaWrite) -> Result<(), ReplicaError> {
-        let target = self.check_write(&request)?;
-        #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::RepairOverwrites) && request.hint_for == Some(self.membership.view().me)
-        {
-            let forget = self
-                .store
-                .update_locked(&request.key, |_, update| update.drop_record());
-            forget?;
-        }
-        // The cache comes first: a retry that finds the write there joins it as well.
-        let write = [&request.delta].into_iter();
-        self.idempotency.remember(write, Instant::now);
-        let joined = self
-            .store
-            .join(&request.key, &request.delta, |batch: &mut Batch| {
-                if let Some(target) = target {
-                    self.hints.mark(batch, &request.key, target);
-                }
-            })?;
-        if joined.replaced_damaged {
-            self.damage_replaced.notify_one();
-        }
-        #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::FallbackNotDurable) && target.is_some() {
-            return Ok(());
-        }
-        if target.is_some() {
-            Ok(self.store.wait_fsync(joined.seq).await?)
-        } else {
-            self.wait_durable(joined.seq).await
-        }
-    }
-
-    /// Waits until the write is as durable as `durability` asks. Lets other tasks write first, so
-    /// that they share the flush.
-    pub(crate) async fn wait_durable(&self, seq: WriteSeq) -> Result<(), ReplicaError> {
-        let settled = self.store.wait_durable(seq);
-        if settled.lets_others_write() {
-            tokio::task::yield_now().await;
-        }
-        Ok(settled.await?)
-    }
-
-    /// The node to hold the copy for; `None` if it is this node's own.
-    fn check_write(&self, request: &ReplicaWrite) -> Result<Option<NodeId>, ReplicaError> {
-        let view = self.membership.view();
-        view.fence.admit(&request.fence, view.required)?;
-        let target = request.hint_for.filter(|target| *target != view.me);
-        if target.is_none() && !view.stores(view.me, request.key.token()) {
-            return Err(Refusal::NotOwner.into());
-        }
-        Ok(target)
+        self.general.write(general_write(request)).await
     }
 
     /// Carries out several [`write`](Self::write)s that arrived together, which share batches and
     /// syncs. Returns one result for each, in order.
     pub async fn write_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
-        let mut results: Vec<Result<(), ReplicaError>> = Vec::with_capacity(writes.len());
-        let mut own = Vec::with_capacity(writes.len());
-        let mut held = Vec::new();
-        for (at, write) in writes.iter().enumerate() {
-            results.push(Ok(()));
-            if write.hint_for.is_some() {
-                held.push(async move { (at, self.write(write.clone()).await) });
-                continue;
-            }
-            match self.check_write(write) {
-                Ok(_) => own.push((at, write)),
-                Err(refusal) => results[at] = Err(refusal),
-            }
-        }
-        let deltas = own.iter().map(|(_, write)| &write.delta);
-        self.idempotency.remember(deltas, Instant::now);
-        let joined = self
-            .store
-            .join_all(own.iter().map(|(_, write)| (&write.key, &write.delta)));
-        let settled = async {
-            match joined? {
-                Some(seq) => self.wait_durable(seq).await,
-                None => Ok(()),
-            }
-        };
-        let (settled, held) = tokio::join!(settled, join_all(held));
-        let own = own.into_iter().map(|(at, _)| (at, settled.clone()));
-        for (at, result) in own.chain(held) {
-            results[at] = result;
-        }
-        results
+        self.general
+            .write_all(writes.into_iter().map(general_write))
+            .await
     }
 
     /// Reads this node's own copy.
     ///
     /// # Errors
-    /// A [`Refusal`] if this node owns no complete copy, since "not found" would be wrong for
+    /// A [`Refusal`](crate::Refusal) if this node owns no complete copy, since "not found" would be wrong for
     /// another node's partition. A failure if the record is damaged, or if this node has not
     /// recovered the partition yet.
     pub fn read(&self, request: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
-        self.check_read(request)?;
-        let answer = self.answer(request)?;
-        self.check_key_of(request)?;
+        let (answer, _) = self.find(request, request.known)?;
         Ok(answer)
     }
 
-    fn answer(&self, request: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
-        if request.known.is_some() && request.known == self.store.warm_hash(&request.key) {
-            let marked = self.hints.is_marked(&request.key)?;
-            return Ok(ReplicaAnswer::Same { marked });
-        }
-        let (copy, hash) = self.hashed_copy(&request.key)?;
-        if hash.is_some() && hash == request.known {
-            let marked = copy.marked;
-            return Ok(ReplicaAnswer::Same { marked });
-        }
-        Ok(ReplicaAnswer::Copy(copy))
+    /// Returns the answer, and the hash of a copy in it.
+    fn find(
+        &self,
+        request: &ReplicaRead,
+        known: Option<StateHash>,
+    ) -> Result<(ReplicaAnswer, Option<StateHash>), ReplicaError> {
+        let mut read = Read::new(request.fence, &request.key);
+        read.as_fallback = request.as_fallback;
+        read.known = known.map(|hash| hash.0);
+        Ok(match self.general.read(read)? {
+            Found::Same { held } => (ReplicaAnswer::Same { marked: held }, None),
+            Found::Copy { value, held, hash } => {
+                let state = value.map(Object::into_state).unwrap_or_default();
+                let copy = ReplicaState {
+                    state,
+                    marked: held,
+                };
+                (ReplicaAnswer::Copy(copy), hash.map(StateHash))
+            }
+        })
     }
 
     /// As [`read`](Self::read), for this node itself. Returns the copy and its hash, if there is a
@@ -180,41 +98,10 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         &self,
         request: &ReplicaRead,
     ) -> Result<(ReplicaState, Option<StateHash>), ReplicaError> {
-        self.check_read(request)?;
-        let copy = self.hashed_copy(&request.key)?;
-        self.check_key_of(request)?;
-        Ok(copy)
-    }
-
-    fn check_read(&self, request: &ReplicaRead) -> Result<(), ReplicaError> {
-        let view = self.membership.view();
-        view.fence.admit(&request.fence, view.required)?;
-        if !request.as_fallback && !view.answers(request.key.token()) {
-            return Err(Refusal::NotOwner.into());
+        match self.find(request, None)? {
+            (ReplicaAnswer::Copy(copy), hash) => Ok((copy, hash)),
+            (ReplicaAnswer::Same { .. }, _) => unreachable!("no hash was sent"),
         }
-        self.check_key_of(request)?;
-        view.check_recovered(view.current.partition_of(request.key.token()))
-    }
-
-    /// Must be checked after reading, too: a write may have replaced a damaged record just before.
-    fn check_key_of(&self, request: &ReplicaRead) -> Result<(), ReplicaError> {
-        // Owners that complete their copies read them from each other.
-        if request.as_fallback {
-            return Ok(());
-        }
-        self.check_key(request.key.token())
-    }
-
-    fn check_key(&self, token: Token) -> Result<(), ReplicaError> {
-        let (first, last) = (token, token);
-        self.check_range(TokenRange { first, last })
-    }
-
-    fn check_range(&self, range: TokenRange) -> Result<(), ReplicaError> {
-        if self.store.may_lack_writes(range) {
-            return Err(ReplicaError::Failed(RECOVERING.to_owned()));
-        }
-        Ok(())
     }
 
     /// Checks that no acknowledged write is missing in this node's copy of a partition.
@@ -223,18 +110,24 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     /// [`ReplicaError::Failed`] with the text [`RECOVERING`].
     pub fn check_complete(&self, view: &View, partition: PartitionId) -> Result<(), ReplicaError> {
         view.check_recovered(partition)?;
-        self.check_range(view.current.range_of(partition))
+        if self
+            .store()
+            .may_lack_writes(view.current.range_of(partition))
+        {
+            return Err(ReplicaError::Failed(RECOVERING.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns whether this node's copy of a key counts in reads.
     pub(crate) fn is_complete(&self, view: &View, token: Token) -> bool {
-        !view.is_recovering(token) && self.check_key(token).is_ok()
+        !view.is_recovering(token) && !self.objects().may_lack_writes(token)
     }
 
     /// Completes when a single write has replaced a damaged record, so that the key must be
     /// completed from the other owners: see [`ObjectStore::incomplete_keys`].
     pub async fn damage_replaced(&self) {
-        self.damage_replaced.notified().await;
+        self.objects().damage_replaced.notified().await;
     }
 
     /// Reads this node's copy, whether it owns the key or not.
@@ -242,18 +135,8 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     /// # Errors
     /// A failure of the store.
     pub fn own_copy(&self, key: &ObjectKey) -> Result<ReplicaState, ReplicaError> {
-        let (copy, _) = self.hashed_copy(key)?;
+        let (copy, _) = self.objects().copy(key)?;
         Ok(copy)
-    }
-
-    fn hashed_copy(
-        &self,
-        key: &ObjectKey,
-    ) -> Result<(ReplicaState, Option<StateHash>), ReplicaError> {
-        let (state, hash) = self.store.get_hashed(key)?.unzip();
-        let marked = self.hints.is_marked(key)?;
-        let state = state.unwrap_or_default();
-        Ok((ReplicaState { state, marked }, hash))
     }
 
     /// Applies a client's write on this node, which issues its dot. The write is visible at once,
@@ -269,13 +152,10 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         context: &CausalContext,
         role: LocalRole,
     ) -> Result<Applied, dynamokv_storage::Error> {
-        let applied = self.store.put(key, value, context, |batch: &mut Batch| {
-            if let LocalRole::HoldsFor(target) = role {
-                self.hints.mark(batch, key, target);
-            }
-        })?;
+        let markers = |batch: &mut Batch| self.objects().mark(batch, key, role);
+        let applied = self.store().put(key, value, context, markers)?;
         if applied.replaced_damaged {
-            self.damage_replaced.notify_one();
+            self.objects().damage_replaced.notify_one();
         }
         Ok(applied)
     }
@@ -292,12 +172,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         delta: &Delta,
         role: LocalRole,
     ) -> Result<WriteSeq, dynamokv_storage::Error> {
-        let joined = self.store.join(key, delta, |batch: &mut Batch| {
-            if let LocalRole::HoldsFor(target) = role {
-                self.hints.mark(batch, key, target);
-            }
-        })?;
-        Ok(joined.seq)
+        self.objects().join(key, delta.into(), role)
     }
 
     /// Writes a hint for `target`, which lacks the delta. The write and its sync begin before the
@@ -311,13 +186,25 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         delta: &Delta,
         target: NodeId,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<M, H> {
-        let held = self.hold(key, delta, LocalRole::HoldsFor(target));
-        let synced = held.map(|seq| self.store.wait_fsync(seq));
-        async move { Ok(synced?.await?) }
+        let role = LocalRole::HoldsFor(target);
+        let durable = self.objects().durable(self.hold(key, delta, role), role);
+        async move { Ok(durable.await?) }
     }
 
     /// The current view.
     pub fn view(&self) -> Arc<View> {
-        self.membership.view()
+        self.general.view()
     }
+}
+
+fn general_write(request: ReplicaWrite) -> Write<ObjectKey, Object> {
+    let object = Object::Delta(request.delta);
+    #[cfg(feature = "planted-bugs")]
+    let object = match planted::is(Bug::RepairOverwrites) && request.hint_for.is_some() {
+        true => Object::State(object.into_state()),
+        false => object,
+    };
+    let mut write = Write::new(request.fence, request.key, object);
+    write.hint_for = request.hint_for;
+    write
 }

@@ -8,7 +8,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{Delta, ObjectKey, State, StateHash};
 use dynamokv_vclock::CausalContext;
 
-use crate::{Answer, Fence, QuorumMode};
+use crate::{Answer, Fence, QuorumMode, replication};
 
 /// Settings of one request. `None` means the node's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -22,6 +22,16 @@ pub struct Options {
     /// For a write: after this time the value expires, by the wall clock of the node that
     /// coordinates. `None` and zero: it never does.
     pub ttl: Option<Duration>,
+}
+
+impl From<&Options> for replication::Options {
+    fn from(options: &Options) -> Self {
+        let mut general = Self::default();
+        general.quorum = options.quorum;
+        general.mode = options.mode;
+        general.timeout = options.timeout;
+        general
+    }
 }
 
 /// A write, or a delete if `value` is `None`.

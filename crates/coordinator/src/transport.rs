@@ -1,7 +1,5 @@
-//! Interfaces of the coordinator to the cluster, to other nodes and to the hint log.
+//! Interfaces of the coordinator to other nodes and to the hint log.
 
-use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,37 +7,8 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{Batch, ObjectKey};
 
 use crate::{
-    Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite, View,
+    Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
 };
-
-/// The current view of the cluster.
-pub trait Membership: Send + Sync + 'static {
-    /// Returns the current snapshot in constant time.
-    fn view(&self) -> Arc<View>;
-
-    /// Returns R for requests that do not name one, in a ring that keeps this number of copies. By
-    /// default that of the [`Config`](crate::Config).
-    fn read_quorum(&self, _copies: usize) -> Option<NonZeroUsize> {
-        None
-    }
-
-    /// Returns W for requests that do not name one, as [`read_quorum`](Self::read_quorum).
-    fn write_quorum(&self, _copies: usize) -> Option<NonZeroUsize> {
-        None
-    }
-
-    /// Returns whether `node` is being refilled, and so refuses some reads. Scans ask it last.
-    fn is_recovering(&self, _node: NodeId) -> bool {
-        false
-    }
-
-    /// Reports to the failure detector whether a request reached `node`.
-    fn report(&self, node: NodeId, reached: bool);
-
-    /// Gossips after `with` has refused a request because this node's view was stale. Completes
-    /// when the view has changed, which may be never: the caller sets a deadline.
-    fn catch_up(&self, with: NodeId, seen: Fence) -> impl Future<Output = ()> + Send;
-}
 
 /// Calls to other nodes. `timeout` limits each call and is sent with it.
 ///

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use dynamokv_ring::NodeId;
-
-use crate::version::PRESENT;
 use crate::{Answer, Refusal};
 
-fn list(answers: &[Answer]) -> String {
+pub(crate) fn list(answers: &[Answer]) -> String {
     if answers.is_empty() {
         return "no node was asked".to_owned();
     }
@@ -18,10 +15,10 @@ fn list(answers: &[Answer]) -> String {
         .join("; ")
 }
 
-/// Why an operation failed, and whether it may have had an effect.
-#[derive(Debug, Clone, thiserror::Error)]
+/// Why a read or write failed, and whether it may have had an effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Error {
+pub enum QuorumError {
     /// `r` or `w` is not within 1 to N. Nothing was done; correct the request.
     #[error("{field} is {value}, but must be 1..={limit} (N, the number of replicas of each key)")]
     Quorum {
@@ -40,21 +37,6 @@ pub enum Error {
         /// The greatest timeout allowed.
         limit: Duration,
     },
-    /// A delete without a context would hide values that the client has not seen. Nothing was done;
-    /// read the key and pass its context.
-    #[error("context is empty, but a delete needs the context of a read; read the key first")]
-    ContextRequired,
-    /// The idempotency key was used for another write to the key. Nothing was done; use a new one
-    /// for each write.
-    #[error("idempotency_key was used for another write to this key; use a new one for each write")]
-    IdempotencyKeyReused,
-    /// The write was too late to begin: its timeout was over, or this process was paused. The
-    /// client may have given up and repeated it on another node. **Not applied**; send it again if
-    /// it is still wanted.
-    #[error(
-        "not applied: the timeout was over before the write began, or this process was paused; send it again"
-    )]
-    TooLate,
     /// Too few nodes are reachable. **Not applied**; retry later.
     #[error("not applied: {needed} copies are needed, but only {reachable} nodes can take one ({}); retry later", list(.answers))]
     Unavailable {
@@ -82,24 +64,6 @@ pub enum Error {
         /// The answers of the nodes.
         answers: Vec<Answer>,
     },
-    /// The wall clock of this node differs from those of the others, so it can neither tell whether
-    /// a value has expired nor when one will. Nothing was done; ask another node.
-    #[error(
-        "this node's clock differs from those of the other members, so it cannot handle values that expire; ask another node"
-    )]
-    ClockDiffers,
-    /// The cluster feature `expiry` is off, since a member may be unable to store values that
-    /// expire. Nothing was done. Upgrade all members first: an earlier release ignores the ttl.
-    #[error(
-        "ttl: the cluster setting `expiry` is off; `dynamokv settings` names members that do not support it"
-    )]
-    ExpiryOff,
-    /// The cluster feature `items` is off, since a member may be unable to store items. Nothing was
-    /// done. Upgrade all members first.
-    #[error(
-        "item: the cluster setting `items` is off; `dynamokv settings` names members that do not support it"
-    )]
-    ItemsOff,
     /// Too many operations are in progress on this node. Nothing was done; back off and retry.
     #[error("overloaded: {limit} operations are in progress on this node; back off and retry")]
     Overloaded {
@@ -112,102 +76,11 @@ pub enum Error {
         "this node is not a member of the cluster (yet, or any more); retry later or on another node"
     )]
     NotMember,
-    /// The views of the two nodes differ. Nothing was done; gossip, then retry.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// The local store refused the operation or failed. Nothing was acknowledged.
-    #[cfg(feature = "storage")]
-    #[error(transparent)]
-    Storage(#[from] dynamokv_storage::Error),
-    /// The replica that coordinated the forwarded request returned an error.
-    #[error("{message} (reported by {node})")]
-    Relayed {
-        /// The node that coordinated.
-        node: NodeId,
-        /// What the error means for the caller.
-        kind: ErrorKind,
-        /// Its message.
-        message: String,
-    },
-    /// As [`Relayed`](Self::Relayed), from a replica that names the cause for programs.
-    #[error("{message} (reported by {node})")]
-    Reported {
-        /// The node that coordinated.
-        node: NodeId,
-        /// What the error means for the caller.
-        kind: ErrorKind,
-        /// Its message.
-        message: String,
-        /// The name of the cause.
-        reason: Box<str>,
-        /// The limit that was exceeded.
-        limit: Option<u64>,
-    },
-    /// The key has another version than the condition names. Nothing was done; read it again.
-    #[error("not applied: the key {} ({PRESENT}{present})", if *.present == 0 { "does not exist" } else { "exists with another version" })]
-    VersionDiffers {
-        /// Its version; 0 if it does not exist.
-        present: u64,
-    },
-    /// The write has a condition, but its keyspace is an ordinary one. Nothing was done.
-    #[error(
-        "if_version: conditions need a linearizable keyspace; make one with `dynamokv keyspace create NAME --kind linearizable`"
-    )]
-    NotLinearizable,
-    /// The request has a field that linearizable keyspaces do not support. Nothing was done.
-    #[error("{field}: not possible in a linearizable keyspace; leave it out")]
-    Linearizable {
-        /// The field.
-        field: &'static str,
-    },
-    /// Not all members have agreed on the new keyspace yet. Nothing was done; retry later.
-    #[error("the keyspace is being created; `dynamokv keyspace list` shows what that waits for")]
-    KeyspacePending,
-    /// The cluster serves only keyspaces that were created. Nothing was done; correct the name.
-    #[error(
-        "keyspace: it was not created, and `require-keyspaces` is on; correct the name, or run `dynamokv keyspace create`"
-    )]
-    KeyspaceUnknown,
-    /// This node does not know the keyspaces of the cluster yet. Nothing was done; ask another node.
-    #[error("this node has no copy of the cluster's catalog yet; retry later or on another node")]
-    NoCatalog,
-    /// No majority of the owners of a linearizable key has voted. **Not applied**; retry later.
-    #[error("not applied: a majority of the key's owners must vote ({}); retry later", list(.answers))]
-    NoMajority {
-        /// The answers of the nodes.
-        answers: Vec<Answer>,
-    },
-    /// A write to a linearizable key was interrupted. **Unknown**; read the key before retrying.
-    #[error("unknown: the write was interrupted and may be applied; read before retrying")]
-    Interrupted,
-    /// The write would take the keyspace above a quota. Nothing was done; delete keys, or raise it.
-    #[error(
-        "not applied: the keyspace would exceed its quota `{quota}` of {limit}; delete keys, or raise it with `dynamokv keyspace update`"
-    )]
-    QuotaReached {
-        /// `keys-max` or `bytes-max`.
-        quota: &'static str,
-        /// Its value.
-        limit: u64,
-    },
-    /// The keyspace gets more requests than its quota allows. Nothing was done; back off and retry.
-    #[error(
-        "not applied: the keyspace exceeds its quota `requests-per-second` of {limit}; back off and retry"
-    )]
-    RateLimited {
-        /// Requests a second, for all nodes together.
-        limit: u64,
-    },
-    /// The value would outlive the `ttl-max` of its keyspace. Nothing was done; correct the request.
-    #[error("ttl: values of this keyspace must expire within {limit_s} s, its `ttl-max`")]
-    TtlTooLong {
-        /// The longest ttl, in seconds.
-        limit_s: u64,
-    },
 }
 
 /// Why a replica did not carry out a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum ReplicaError {
     /// The request did not reach the replica. Nothing happened there.
@@ -247,75 +120,16 @@ pub enum ErrorKind {
     Denied,
 }
 
-impl Error {
+impl QuorumError {
     /// What the error means for the caller.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Quorum { .. }
-            | Self::Timeout { .. }
-            | Self::ContextRequired
-            | Self::NotLinearizable
-            | Self::Linearizable { .. }
-            | Self::TtlTooLong { .. }
-            | Self::IdempotencyKeyReused => ErrorKind::Invalid,
-            Self::TooLate
-            | Self::Unavailable { .. }
-            | Self::Unreadable { .. }
-            | Self::ClockDiffers
-            | Self::NotMember
-            | Self::KeyspacePending
-            | Self::NoCatalog
-            | Self::NoMajority { .. }
-            | Self::Refused(_) => ErrorKind::NotApplied,
-            Self::ExpiryOff
-            | Self::ItemsOff
-            | Self::KeyspaceUnknown
-            | Self::VersionDiffers { .. }
-            | Self::QuotaReached { .. } => ErrorKind::Precondition,
-            Self::Unknown { .. } | Self::Interrupted => ErrorKind::Unknown,
-            Self::Overloaded { .. } | Self::RateLimited { .. } => ErrorKind::Overloaded,
-            #[cfg(feature = "storage")]
-            Self::Storage(error) => storage_kind(error),
-            Self::Relayed { kind, .. } | Self::Reported { kind, .. } => *kind,
+            Self::Quorum { .. } | Self::Timeout { .. } => ErrorKind::Invalid,
+            Self::Unavailable { .. } | Self::Unreadable { .. } | Self::NotMember => {
+                ErrorKind::NotApplied
+            }
+            Self::Unknown { .. } => ErrorKind::Unknown,
+            Self::Overloaded { .. } => ErrorKind::Overloaded,
         }
-    }
-
-    /// The answers of the nodes, if they are the reason of the failure.
-    pub fn answers(&self) -> &[Answer] {
-        match self {
-            Self::Unavailable { answers, .. }
-            | Self::Unknown { answers, .. }
-            | Self::NoMajority { answers }
-            | Self::Unreadable { answers, .. } => answers,
-            _ => &[],
-        }
-    }
-}
-
-#[cfg(feature = "storage")]
-fn storage_kind(error: &dynamokv_storage::Error) -> ErrorKind {
-    use dynamokv_storage::Error as E;
-    match error {
-        E::InvalidName { .. }
-        | E::KeyLength { .. }
-        | E::SortKeyLength { .. }
-        | E::ValueLength { .. }
-        | E::ContentTypeLength { .. } => ErrorKind::Invalid,
-        E::TooManySiblings { .. }
-        | E::SiblingsTooLarge { .. }
-        | E::ContextTooLarge { .. }
-        | E::KeyspaceDropped { .. } => ErrorKind::Precondition,
-        E::DiskFull { .. } => ErrorKind::Overloaded,
-        E::NotWritten { .. } => ErrorKind::NotApplied,
-        E::Unsynced { .. } => ErrorKind::Unknown,
-        E::Damaged { .. } => ErrorKind::Damaged,
-        _ => ErrorKind::Internal,
-    }
-}
-
-#[cfg(feature = "storage")]
-impl From<dynamokv_storage::Error> for ReplicaError {
-    fn from(error: dynamokv_storage::Error) -> Self {
-        Self::Failed(error.to_string())
     }
 }

@@ -4,25 +4,33 @@
 mod answer;
 mod deprecated;
 mod error;
+mod key;
+mod merge;
 #[cfg(feature = "storage")]
-mod get;
+mod objects;
 mod plan;
 mod put;
+mod read;
 mod request_id;
 mod retry;
 mod scan;
-mod version;
 mod view;
 
 pub use answer::{Answer, AnswerKind, QuorumMode};
 pub use deprecated::*;
-pub use error::{Error, ErrorKind, ReplicaError};
+pub use dynamokv_ring as ring;
+pub use dynamokv_ring::{NodeId, PartitionId, Placement, ReadRing, Token, WriteRings};
 #[cfg(feature = "storage")]
-pub use get::{GetAction, GetOp, GetVerdict, ReplicaAnswer, ReplicaState};
+pub use dynamokv_storage as storage;
+pub use error::{ErrorKind, QuorumError, ReplicaError};
+pub use key::Key;
+pub use merge::Merge;
+#[cfg(feature = "storage")]
+pub use objects::{GetAction, GetOp, GetVerdict, ReplicaAnswer, ReplicaState};
 pub use plan::{Fallbacks, LocalRole, ReadPlan, WritePlan};
 pub use put::{PutAction, PutOp, PutVerdict};
+pub use read::{Found, ReadAction, ReadOp, ReadVerdict};
 pub use request_id::RequestId;
 pub use retry::Retry;
 pub use scan::{ScanAsk, ScanOp, Scanned};
-pub use version::present_version;
 pub use view::{Fence, RECOVERING, Refusal, View};

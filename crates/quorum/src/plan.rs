@@ -6,12 +6,12 @@ use std::sync::{Arc, OnceLock};
 
 use dynamokv_ring::{NodeId, Token};
 
-use crate::{Answer, AnswerKind, Error, QuorumMode, View};
+use crate::{Answer, AnswerKind, QuorumError, QuorumMode, View};
 
 /// Role of the coordinating node's own copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LocalRole {
-    /// The node is a replica of the key.
+    /// The node holds no hint: it is a replica of the key, or stores nothing.
     Owner,
     /// The node is a fallback, and its copy is a hint for this replica.
     HoldsFor(NodeId),
@@ -25,6 +25,7 @@ pub enum LocalRole {
 pub struct Fallbacks {
     /// `None` if the ranking was given.
     of: Option<(Arc<View>, Token, OwnersOf)>,
+    with_coordinator: bool,
     ranked: OnceLock<Vec<NodeId>>,
 }
 
@@ -35,7 +36,16 @@ impl Fallbacks {
     fn of(view: &Arc<View>, token: Token, owners: OwnersOf) -> Self {
         Self {
             of: Some((Arc::clone(view), token, owners)),
+            with_coordinator: false,
             ranked: OnceLock::new(),
+        }
+    }
+
+    /// Gives the coordinating node its place among the fallbacks, unless the ranking was given.
+    pub fn include_coordinator(&mut self) {
+        if self.of.is_some() {
+            self.with_coordinator = true;
+            self.ranked.take();
         }
     }
 
@@ -46,7 +56,10 @@ impl Fallbacks {
                 return Vec::new();
             };
             let mut ranked = view.fallbacks(*token, &[&owners(view, *token)]);
-            ranked.retain(|node| *node != view.me && view.live.contains(node));
+            ranked.retain(|node| match *node == view.me {
+                true => self.with_coordinator,
+                false => view.live.contains(node),
+            });
             ranked
         })
     }
@@ -56,6 +69,7 @@ impl From<Vec<NodeId>> for Fallbacks {
     fn from(ranked: Vec<NodeId>) -> Self {
         Self {
             of: None,
+            with_coordinator: false,
             ranked: ranked.into(),
         }
     }
@@ -88,31 +102,18 @@ pub struct WritePlan {
 }
 
 impl WritePlan {
-    /// Plans a write of `token` with W = `quorum`.
+    /// Plans a write of `token`. `quorums` has a W for each ring to which writes go, in the order of
+    /// [`View::copies_kept`]: one, unless the members are changing.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if too few live nodes are known to reach W in every set. Nothing was
-    /// written then.
-    pub fn new(
-        view: &Arc<View>,
-        token: Token,
-        quorum: usize,
-        mode: QuorumMode,
-    ) -> Result<Self, Error> {
-        Self::for_rings(view, token, &[quorum; 2], mode)
-    }
-
-    /// Plans a write with a W for each ring to which writes go, in the order of
-    /// [`View::copies_kept`]. A membership change can alter the number of copies.
-    ///
-    /// # Errors
-    /// As those of [`new`](Self::new).
-    pub fn for_rings(
+    /// [`QuorumError::Unavailable`] if too few live nodes are known to reach W in every set. Nothing
+    /// was written then.
+    pub fn of(
         view: &Arc<View>,
         token: Token,
         quorums: &[usize],
         mode: QuorumMode,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, QuorumError> {
         let sets = view.write_sets(token);
         let fallbacks = Fallbacks::of(view, token, |view, token| view.write_sets(token).concat());
         let sets: Vec<Vec<NodeId>> = sets.iter().map(|set| set.to_vec()).collect();
@@ -121,7 +122,11 @@ impl WritePlan {
             LocalRole::Owner
         } else {
             let dead = owners().find(|owner| !view.live.contains(owner));
-            LocalRole::HoldsFor(*dead.or_else(|| owners().next()).ok_or(Error::NotMember)?)
+            LocalRole::HoldsFor(
+                *dead
+                    .or_else(|| owners().next())
+                    .ok_or(QuorumError::NotMember)?,
+            )
         };
         let needed = needed(quorums, sets.len());
         let plan = Self {
@@ -137,7 +142,23 @@ impl WritePlan {
         Ok(plan)
     }
 
-    fn check_reachable(&self, needed: [usize; 2]) -> Result<(), Error> {
+    /// Makes a coordinating node that is no owner a fallback like any other, which gets a copy only
+    /// if an owner does not. For changes that need not be applied here first.
+    #[must_use]
+    pub fn without_own_hint(mut self) -> Self {
+        if self.local != LocalRole::Owner {
+            self.local = LocalRole::Owner;
+            self.fallbacks.include_coordinator();
+        }
+        self
+    }
+
+    /// Returns whether the coordinating node stores a copy in any case.
+    pub fn has_own_copy(&self) -> bool {
+        self.local != LocalRole::Owner || self.sets.iter().any(|set| set.contains(&self.me))
+    }
+
+    fn check_reachable(&self, needed: [usize; 2]) -> Result<(), QuorumError> {
         let holds = usize::from(matches!(self.local, LocalRole::HoldsFor(_)));
         for (set, needed) in self.sets.iter().zip(needed) {
             let live = set.iter().filter(|owner| self.live.contains(owner)).count();
@@ -158,7 +179,7 @@ impl WritePlan {
                         kind: AnswerKind::Down,
                     })
                     .collect();
-                return Err(Error::Unavailable {
+                return Err(QuorumError::Unavailable {
                     needed,
                     reachable,
                     answers,
@@ -269,7 +290,7 @@ mod tests {
         let token = Token(7);
         let owners = ring.owners(token).to_vec();
         let view = Arc::new(View::fixed(owners[0], Arc::new(Unranked(ring))));
-        let plan = WritePlan::new(&view, token, 2, QuorumMode::Sloppy).unwrap();
+        let plan = WritePlan::of(&view, token, &[2; 2], QuorumMode::Sloppy).unwrap();
         let mut put = crate::PutOp::new(plan);
         put.start();
         put.on_local(Ok(()));
@@ -306,7 +327,7 @@ mod tests {
         );
         let view = Arc::new(view);
         let strict = QuorumMode::Strict;
-        let plan = WritePlan::for_rings(&view, token, &[2, 3], strict).unwrap();
+        let plan = WritePlan::of(&view, token, &[2, 3], strict).unwrap();
         let mut put = crate::PutOp::new(plan).needing(&[2, 3]);
         put.start();
         put.on_local(Ok(()));
@@ -316,6 +337,6 @@ mod tests {
         put.on_reply(added, Ok(()));
         assert!(put.responded());
         // One W for both would need all owners of the current ring.
-        assert!(WritePlan::new(&view, token, 3, strict).is_err());
+        assert!(WritePlan::of(&view, token, &[3; 2], strict).is_err());
     }
 }

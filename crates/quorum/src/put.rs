@@ -150,7 +150,7 @@ impl PutOp {
         }
     }
 
-    /// Sets a W for each ring, as [`WritePlan::for_rings`] has them. Must be called before
+    /// Sets a W for each ring, as [`WritePlan::of`] has them. Must be called before
     /// [`start`](Self::start).
     #[must_use]
     pub fn needing(mut self, quorums: &[usize]) -> Self {

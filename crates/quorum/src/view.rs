@@ -16,6 +16,7 @@ pub const RECOVERING: &str =
 /// What the sender of a request knows of the cluster. A replica refuses a coordinator whose view is
 /// too old to be safe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Fence {
     /// Random id of the cluster.
     pub cluster: u64,
@@ -49,6 +50,7 @@ impl Fence {
 
 /// Why a replica refuses a request. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Refusal {
     /// The sender has not seen a membership change that it must know. It gossips, then retries.

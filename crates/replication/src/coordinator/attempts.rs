@@ -4,7 +4,7 @@ use dynamokv_ring::{NodeId, Token};
 use tokio::time::Instant;
 
 use super::{Coordinator, RETRY_WAITS_MS, sleep_before_retry};
-use crate::{Answer, Error, HintSink, Membership, ReplicaTransport, View};
+use crate::{Answer, Hints, Membership, QuorumError, Transport, View};
 
 /// The failed attempts of one read.
 pub(super) struct Attempts {
@@ -28,20 +28,20 @@ impl Attempts {
     /// Waits until another attempt may succeed. `refused_by` is a peer with a newer view.
     ///
     /// # Errors
-    /// [`Error::Unreadable`] if none can before the deadline.
-    pub(super) async fn failed<M: Membership, T: ReplicaTransport, H: HintSink>(
+    /// [`QuorumError::Unreadable`] if none can before the deadline.
+    pub(super) async fn failed<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
         &mut self,
-        coordinator: &Coordinator<M, T, H>,
+        coordinator: &Coordinator<S, M, T>,
         view: &View,
         needed: usize,
         answers: Vec<Answer>,
         refused_by: Option<NodeId>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), QuorumError> {
         let deadline = self.deadline;
         if Instant::now() >= deadline {
             // A repetition may have had too little time for the nodes that work.
             let answers = self.previous.take().unwrap_or(answers);
-            return Err(Error::Unreadable { needed, answers });
+            return Err(QuorumError::Unreadable { needed, answers });
         }
         let may_succeed = match refused_by {
             Some(peer) => coordinator.catch_up_with(peer, view.fence, deadline).await,
@@ -51,7 +51,7 @@ impl Attempts {
             }
         };
         if !may_succeed {
-            return Err(Error::Unreadable { needed, answers });
+            return Err(QuorumError::Unreadable { needed, answers });
         }
         self.previous = Some(answers);
         Ok(())

@@ -1,41 +1,52 @@
 //! A quorum read as a pure state machine: events in, actions out.
 //!
 //! It asks the first R candidates, and one more whenever a node fails or is slow (a hedge). It
-//! joins the answers, replies once R have come, and then repairs the replicas that lack a part of
-//! the join.
+//! merges the answers, replies once R have come, and then repairs the replicas that lack a part of
+//! the result.
 
 use std::collections::VecDeque;
 
 use dynamokv_ring::NodeId;
-use dynamokv_storage::State;
 use smallvec::SmallVec;
 
-use crate::{Answer, AnswerKind, Fallbacks, QuorumMode, ReadPlan};
+use crate::{Answer, AnswerKind, Fallbacks, Merge, QuorumMode, ReadPlan};
 
-/// Answer of a replica that was asked for its copy.
+/// Answer of a replica that was asked for its copy. `Found::from(value)` is the usual one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReplicaAnswer {
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[allow(clippy::exhaustive_enums)]
+pub enum Found<V> {
     /// The replica's copy.
-    Copy(ReplicaState),
+    Copy {
+        /// The value; `None` if the replica does not know the key.
+        value: Option<V>,
+        /// Whether the replica holds the key for another node.
+        held: bool,
+        /// A hash of the value, if the store keeps one. It spares other replicas sending an equal
+        /// copy.
+        hash: Option<u128>,
+    },
     /// The copy has the hash that was sent, as with status 304 in HTTP.
     Same {
-        /// See [`ReplicaState::marked`].
-        marked: bool,
+        /// Whether the replica holds the key for another node.
+        held: bool,
     },
 }
 
-/// A replica's own copy of a key.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ReplicaState {
-    /// Its state; empty if the replica does not know the key.
-    pub state: State,
-    /// Whether the replica holds the key for another node, so that a hint marker exists.
-    pub marked: bool,
+impl<V> From<Option<V>> for Found<V> {
+    fn from(value: Option<V>) -> Self {
+        Self::Copy {
+            value,
+            held: false,
+            hash: None,
+        }
+    }
 }
 
 /// An action that the caller must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GetAction {
+#[allow(clippy::exhaustive_enums)]
+pub enum ReadAction<V> {
     /// Read the node's own copy.
     Ask {
         /// The node to ask.
@@ -44,39 +55,48 @@ pub enum GetAction {
         as_fallback: bool,
     },
     /// Answer the client.
-    Respond(GetVerdict),
-    /// Repair a replica whose answer lacked a part of the join.
+    Respond(ReadVerdict<V>),
+    /// Repair a replica whose answer lacked a part of the merged value.
     Repair {
         /// The replica.
         to: NodeId,
         /// The part that it lacked.
-        delta: State,
+        delta: V,
     },
 }
 
 /// Outcome at the time of the answer to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GetVerdict {
-    /// The join of the answers; `None` if fewer than R counted.
-    pub state: Option<State>,
+#[non_exhaustive]
+pub struct ReadVerdict<V> {
+    /// Whether R answers counted.
+    pub reached: bool,
+    /// The merge of the answers; `None` if no node knows the key, or too few answered.
+    pub value: Option<V>,
     /// The answers of the nodes so far.
     pub answers: Vec<Answer>,
 }
 
 #[derive(Debug, Clone)]
-enum Ask {
+enum Ask<V> {
     Pending,
-    Answered(ReplicaState),
-    /// The node has the same copy as this one.
-    Same {
-        marked: bool,
-    },
+    Answered(Found<V>),
     Failed(String),
 }
 
-/// One read, from the first request to the last repair. O(R) for each event, plus the joins.
+impl<V> Ask<V> {
+    /// The value that the node has sent.
+    fn value(&self) -> Option<&V> {
+        match self {
+            Self::Answered(Found::Copy { value, .. }) => value.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+/// One read, from the first request to the last repair. O(R) for each event, plus the merges.
 #[derive(Debug, Clone)]
-pub struct GetOp {
+pub struct ReadOp<V> {
     me: NodeId,
     owners: Vec<NodeId>,
     quorum: usize,
@@ -84,15 +104,15 @@ pub struct GetOp {
     first: Vec<NodeId>,
     fallbacks: Fallbacks,
     last: Vec<NodeId>,
-    asked: SmallVec<[(NodeId, Ask); 2]>,
-    /// Join of all answers so far.
-    joined: State,
+    asked: SmallVec<[(NodeId, Ask<V>); 2]>,
+    /// The merge of all values so far; `None` while they are all the same.
+    merged: Option<V>,
     responded: bool,
     ended: bool,
-    actions: VecDeque<GetAction>,
+    actions: VecDeque<ReadAction<V>>,
 }
 
-impl GetOp {
+impl<V: Merge> ReadOp<V> {
     /// Creates a read for `plan`.
     pub fn new(plan: ReadPlan) -> Self {
         Self {
@@ -104,7 +124,7 @@ impl GetOp {
             fallbacks: plan.fallbacks,
             last: plan.last,
             asked: SmallVec::new(),
-            joined: State::default(),
+            merged: None,
             responded: false,
             ended: false,
             actions: VecDeque::new(),
@@ -118,25 +138,22 @@ impl GetOp {
 
     /// Reports the answer or failure of `from`. `Same` refers to this node's own copy, which must
     /// have been reported before and must not be empty.
-    pub fn on_reply(&mut self, from: NodeId, result: Result<ReplicaAnswer, String>) {
-        let has_own = self.own().is_some_and(|own| !own.state.is_unknown());
-        let Some((_, ask)) = self.asked.iter_mut().find(|(node, _)| *node == from) else {
+    pub fn on_reply(&mut self, from: NodeId, result: Result<Found<V>, String>) {
+        let is_due = |(node, ask): &(NodeId, Ask<V>)| *node == from && matches!(ask, Ask::Pending);
+        let Some(at) = self.asked.iter().position(is_due) else {
             return;
         };
-        if !matches!(ask, Ask::Pending) {
-            return;
-        }
-        *ask = match result {
-            Ok(ReplicaAnswer::Copy(copy)) => {
-                self.joined.join_ref(&copy.state);
-                Ask::Answered(copy)
-            }
-            Ok(ReplicaAnswer::Same { marked }) if has_own => Ask::Same { marked },
-            Ok(ReplicaAnswer::Same { .. }) => {
+        let ask = match result {
+            Ok(Found::Same { .. }) if self.own().is_none() => {
                 Ask::Failed("the answer refers to a copy that was not sent".to_owned())
             }
+            Ok(found) => Ask::Answered(found),
             Err(reason) => Ask::Failed(reason),
         };
+        if let Some(value) = ask.value() {
+            self.merge(value);
+        }
+        self.asked[at].1 = ask;
         self.proceed();
     }
 
@@ -154,7 +171,7 @@ impl GetOp {
     }
 
     /// Returns the next action; `None` if there is none.
-    pub fn poll_action(&mut self) -> Option<GetAction> {
+    pub fn poll_action(&mut self) -> Option<ReadAction<V>> {
         self.actions.pop_front()
     }
 
@@ -166,6 +183,22 @@ impl GetOp {
     /// Returns whether the read is finished.
     pub fn is_finished(&self) -> bool {
         self.ended
+    }
+
+    /// Nothing is cloned while the replicas agree, as they nearly always do.
+    fn merge(&mut self, value: &V) {
+        if self.merged.is_none() {
+            self.merged = self.value().filter(|first| !first.is_same(value)).cloned();
+        }
+        if let Some(merged) = &mut self.merged {
+            merged.merge(value);
+        }
+    }
+
+    /// The merge of all values so far.
+    fn value(&self) -> Option<&V> {
+        let first = || self.asked.iter().find_map(|(_, ask)| ask.value());
+        self.merged.as_ref().or_else(first)
     }
 
     fn proceed(&mut self) {
@@ -186,7 +219,7 @@ impl GetOp {
             return false;
         };
         self.asked.push((node, Ask::Pending));
-        self.actions.push_back(GetAction::Ask {
+        self.actions.push_back(ReadAction::Ask {
             node,
             as_fallback: !self.owners.contains(&node),
         });
@@ -224,26 +257,23 @@ impl GetOp {
             QuorumMode::Strict => 0,
             QuorumMode::Sloppy => self
                 .answered()
-                .filter(|(node, _, marked)| !self.owners.contains(node) && *marked)
+                .filter(|(node, _, held)| !self.owners.contains(node) && *held)
                 .count(),
         };
         owners + holders.min(self.owners.len().saturating_sub(owners))
     }
 
-    /// This node's copy, if it has answered.
-    fn own(&self) -> Option<&ReplicaState> {
-        self.asked.iter().find_map(|(node, ask)| match ask {
-            Ask::Answered(copy) if *node == self.me => Some(copy),
-            _ => None,
-        })
+    /// This node's value, if it has answered with one.
+    fn own(&self) -> Option<&V> {
+        let (_, ask) = self.asked.iter().find(|(node, _)| *node == self.me)?;
+        ask.value()
     }
 
-    /// Nodes that have answered, each with its state and whether it holds the key for another node.
-    fn answered(&self) -> impl Iterator<Item = (NodeId, &State, bool)> {
-        let own = self.own();
-        self.asked.iter().filter_map(move |(node, ask)| match ask {
-            Ask::Answered(copy) => Some((*node, &copy.state, copy.marked)),
-            Ask::Same { marked } => own.map(|own| (*node, &own.state, *marked)),
+    /// Nodes that have answered, each with its value and whether it holds the key for another node.
+    fn answered(&self) -> impl Iterator<Item = (NodeId, Option<&V>, bool)> {
+        self.asked.iter().filter_map(|(node, ask)| match ask {
+            Ask::Answered(Found::Copy { value, held, .. }) => Some((*node, value.as_ref(), *held)),
+            Ask::Answered(Found::Same { held }) => Some((*node, self.own(), *held)),
             Ask::Pending | Ask::Failed(_) => None,
         })
     }
@@ -253,26 +283,35 @@ impl GetOp {
             return;
         }
         self.responded = true;
-        let state = (self.counted() >= self.quorum).then(|| self.joined.clone());
-        let answers = self.answers();
-        self.actions
-            .push_back(GetAction::Respond(GetVerdict { state, answers }));
+        let reached = self.counted() >= self.quorum;
+        let verdict = ReadVerdict {
+            reached,
+            value: self.value().filter(|_| reached).cloned(),
+            answers: self.answers(),
+        };
+        self.actions.push_back(ReadAction::Respond(verdict));
     }
 
     fn end(&mut self) {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
-        let joined = &self.joined;
-        let stale = self
+        let Some(merged) = self.value() else {
+            return;
+        };
+        let differ = self.merged.is_some();
+        let owners = self
             .answered()
-            .filter(|(node, state, _)| self.owners.contains(node) && !joined.is_same(state));
-        let repairs: Vec<_> = stale
-            .map(|(to, state, _)| GetAction::Repair {
-                to,
-                delta: joined.missing_in(state),
-            })
-            .collect();
+            .filter(|(node, ..)| self.owners.contains(node));
+        let repairs = owners.filter_map(|(to, value, _)| {
+            let delta = match value {
+                Some(value) if !differ || merged.is_same(value) => return None,
+                Some(value) => merged.missing_in(value),
+                None => merged.clone(),
+            };
+            Some(ReadAction::Repair { to, delta })
+        });
+        let repairs: Vec<_> = repairs.collect();
         self.actions.extend(repairs);
     }
 
@@ -281,14 +320,11 @@ impl GetOp {
             .iter()
             .map(|(node, ask)| {
                 let kind = match ask {
-                    Ask::Answered(_) | Ask::Same { .. } if self.owners.contains(node) => {
-                        AnswerKind::Replica
+                    Ask::Answered(_) if self.owners.contains(node) => AnswerKind::Replica,
+                    Ask::Answered(Found::Copy { held: true, .. } | Found::Same { held: true }) => {
+                        AnswerKind::Fallback
                     }
-                    Ask::Answered(ReplicaState { marked: true, .. })
-                    | Ask::Same { marked: true } => AnswerKind::Fallback,
-                    Ask::Answered(_) | Ask::Same { .. } => {
-                        AnswerKind::Failed("holds nothing for the key".to_owned())
-                    }
+                    Ask::Answered(_) => AnswerKind::Failed("holds nothing for the key".to_owned()),
                     Ask::Failed(reason) => AnswerKind::Failed(reason.clone()),
                     Ask::Pending => AnswerKind::Silent,
                 };

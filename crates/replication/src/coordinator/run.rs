@@ -3,28 +3,27 @@
 
 use std::sync::Arc;
 
-use dynamokv_ring::NodeId;
-#[cfg(feature = "planted-bugs")]
-use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{Delta, ObjectKey, State, WriteSeq};
+use dynamokv_quorum::{
+    PutAction, PutOp, PutVerdict, ReadAction, ReadOp, ReadPlan, ReadVerdict, WritePlan,
+};
 use futures_util::FutureExt;
 use smallvec::SmallVec;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use super::Shared;
 use super::calls::Calls;
+use super::{Durable, Shared};
 use crate::{
-    DrainGuard, Fence, GetAction, GetOp, GetVerdict, HintSink, Membership, PutAction, PutOp,
-    PutVerdict, ReadPlan, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite,
-    WritePlan,
+    DrainGuard, Fence, Found, Hints, LocalRole, Membership, NodeId, Read, ReplicaError, Transport,
+    Write,
 };
 
 /// The write of a [`PutOp`].
-pub(super) struct PutRun {
-    pub(super) key: ObjectKey,
-    pub(super) delta: Delta,
-    pub(super) seq: WriteSeq,
+pub(super) struct PutRun<K, V> {
+    pub(super) key: K,
+    pub(super) value: V,
+    /// The sync of this node's copy, if that was written already.
+    pub(super) applied: Option<Durable>,
     /// W for each ring to which it goes.
     pub(super) quorums: SmallVec<[usize; 2]>,
     pub(super) fence: Fence,
@@ -34,9 +33,9 @@ pub(super) struct PutRun {
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The read of a [`GetOp`].
-pub(super) struct GetRun {
-    pub(super) key: ObjectKey,
+/// The read of a [`ReadOp`].
+pub(super) struct GetRun<K> {
+    pub(super) key: K,
     pub(super) fence: Fence,
     /// Held to the end: membership changes wait for the operation.
     pub(super) guard: DrainGuard,
@@ -46,32 +45,27 @@ pub(super) struct GetRun {
 
 /// Runs a write to its end. `respond` receives the verdict, and the peer that refused because this
 /// node's view is stale.
-pub(super) async fn run_put<M: Membership, T: ReplicaTransport, H: HintSink>(
-    shared: Arc<Shared<M, T, H>>,
-    mut run: PutRun,
+pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+    shared: Arc<Shared<S, M, T>>,
+    mut run: PutRun<S::Key, S::Value>,
     plan: WritePlan,
     deadline: Instant,
     respond: oneshot::Sender<(PutVerdict, Option<NodeId>)>,
 ) {
     let me = plan.me;
-    let hinted = matches!(plan.local, crate::LocalRole::HoldsFor(_));
-    let mut op = PutOp::new(plan).needing(&run.quorums);
     let mut calls = Calls::new();
-    let mut markers = Calls::new();
-    let (replica, seq) = (&shared.replica, run.seq);
-    calls.push(async move {
-        #[cfg(feature = "planted-bugs")]
-        if planted::is(Bug::FallbackNotDurable) && hinted {
-            return (me, Ok(()));
-        }
-        let durable = if hinted {
-            let synced = replica.store().wait_fsync(seq).await;
-            synced.map_err(ReplicaError::from)
-        } else {
-            replica.wait_durable(seq).await
-        };
-        (me, durable)
-    });
+    let mut hints = Calls::new();
+    let keep = |target| {
+        let (key, value) = (run.key.clone(), run.value.clone());
+        shared.replica.keep(target, key, value).boxed()
+    };
+    match (run.applied.take(), plan.local) {
+        (Some(durable), _) => calls.push(me, durable),
+        (None, LocalRole::HoldsFor(target)) => calls.push(me, keep(Some(target))),
+        (None, LocalRole::Owner) if plan.has_own_copy() => calls.push(me, keep(None)),
+        (None, LocalRole::Owner) => {}
+    }
+    let mut op = PutOp::new(plan).needing(&run.quorums);
     let mut respond = Some(respond);
     let mut background = None;
     let mut refused_by = None;
@@ -82,19 +76,18 @@ pub(super) async fn run_put<M: Membership, T: ReplicaTransport, H: HintSink>(
     loop {
         while let Some(action) = op.poll_action() {
             match action {
+                PutAction::Send { to, hint_for } if to == me => calls.push(me, keep(hint_for)),
                 PutAction::Send { to, hint_for } => {
-                    let request = ReplicaWrite {
+                    let request = Write {
                         fence: run.fence,
                         key: run.key.clone(),
-                        delta: run.delta.clone(),
+                        value: run.value.clone(),
                         hint_for,
                     };
-                    calls.push(write_call(&shared, to, request, deadline));
+                    let timeout = deadline.saturating_duration_since(Instant::now());
+                    calls.push(to, shared.transport.write(to, request, timeout).boxed());
                 }
-                PutAction::KeepMarker { target } => {
-                    let kept = replica.keep_marker(&run.key, &run.delta, target);
-                    markers.push(kept.map(move |kept| (target, kept)));
-                }
+                PutAction::KeepMarker { target } => hints.push(target, keep(Some(target))),
                 PutAction::Respond(verdict) => {
                     if let Some(respond) = respond.take() {
                         // If the caller has gone, the write continues.
@@ -108,12 +101,12 @@ pub(super) async fn run_put<M: Membership, T: ReplicaTransport, H: HintSink>(
                 }
             }
         }
-        if op.is_finished() && (markers.is_empty() || Instant::now() >= deadline) {
+        if op.is_finished() && (hints.is_empty() || Instant::now() >= deadline) {
             break;
         }
         tokio::select! {
             biased;
-            Some((target, kept)) = markers.next() => {
+            Some((target, kept)) = hints.next() => {
                 if let Err(error) = kept {
                     tracing::error!(%target, %error, "writing a hint failed");
                 }
@@ -136,15 +129,15 @@ pub(super) async fn run_put<M: Membership, T: ReplicaTransport, H: HintSink>(
 }
 
 /// Runs a read to its end, including repairs.
-pub(super) async fn run_get<M: Membership, T: ReplicaTransport, H: HintSink>(
-    shared: Arc<Shared<M, T, H>>,
-    mut run: GetRun,
+pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+    shared: Arc<Shared<S, M, T>>,
+    mut run: GetRun<S::Key>,
     plan: ReadPlan,
     deadline: Instant,
-    respond: oneshot::Sender<(GetVerdict, Option<NodeId>)>,
+    respond: oneshot::Sender<(ReadVerdict<S::Value>, Option<NodeId>)>,
 ) {
     let me = plan.me;
-    let mut op = GetOp::new(plan);
+    let mut op = ReadOp::new(plan);
     let mut calls = Calls::new();
     let mut known = None;
     let mut respond = Some(respond);
@@ -158,28 +151,30 @@ pub(super) async fn run_get<M: Membership, T: ReplicaTransport, H: HintSink>(
     loop {
         while let Some(action) = op.poll_action() {
             match action {
-                GetAction::Ask { node, as_fallback } => {
-                    let request = ReplicaRead {
+                // This node comes first if it is an owner, so that the others can compare with its
+                // hash.
+                ReadAction::Ask { node, as_fallback } if node == me => {
+                    let found = shared.replica.read(Read {
+                        as_fallback,
+                        ..Read::new(run.fence, &run.key)
+                    });
+                    note(&shared, me, node, &found, &mut refused_by);
+                    if let Ok(Found::Copy { hash, .. }) = &found {
+                        known = *hash;
+                    }
+                    op.on_reply(me, found.map_err(|error| error.to_string()));
+                }
+                ReadAction::Ask { node, as_fallback } => {
+                    let request = Read {
                         fence: run.fence,
                         key: run.key.clone(),
                         as_fallback,
                         known,
                     };
-                    if node != me {
-                        calls.push(read_call(&shared, node, request, deadline));
-                        continue;
-                    }
-                    // This node comes first if it takes part, so that the others can compare with
-                    // its hash.
-                    let copy = shared.replica.read_own(&request);
-                    note(&shared, me, node, &copy, &mut refused_by);
-                    let answer = copy.map(|(copy, hash)| {
-                        known = hash;
-                        ReplicaAnswer::Copy(copy)
-                    });
-                    op.on_reply(me, answer.map_err(|error| error.to_string()));
+                    let timeout = deadline.saturating_duration_since(Instant::now());
+                    calls.push(node, shared.transport.read(node, request, timeout).boxed());
                 }
-                GetAction::Respond(verdict) => {
+                ReadAction::Respond(verdict) => {
                     if let Some(respond) = respond.take() {
                         // The caller may have gone.
                         let _ = respond.send((verdict, refused_by));
@@ -190,7 +185,7 @@ pub(super) async fn run_get<M: Membership, T: ReplicaTransport, H: HintSink>(
                         op.on_deadline();
                     }
                 }
-                GetAction::Repair { to, delta } => repairs.push((to, delta)),
+                ReadAction::Repair { to, delta } => repairs.push((to, delta)),
             }
         }
         if op.is_finished() {
@@ -222,8 +217,8 @@ pub(super) async fn run_get<M: Membership, T: ReplicaTransport, H: HintSink>(
 
 /// Remembers the node that refused because this node's view is stale, and reports to the failure
 /// detector.
-pub(super) fn note<M: Membership, T: ReplicaTransport, H: HintSink, R>(
-    shared: &Shared<M, T, H>,
+pub(super) fn note<S: Hints, M: Membership, T: Transport<S::Key, S::Value>, R>(
+    shared: &Shared<S, M, T>,
     me: NodeId,
     node: NodeId,
     result: &Result<R, ReplicaError>,
@@ -239,11 +234,11 @@ pub(super) fn note<M: Membership, T: ReplicaTransport, H: HintSink, R>(
 
 /// Read repair: best effort with bounded concurrency. What is not repaired now, a later read finds.
 /// If many reads of a key find the same difference, one of them repairs it.
-async fn repair<M: Membership, T: ReplicaTransport, H: HintSink>(
-    shared: &Arc<Shared<M, T, H>>,
+async fn repair<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+    shared: &Arc<Shared<S, M, T>>,
     fence: Fence,
-    key: &ObjectKey,
-    repairs: Vec<(NodeId, State)>,
+    key: &S::Key,
+    repairs: Vec<(NodeId, S::Value)>,
 ) {
     for (to, delta) in repairs {
         let Ok(_permit) = shared.background.try_acquire() else {
@@ -252,50 +247,7 @@ async fn repair<M: Membership, T: ReplicaTransport, H: HintSink>(
         let Some(_turn) = shared.repairs.begin(to, key) else {
             continue;
         };
-        let request = ReplicaWrite {
-            fence,
-            key: key.clone(),
-            delta: delta.into(),
-            hint_for: None,
-        };
-        // Marks the request as a repair for the planted bug in the replica.
-        #[cfg(feature = "planted-bugs")]
-        let request = ReplicaWrite {
-            hint_for: planted::is(Bug::RepairOverwrites).then_some(to),
-            ..request
-        };
-        let result = if to == shared.membership.view().me {
-            shared.replica.write(request).await
-        } else {
-            shared
-                .transport
-                .write(to, request, shared.config.timeout)
-                .await
-        };
+        let result = shared.send(to, Write::new(fence, key.clone(), delta)).await;
         tracing::debug!(%to, ok = result.is_ok(), "read repair");
     }
-}
-
-/// Sends the request at once. The returned future is small, since it only waits for the answer.
-fn write_call<M: Membership, T: ReplicaTransport, H: HintSink>(
-    shared: &Shared<M, T, H>,
-    to: NodeId,
-    request: ReplicaWrite,
-    deadline: Instant,
-) -> impl Future<Output = (NodeId, Result<(), ReplicaError>)> + Send {
-    let timeout = deadline.saturating_duration_since(Instant::now());
-    let answer = shared.transport.write(to, request, timeout);
-    answer.map(move |answer| (to, answer))
-}
-
-/// As [`write_call`].
-fn read_call<M: Membership, T: ReplicaTransport, H: HintSink>(
-    shared: &Shared<M, T, H>,
-    to: NodeId,
-    request: ReplicaRead,
-    deadline: Instant,
-) -> impl Future<Output = (NodeId, Result<ReplicaAnswer, ReplicaError>)> + Send {
-    let timeout = deadline.saturating_duration_since(Instant::now());
-    let answer = shared.transport.read(to, request, timeout);
-    answer.map(move |answer| (to, answer))
 }

@@ -3,12 +3,13 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use dynamokv_ring::NodeId;
 use futures_util::future::BoxFuture;
 use smallvec::SmallVec;
 
-/// A few calls in progress. Each wake-up polls all of them, which costs less than tracking which
-/// one is ready.
-pub(super) struct Calls<'a, R>(SmallVec<[BoxFuture<'a, R>; INLINE_CAPACITY]>);
+/// A few calls in progress, each to a node. Each wake-up polls all of them, which costs less than
+/// tracking which one is ready.
+pub(super) struct Calls<'a, R>(SmallVec<[(NodeId, BoxFuture<'a, R>); INLINE_CAPACITY]>);
 
 /// A put makes three calls: its own sync and two copies.
 const INLINE_CAPACITY: usize = 3;
@@ -18,24 +19,24 @@ impl<'a, R> Calls<'a, R> {
         Self(SmallVec::new())
     }
 
-    pub(super) fn push(&mut self, call: impl Future<Output = R> + Send + 'a) {
-        self.0.push(Box::pin(call));
+    pub(super) fn push(&mut self, node: NodeId, call: BoxFuture<'a, R>) {
+        self.0.push((node, call));
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The result of the next call that ends; `None` if there is none. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Option<R> {
+    /// The node and the result of the next call that ends; `None` if there is none. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Option<(NodeId, R)> {
         if self.is_empty() {
             return None;
         }
         poll_fn(|context| {
             for at in 0..self.0.len() {
-                if let Poll::Ready(brought) = self.0[at].as_mut().poll(context) {
-                    drop(self.0.swap_remove(at));
-                    return Poll::Ready(Some(brought));
+                if let Poll::Ready(brought) = self.0[at].1.as_mut().poll(context) {
+                    let (node, _) = self.0.swap_remove(at);
+                    return Poll::Ready(Some((node, brought)));
                 }
             }
             Poll::Pending
@@ -56,9 +57,9 @@ mod tests {
         let mut calls = Calls::new();
         assert_eq!(calls.next().now_or_never(), Some(None));
         let senders: Vec<_> = (0..5)
-            .map(|_| {
+            .map(|number| {
                 let (sender, receiver) = oneshot::channel();
-                calls.push(receiver.map(Result::ok));
+                calls.push(NodeId(number), receiver.map(Result::ok).boxed());
                 sender
             })
             .collect();
@@ -67,7 +68,8 @@ mod tests {
         for at in [3, 0, 1, 1, 0] {
             let (number, sender) = senders.remove(at);
             assert_eq!(sender.send(number), Ok(()));
-            assert_eq!(calls.next().now_or_never(), Some(Some(Some(number))));
+            let ended = (NodeId(number as u64), Some(number));
+            assert_eq!(calls.next().now_or_never(), Some(Some(ended)));
             assert_eq!(calls.next().now_or_never().is_some(), senders.is_empty());
         }
         assert!(calls.is_empty());

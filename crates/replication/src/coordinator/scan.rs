@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_quorum::ScanOp;
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -14,8 +15,8 @@ use super::attempts::Attempts;
 use super::calls::Calls;
 use super::run::note;
 use crate::{
-    Answer, Error, HintSink, Membership, Options, ReplicaError, ReplicaTransport, ScanAsk, ScanOp,
-    Scanned, View,
+    Answer, Hints, Membership, Options, QuorumError, ReplicaError, ScanAsk, Scanned, Transport,
+    View,
 };
 
 /// What a [scan](Coordinator::scan) reads from each owner.
@@ -37,24 +38,24 @@ pub trait Scan: Sync {
     ) -> BoxFuture<'a, Result<Self::Answer, ReplicaError>>;
 }
 
-impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Reads the partitions of some tokens from R owners each, with the limits, hedges and retries
     /// of a [`get`](Self::get). Stand-ins do not count, and nothing is repaired.
     ///
     /// # Errors
     /// As for a `get` in the first partition.
-    pub async fn scan<S: Scan>(
+    pub async fn scan<Q: Scan>(
         &self,
         tokens: TokenRange,
         options: &Options,
-        scan: &S,
-    ) -> Result<Scanned<S::Answer>, Error> {
+        scan: &Q,
+    ) -> Result<Scanned<Q::Answer>, QuorumError> {
         let (deadline, _permit) = self.admit_read(options)?;
         let mut attempts = Attempts::new(tokens.first, deadline);
         loop {
             let (guard, view) = self.shared.begin();
             let quorum = self.attempt_quorum(&view, options);
-            let leader = S::OWN_FIRST.then_some(view.me);
+            let leader = Q::OWN_FIRST.then_some(view.me);
             let op = ScanOp::new(self.owners(&view, tokens), quorum, leader);
             let (scanned, refused_by) = self.run_scan(&view, op, scan, deadline).await;
             drop(guard);
@@ -92,13 +93,13 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 
     /// Runs one attempt. Also returns the peer that refused because this node's view is stale.
-    async fn run_scan<S: Scan>(
+    async fn run_scan<Q: Scan>(
         &self,
         view: &Arc<View>,
-        mut op: ScanOp<S::Answer>,
-        scan: &S,
+        mut op: ScanOp<Q::Answer>,
+        scan: &Q,
         deadline: Instant,
-    ) -> (Result<Scanned<S::Answer>, Vec<Answer>>, Option<NodeId>) {
+    ) -> (Result<Scanned<Q::Answer>, Vec<Answer>>, Option<NodeId>) {
         let (mut calls, mut refused_by) = (Calls::new(), None);
         let slow_after = self.shared.config.slow_after;
         let mut slow = Instant::now() + slow_after;
@@ -107,10 +108,10 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 let (number, node) = (ask.number, ask.node);
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let answer = scan.ask(view, ask, op.answer_of(view.me), timeout);
-                calls.push(answer.map(move |answer| (number, node, answer)));
+                calls.push(node, answer.map(move |answer| (number, answer)).boxed());
             }
             match timeout_at(slow.min(deadline), calls.next()).await {
-                Ok(Some((number, node, answer))) => {
+                Ok(Some((node, (number, answer)))) => {
                     note(&self.shared, view.me, node, &answer, &mut refused_by);
                     op.on_reply(number, answer.map_err(|error| error.to_string()));
                 }

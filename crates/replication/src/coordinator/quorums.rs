@@ -1,21 +1,20 @@
 //! R and W of a request, under the view with which it is carried out. A membership change can alter
 //! the number of copies while a request is retried.
 
+use std::num::NonZeroUsize;
+
 use smallvec::SmallVec;
 
 use super::Coordinator;
-use crate::{Error, HintSink, Membership, Options, ReplicaTransport, View};
+use crate::{Hints, Membership, Options, QuorumError, Transport, View};
 
-impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Returns R. If the request does not name it, that of the ring that is read.
     fn read_quorum(&self, view: &View, options: &Options) -> usize {
-        let usual = self.shared.config.read_quorum;
         options.quorum.unwrap_or_else(|| {
-            let of_ring = self
-                .shared
-                .membership
-                .read_quorum(view.read_ring().replicas_wanted());
-            of_ring.unwrap_or(usual).get()
+            let copies = view.read_ring().replicas_wanted();
+            let of_ring = self.shared.membership.read_quorum(copies);
+            or_majority(of_ring.or(self.shared.config.read_quorum), copies)
         })
     }
 
@@ -32,17 +31,23 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             Some(quorum) => quorum.min(copies),
             None => {
                 let of_ring = self.shared.membership.write_quorum(copies);
-                of_ring.unwrap_or(usual).get()
+                or_majority(of_ring.or(usual), copies)
             }
         };
         view.copies_kept().map(of_ring).collect()
     }
 
+    /// Returns W of a request. While writes go to two rings, the greater one.
+    pub fn write_quorum(&self, view: &View, options: &Options) -> usize {
+        let quorums = self.write_quorums(view, options);
+        quorums.into_iter().max().unwrap_or_default()
+    }
+
     /// Checks R, as a read does before it begins.
     ///
     /// # Errors
-    /// [`Error::Quorum`] if the ring keeps fewer copies than R, or none is asked for.
-    pub fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
+    /// [`QuorumError::Quorum`] if the ring keeps fewer copies than R, or none is asked for.
+    pub fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), QuorumError> {
         let limit = view.read_ring().replicas_wanted();
         check("r", self.read_quorum(view, options), limit)
     }
@@ -51,19 +56,24 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     ///
     /// # Errors
     /// As [`check_read_quorum`](Self::check_read_quorum), for W.
-    pub fn check_write_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
+    pub fn check_write_quorum(&self, view: &View, options: &Options) -> Result<(), QuorumError> {
         let limit = view.copies_kept().max().unwrap_or_default();
-        let usual = || self.write_quorums(view, options).into_iter().max();
-        let quorum = options.quorum.or_else(usual).unwrap_or_default();
+        let quorum = options
+            .quorum
+            .unwrap_or_else(|| self.write_quorum(view, options));
         check("w", quorum, limit)
     }
 }
 
-fn check(field: &'static str, value: usize, limit: usize) -> Result<(), Error> {
+fn or_majority(quorum: Option<NonZeroUsize>, copies: usize) -> usize {
+    quorum.map_or(copies / 2 + 1, NonZeroUsize::get)
+}
+
+fn check(field: &'static str, value: usize, limit: usize) -> Result<(), QuorumError> {
     if (1..=limit).contains(&value) {
         Ok(())
     } else {
-        Err(Error::Quorum {
+        Err(QuorumError::Quorum {
             field,
             value,
             limit,

@@ -15,48 +15,54 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_vclock::HybridClock;
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use self::repairs::Repairs;
 pub use self::scan::Scan;
+pub use self::write::Durable;
 use crate::config::Config;
 use crate::{
-    Answer, AnswerKind, Drain, DrainGuard, Error, Fence, HintSink, Membership, PauseDetector,
-    Replica, ReplicaError, ReplicaTransport, View,
+    Answer, AnswerKind, Drain, DrainGuard, Fence, Hints, Membership, QuorumError, Replica,
+    ReplicaError, Transport, View, Write,
 };
 
 /// Waits, in milliseconds, before an operation is repeated because live owners failed. They may
 /// have just started or changed their address, or be down without the failure detector knowing yet.
 const RETRY_WAITS_MS: [u64; 4] = [25, 50, 100, 200];
 
-/// The wall clock, in milliseconds since the Unix epoch.
-pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
-
-/// Coordinates reads and writes of clients. Every node takes every request.
-///
-/// Cheap to clone.
-pub struct Coordinator<M, T, H> {
-    pub(crate) shared: Arc<Shared<M, T, H>>,
+/// The answer to a read or write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reply<V> {
+    /// What was read.
+    pub value: V,
+    /// The answers of the nodes at that time.
+    pub answers: Vec<Answer>,
+    /// The node that coordinated.
+    pub coordinator: NodeId,
 }
 
-pub(crate) struct Shared<M, T, H> {
+/// Coordinates reads and writes of the values of the store `S`, among the members `M`, over the
+/// transport `T`. Every node takes every request.
+///
+/// Cheap to clone.
+pub struct Coordinator<S, M, T> {
+    pub(crate) shared: Arc<Shared<S, M, T>>,
+}
+
+pub(crate) struct Shared<S, M, T> {
     pub(crate) config: Config,
     pub(crate) membership: Arc<M>,
-    pub(crate) transport: Arc<T>,
-    pub(crate) replica: Arc<Replica<M, H>>,
+    pub(crate) transport: T,
+    pub(crate) replica: Arc<Replica<S, M>>,
     pub(crate) drain: Arc<Drain>,
     pub(crate) repairs: Repairs,
     pub(crate) background: Arc<Semaphore>,
     foreground: Arc<Semaphore>,
-    clock: Mutex<HybridClock>,
-    wall_clock: WallClock,
-    pauses: Option<Arc<PauseDetector>>,
 }
 
-impl<M, T, H> Clone for Coordinator<M, T, H> {
+impl<S, M, T> Clone for Coordinator<S, M, T> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -64,12 +70,24 @@ impl<M, T, H> Clone for Coordinator<M, T, H> {
     }
 }
 
-impl<M: Membership, T: ReplicaTransport, H: HintSink> Shared<M, T, H> {
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     pub(crate) fn begin(&self) -> (DrainGuard, Arc<View>) {
         self.drain.enter(|| {
             let view = self.membership.view();
             (view.phase, view)
         })
+    }
+
+    /// Sends a copy outside of an operation to a node, which may be this one.
+    pub(crate) async fn send(
+        &self,
+        to: NodeId,
+        request: Write<S::Key, S::Value>,
+    ) -> Result<(), ReplicaError> {
+        if to == self.membership.view().me {
+            return self.replica.write(request).await;
+        }
+        self.transport.write(to, request, self.config.timeout).await
     }
 
     /// Reports to the failure detector. A refusal is an answer too.
@@ -82,28 +100,15 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Shared<M, T, H> {
     }
 }
 
-impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
-    /// Creates a coordinator on the node of `replica`.
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
+    /// Creates a coordinator on the node of `replica`. The caller delivers the hints that its store
+    /// holds.
     pub fn new(
         config: Config,
         membership: Arc<M>,
-        transport: Arc<T>,
-        replica: Arc<Replica<M, H>>,
-        wall_clock: WallClock,
+        transport: T,
+        replica: Arc<Replica<S, M>>,
     ) -> Self {
-        Self::with_pause_detector(config, membership, transport, replica, wall_clock, None)
-    }
-
-    /// As [`new`](Self::new), but never begins a write that arrived before a pause of the process.
-    pub fn with_pause_detector(
-        config: Config,
-        membership: Arc<M>,
-        transport: Arc<T>,
-        replica: Arc<Replica<M, H>>,
-        wall_clock: WallClock,
-        pauses: Option<Arc<PauseDetector>>,
-    ) -> Self {
-        replica.idempotency().reset(&config);
         Self {
             shared: Arc::new(Shared {
                 background: Arc::new(Semaphore::new(config.background_max.get())),
@@ -114,11 +119,18 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 replica,
                 drain: Arc::default(),
                 repairs: Repairs::default(),
-                clock: Mutex::default(),
-                wall_clock,
-                pauses,
             }),
         }
+    }
+
+    /// The replica of this node, which serves the requests that a [`Transport`] brings.
+    pub fn replica(&self) -> &Arc<Replica<S, M>> {
+        &self.shared.replica
+    }
+
+    /// The transport to the other nodes.
+    pub fn transport(&self) -> &T {
+        &self.shared.transport
     }
 
     /// The operations in progress, which membership changes wait for.
@@ -141,11 +153,11 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// its deadline, and a guard to hold while it is in progress.
     ///
     /// # Errors
-    /// [`Error::NotMember`], [`Error::Timeout`] or [`Error::Overloaded`].
+    /// [`QuorumError::NotMember`], [`QuorumError::Timeout`] or [`QuorumError::Overloaded`].
     pub fn reserve(
         &self,
         timeout: Option<Duration>,
-    ) -> Result<(Instant, OwnedSemaphorePermit), Error> {
+    ) -> Result<(Instant, OwnedSemaphorePermit), QuorumError> {
         self.member_view()?;
         self.check_timeout(timeout)?;
         Ok((self.deadline(timeout), self.admit()?))
@@ -167,27 +179,29 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         failed.any(|node| node != view.me && view.live.contains(&node) && view.stores(node, token))
     }
 
-    fn member_view(&self) -> Result<Arc<View>, Error> {
+    fn member_view(&self) -> Result<Arc<View>, QuorumError> {
         let view = self.shared.membership.view();
         if view.has_member(view.me) {
             Ok(view)
         } else {
-            Err(Error::NotMember)
+            Err(QuorumError::NotMember)
         }
     }
 
-    fn admit(&self) -> Result<OwnedSemaphorePermit, Error> {
+    fn admit(&self) -> Result<OwnedSemaphorePermit, QuorumError> {
         Arc::clone(&self.shared.foreground)
             .try_acquire_owned()
-            .map_err(|_| Error::Overloaded {
+            .map_err(|_| QuorumError::Overloaded {
                 limit: self.shared.config.in_flight_max.get(),
             })
     }
 
-    fn check_timeout(&self, timeout: Option<Duration>) -> Result<(), Error> {
+    fn check_timeout(&self, timeout: Option<Duration>) -> Result<(), QuorumError> {
         let limit = self.shared.config.timeout_max;
         match timeout {
-            Some(value) if value.is_zero() || value > limit => Err(Error::Timeout { value, limit }),
+            Some(value) if value.is_zero() || value > limit => {
+                Err(QuorumError::Timeout { value, limit })
+            }
             _ => Ok(()),
         }
     }

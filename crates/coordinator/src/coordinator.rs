@@ -1,0 +1,166 @@
+//! The coordinator of versioned objects.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_ring::{NodeId, TokenRange};
+use dynamokv_vclock::HybridClock;
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use crate::object::{Object, ObjectTransport};
+use crate::object_store::Objects;
+use crate::{
+    Config, Drain, DrainGuard, Error, GetReply, GetRequest, HintSink, Membership, Options,
+    PauseDetector, Replica, ReplicaError, ReplicaTransport, Scan, Scanned, View, replication,
+};
+
+/// The wall clock, in milliseconds since the Unix epoch.
+pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
+
+/// A [`replication::Coordinator`] of versioned objects. It adds what their writes need: an owner
+/// issues the dot, and a write that is repeated with its idempotency key has one effect.
+///
+/// Cheap to clone.
+pub struct Coordinator<M, T, H> {
+    pub(crate) shared: Arc<Shared<M, T, H>>,
+}
+
+pub(crate) struct Shared<M, T, H> {
+    pub(crate) general: replication::Coordinator<Objects<H>, M, ObjectTransport<T>>,
+    pub(crate) membership: Arc<M>,
+    pub(crate) replica: Arc<Replica<M, H>>,
+    pub(crate) clock: Mutex<HybridClock>,
+    pub(crate) wall_clock: WallClock,
+    pub(crate) pauses: Option<Arc<PauseDetector>>,
+}
+
+impl<M, T, H> Clone for Coordinator<M, T, H> {
+    fn clone(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+        }
+    }
+}
+
+impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+    /// Creates a coordinator on the node of `replica`.
+    pub fn new(
+        config: Config,
+        membership: Arc<M>,
+        transport: Arc<T>,
+        replica: Arc<Replica<M, H>>,
+        wall_clock: WallClock,
+    ) -> Self {
+        Self::with_pause_detector(config, membership, transport, replica, wall_clock, None)
+    }
+
+    /// As [`new`](Self::new), but never begins a write that arrived before a pause of the process.
+    pub fn with_pause_detector(
+        config: Config,
+        membership: Arc<M>,
+        transport: Arc<T>,
+        replica: Arc<Replica<M, H>>,
+        wall_clock: WallClock,
+        pauses: Option<Arc<PauseDetector>>,
+    ) -> Self {
+        replica.objects().idempotency.reset(&config);
+        let general = replication::Coordinator::new(
+            (&config).into(),
+            Arc::clone(&membership),
+            ObjectTransport(transport),
+            Arc::clone(&replica.general),
+        );
+        Self {
+            shared: Arc::new(Shared {
+                general,
+                membership,
+                replica,
+                clock: Mutex::default(),
+                wall_clock,
+                pauses,
+            }),
+        }
+    }
+
+    /// Reads a key. Answers with the join of R replicas, and repairs stale replicas in the
+    /// background.
+    ///
+    /// # Errors
+    /// [`Error::Unreadable`] has the answers of the nodes.
+    pub async fn get(&self, request: GetRequest) -> Result<GetReply, Error> {
+        let options = (&request.options).into();
+        let reply = self.shared.general.get_with(request.key, options).await?;
+        Ok(GetReply {
+            state: reply.value.map(Object::into_state).unwrap_or_default(),
+            answers: reply.answers,
+            coordinator: reply.coordinator,
+        })
+    }
+
+    /// See [`replication::Coordinator::scan`].
+    ///
+    /// # Errors
+    /// As for a `get` in the first partition.
+    pub async fn scan<S: Scan>(
+        &self,
+        tokens: TokenRange,
+        options: &Options,
+        scan: &S,
+    ) -> Result<Scanned<S::Answer>, Error> {
+        Ok(self
+            .shared
+            .general
+            .scan(tokens, &options.into(), scan)
+            .await?)
+    }
+
+    /// See [`replication::Coordinator::drain`].
+    pub fn drain(&self) -> Arc<Drain> {
+        self.shared.general.drain()
+    }
+
+    /// See [`replication::Coordinator::begin`].
+    pub fn begin(&self) -> (DrainGuard, Arc<View>) {
+        self.shared.general.begin()
+    }
+
+    /// See [`replication::Coordinator::report`].
+    pub fn report<R>(&self, node: NodeId, result: &Result<R, ReplicaError>) {
+        self.shared.general.report(node, result);
+    }
+
+    /// See [`replication::Coordinator::reserve`].
+    ///
+    /// # Errors
+    /// [`Error::NotMember`], [`Error::Timeout`] or [`Error::Overloaded`].
+    pub fn reserve(
+        &self,
+        timeout: Option<Duration>,
+    ) -> Result<(Instant, OwnedSemaphorePermit), Error> {
+        Ok(self.shared.general.reserve(timeout)?)
+    }
+
+    /// Checks R, as a read does before it begins.
+    ///
+    /// # Errors
+    /// [`Error::Quorum`] if the ring keeps fewer copies than R, or none is asked for.
+    pub fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
+        Ok(self
+            .shared
+            .general
+            .check_read_quorum(view, &options.into())?)
+    }
+
+    /// Checks W, as a write does before it begins.
+    ///
+    /// # Errors
+    /// As [`check_read_quorum`](Self::check_read_quorum), for W.
+    pub fn check_write_quorum(&self, view: &View, options: &Options) -> Result<(), Error> {
+        Ok(self
+            .shared
+            .general
+            .check_write_quorum(view, &options.into())?)
+    }
+}

@@ -1,0 +1,129 @@
+//! The value of a key as replicas exchange it, and its way through a [`ReplicaTransport`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_replication::{Found, Merge, Read, Transport, Write};
+use dynamokv_ring::NodeId;
+#[cfg(feature = "planted-bugs")]
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{Delta, Incoming, ObjectKey, State, StateHash};
+use futures_util::FutureExt;
+
+use crate::{ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite};
+
+/// The siblings of a key, or some of them.
+#[derive(Debug, Clone)]
+pub(crate) enum Object {
+    /// As it was read.
+    State(State),
+    /// As it was written: encoded once, for all replicas and their records.
+    Delta(Delta),
+}
+
+impl Object {
+    fn state(&self) -> &State {
+        match self {
+            Self::State(state) => state,
+            Self::Delta(delta) => delta,
+        }
+    }
+
+    /// The delta of a client's write.
+    pub(crate) fn delta(&self) -> Option<&Delta> {
+        match self {
+            Self::State(_) => None,
+            Self::Delta(delta) => Some(delta),
+        }
+    }
+
+    pub(crate) fn into_state(self) -> State {
+        match self {
+            Self::State(state) => state,
+            Self::Delta(delta) => State::clone(&delta),
+        }
+    }
+
+    fn into_delta(self) -> Delta {
+        match self {
+            Self::State(state) => state.into(),
+            Self::Delta(delta) => delta,
+        }
+    }
+}
+
+impl From<State> for Object {
+    fn from(state: State) -> Self {
+        Self::State(state)
+    }
+}
+
+impl<'a> From<&'a Object> for Incoming<'a> {
+    fn from(object: &'a Object) -> Self {
+        match object {
+            Object::State(state) => state.into(),
+            Object::Delta(delta) => delta.into(),
+        }
+    }
+}
+
+impl PartialEq for Object {
+    fn eq(&self, other: &Self) -> bool {
+        self.state().is_same(other.state())
+    }
+}
+
+impl Merge for Object {
+    fn merge(&mut self, other: &Self) {
+        let mut state = std::mem::replace(self, State::new().into()).into_state();
+        state.merge(other.state());
+        *self = state.into();
+    }
+
+    fn missing_in(&self, older: &Self) -> Self {
+        self.state().missing_in(older.state()).into()
+    }
+}
+
+/// A [`ReplicaTransport`] as the [`Transport`] of objects.
+pub(crate) struct ObjectTransport<T>(pub(crate) Arc<T>);
+
+impl<T: ReplicaTransport> Transport<ObjectKey, Object> for ObjectTransport<T> {
+    fn write(
+        &self,
+        to: NodeId,
+        request: Write<ObjectKey, Object>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), ReplicaError>> + Send {
+        let hint_for = request.hint_for;
+        // Only repairs send a state. The replica must know them for its planted bug.
+        #[cfg(feature = "planted-bugs")]
+        let hint_for = match request.value {
+            Object::State(_) if planted::is(Bug::RepairOverwrites) => Some(to),
+            _ => hint_for,
+        };
+        let request = ReplicaWrite {
+            fence: request.fence,
+            key: request.key,
+            delta: request.value.into_delta(),
+            hint_for,
+        };
+        self.0.write(to, request, timeout)
+    }
+
+    fn read(
+        &self,
+        to: NodeId,
+        request: Read<ObjectKey>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Found<Object>, ReplicaError>> + Send {
+        let request = ReplicaRead {
+            fence: request.fence,
+            key: request.key,
+            as_fallback: request.as_fallback,
+            known: request.known.map(StateHash),
+        };
+        let answer = self.0.read(to, request, timeout);
+        answer.map(|answer| answer.map(Found::from))
+    }
+}

@@ -1,0 +1,55 @@
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
+use dynamokv_ring::NodeId;
+use parking_lot::Mutex;
+
+/// The read repairs in progress: at most one for each replica and hash of a key.
+#[derive(Default)]
+pub(crate) struct Repairs {
+    under_way: Mutex<BTreeSet<(NodeId, u64)>>,
+}
+
+/// The right to repair a key at a replica, until it is dropped.
+pub(crate) struct RepairGuard<'a> {
+    repairs: &'a Repairs,
+    place: (NodeId, u64),
+}
+
+impl Repairs {
+    /// Returns `None` while another read repairs the key there. What that repair misses, a later
+    /// read finds.
+    pub(crate) fn begin(&self, to: NodeId, key: &impl Hash) -> Option<RepairGuard<'_>> {
+        let place = (to, BuildHasherDefault::<DefaultHasher>::new().hash_one(key));
+        let is_first = self.under_way.lock().insert(place);
+        is_first.then(|| RepairGuard {
+            repairs: self,
+            place,
+        })
+    }
+}
+
+impl Drop for RepairGuard<'_> {
+    fn drop(&mut self) {
+        self.repairs.under_way.lock().remove(&self.place);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_repaired_by_one_read_at_a_time_at_each_replica() {
+        let repairs = Repairs::default();
+        let first = repairs.begin(NodeId(1), &"a");
+        assert!(first.is_some());
+        assert!(repairs.begin(NodeId(1), &"a").is_none());
+        let is_taken = repairs.begin(NodeId(1), &"a").is_none();
+        assert!(is_taken, "a refusal does not end the first repair");
+        assert!(repairs.begin(NodeId(2), &"a").is_some());
+        assert!(repairs.begin(NodeId(1), &"b").is_some());
+        drop(first);
+        assert!(repairs.begin(NodeId(1), &"a").is_some());
+    }
+}

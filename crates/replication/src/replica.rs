@@ -1,0 +1,151 @@
+//! The replica's side of reads and writes.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::{Either, join_all};
+
+use crate::{
+    Found, Hints, Key, Membership, NodeId, Read, Refusal, ReplicaError, StoreError, View, Write,
+};
+
+/// Serves the requests of coordinators: checks that the sender's view is new enough and that this
+/// node has the requested role, then reads or writes the store.
+pub struct Replica<S, M> {
+    store: S,
+    membership: Arc<M>,
+}
+
+impl<S: Hints, M: Membership> Replica<S, M> {
+    /// Creates a replica over `store`.
+    pub fn new(store: S, membership: Arc<M>) -> Self {
+        Self { store, membership }
+    }
+
+    /// The store.
+    pub fn store(&self) -> &S {
+        &self.store
+    }
+
+    /// The current view.
+    pub fn view(&self) -> Arc<View> {
+        self.membership.view()
+    }
+
+    /// Merges a value, or holds it for another node, and completes when it is durable.
+    ///
+    /// # Errors
+    /// A [`Refusal`] if nothing was done, or a failure of the store.
+    pub async fn write(&self, request: Write<S::Key, S::Value>) -> Result<(), ReplicaError> {
+        let target = check_write(&self.view(), &request)?;
+        self.keep(target, request.key, request.value).await
+    }
+
+    /// Stores a value as this node's own, or as a hint for `target`.
+    pub(crate) fn keep(
+        &self,
+        target: Option<NodeId>,
+        key: S::Key,
+        value: S::Value,
+    ) -> impl Future<Output = Result<(), ReplicaError>> + Send {
+        let stored = match target {
+            Some(target) => Either::Left(self.store.hold(target, key, value)),
+            None => Either::Right(self.store.merge(vec![(key, value)])),
+        };
+        stored.map(|stored| stored.map_err(failed))
+    }
+
+    /// Carries out several [`write`](Self::write)s that arrived together, as one batch of the
+    /// store. Returns one result for each, in order.
+    pub fn write_all(
+        &self,
+        writes: impl IntoIterator<Item = Write<S::Key, S::Value>>,
+    ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
+        let (view, writes) = (self.view(), writes.into_iter());
+        let (count, _) = writes.size_hint();
+        let mut results = Vec::with_capacity(count);
+        let mut own = Vec::with_capacity(count);
+        let (mut held, mut held_at) = (Vec::new(), Vec::new());
+        for (at, write) in writes.enumerate() {
+            results.push(check_write(&view, &write).map(|target| {
+                if target.is_some() {
+                    held.push(self.keep(target, write.key, write.value));
+                    held_at.push(at);
+                } else {
+                    own.push((write.key, write.value));
+                }
+            }));
+        }
+        let merged = self.store.merge(own);
+        async move {
+            let (merged, held) = tokio::join!(merged, join_all(held));
+            if let Err(error) = merged.map_err(failed) {
+                let admitted = results.iter_mut().filter(|result| result.is_ok());
+                admitted.for_each(|result| *result = Err(error.clone()));
+            }
+            for (at, result) in held_at.into_iter().zip(held) {
+                results[at] = result;
+            }
+            results
+        }
+    }
+
+    /// Reads this node's own copy.
+    ///
+    /// # Errors
+    /// A [`Refusal`] if this node owns no complete copy, since "not found" would be wrong for
+    /// another node's partition. A failure of the store, or if this node has not recovered the
+    /// partition yet.
+    pub fn read(&self, request: Read<&S::Key>) -> Result<Found<S::Value>, ReplicaError> {
+        check_read(&self.view(), &request)?;
+        next_found(&mut self.store.get(&[request]))
+    }
+
+    /// Carries out several [`read`](Self::read)s that arrived together, as one batch of the store.
+    /// Returns one result for each, in order.
+    pub fn read_all(
+        &self,
+        requests: &[Read<S::Key>],
+    ) -> Vec<Result<Found<S::Value>, ReplicaError>> {
+        let view = self.view();
+        let mut admitted = Vec::with_capacity(requests.len());
+        let check = |request| check_read(&view, &request).map(|()| admitted.push(request));
+        let checks: Vec<_> = requests.iter().map(Read::as_ref).map(check).collect();
+        let mut found = self.store.get(&admitted);
+        let answer = |check: Result<(), _>| check.and_then(|()| next_found(&mut found));
+        checks.into_iter().map(answer).collect()
+    }
+}
+
+/// Returns the node to hold the copy for; `None` if it is this node's own.
+fn check_write<K: Key, V>(
+    view: &View,
+    write: &Write<K, V>,
+) -> Result<Option<NodeId>, ReplicaError> {
+    view.fence.admit(&write.fence, view.required)?;
+    let target = write.hint_for.filter(|target| *target != view.me);
+    if target.is_none() && !view.stores(view.me, write.key.token()) {
+        return Err(Refusal::NotOwner.into());
+    }
+    Ok(target)
+}
+
+fn check_read<K: Key>(view: &View, read: &Read<&K>) -> Result<(), ReplicaError> {
+    view.fence.admit(&read.fence, view.required)?;
+    let token = read.key.token();
+    if !read.as_fallback && !view.answers(token) {
+        return Err(Refusal::NotOwner.into());
+    }
+    view.check_recovered(view.current.partition_of(token))
+}
+
+fn next_found<V>(
+    found: &mut impl Iterator<Item = Result<Found<V>, StoreError>>,
+) -> Result<Found<V>, ReplicaError> {
+    let missing = || Err("the store returned fewer results than keys".into());
+    found.next().unwrap_or_else(missing).map_err(failed)
+}
+
+fn failed(error: StoreError) -> ReplicaError {
+    ReplicaError::Failed(error.to_string())
+}

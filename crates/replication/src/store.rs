@@ -1,0 +1,46 @@
+//! Interface of a replica to its own data.
+
+use std::error::Error;
+
+use crate::{Found, Key, Merge, NodeId, Read};
+
+/// Why a [`Store`] failed. Callers get its text, as the answer of this node.
+pub type StoreError = Box<dyn Error + Send + Sync>;
+
+/// The values of one node. Requests that arrive together come in one batch, so that they can share
+/// a lock, a transaction or a sync.
+pub trait Store: Send + Sync + 'static {
+    /// The keys.
+    type Key: Key;
+    /// The values.
+    type Value: Merge;
+
+    /// Returns the value of each key, in order: `Found::from(value)`, with `None` for a key that was
+    /// never written. It runs on the task of the request, so it must not block for long.
+    fn get(
+        &self,
+        reads: &[Read<&Self::Key>],
+    ) -> impl Iterator<Item = Result<Found<Self::Value>, StoreError>>;
+
+    /// Merges each value into that of its key, and completes when all are durable. A key can occur
+    /// twice, and calls can overlap: no merge may undo another. After an error, any of them may be
+    /// stored.
+    fn merge(
+        &self,
+        changes: Vec<(Self::Key, Self::Value)>,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+}
+
+/// A store that also keeps hints: values for replicas that are not reachable.
+pub trait Hints: Store {
+    /// Keeps `value` until `target` has it, and completes when that is durable. Meanwhile
+    /// [`get`](Store::get) finds it, as `held`.
+    ///
+    /// The work begins at the call, so that dropping the future loses only the result.
+    fn hold(
+        &self,
+        target: NodeId,
+        key: Self::Key,
+        value: Self::Value,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
+}

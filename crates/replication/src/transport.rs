@@ -1,0 +1,92 @@
+//! Interface of the coordinator to other nodes, and the requests between them.
+
+use std::time::Duration;
+
+use crate::{Fence, Found, NodeId, ReplicaError};
+
+/// Calls to other nodes, which pass each request to their [`Replica`](crate::Replica) and return
+/// its answer. `timeout` limits each call.
+///
+/// Dropping a returned future abandons the call. The other node may still carry it out.
+pub trait Transport<K, V>: Send + Sync + 'static {
+    /// Calls [`Replica::write`](crate::Replica::write) on the node `to`.
+    fn write(
+        &self,
+        to: NodeId,
+        request: Write<K, V>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), ReplicaError>> + Send;
+
+    /// Calls [`Replica::read`](crate::Replica::read) on the node `to`.
+    fn read(
+        &self,
+        to: NodeId,
+        request: Read<K>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Found<V>, ReplicaError>> + Send;
+}
+
+/// A copy sent to a replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct Write<K, V> {
+    /// What the sender knows of the cluster.
+    pub fence: Fence,
+    /// The key.
+    pub key: K,
+    /// The value to merge.
+    pub value: V,
+    /// The replica that the receiver holds this copy for, if that replica is not reachable.
+    pub hint_for: Option<NodeId>,
+}
+
+impl<K, V> Write<K, V> {
+    /// Creates a write for a replica of the key.
+    pub fn new(fence: Fence, key: K, value: V) -> Self {
+        Self {
+            fence,
+            key,
+            value,
+            hint_for: None,
+        }
+    }
+}
+
+/// Request for a replica's own copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct Read<K> {
+    /// What the sender knows of the cluster.
+    pub fence: Fence,
+    /// The key.
+    pub key: K,
+    /// Whether the receiver is asked as a fallback, for a copy that it may hold for another node.
+    pub as_fallback: bool,
+    /// Hash of the sender's own copy, if its store keeps hashes. An equal copy need not be sent
+    /// back, as with `If-None-Match` in HTTP.
+    pub known: Option<u128>,
+}
+
+impl<K> Read<K> {
+    /// Creates a read for a replica of the key.
+    pub fn new(fence: Fence, key: K) -> Self {
+        Self {
+            fence,
+            key,
+            as_fallback: false,
+            known: None,
+        }
+    }
+
+    /// Returns the same request with a reference to the key.
+    pub fn as_ref(&self) -> Read<&K> {
+        Read {
+            fence: self.fence,
+            key: &self.key,
+            as_fallback: self.as_fallback,
+            known: self.known,
+        }
+    }
+}
