@@ -7,10 +7,11 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
+use dynamokv_outbox::{Backoff, RateLimiter};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::ObjectKey;
 
-use crate::timing::{Backoff, Rate, RateLimiter, later};
+use crate::rate::Rate;
 use crate::{GainedPartition, Position, Positions};
 
 /// Limits and waits of streaming.
@@ -471,7 +472,7 @@ impl Transfer {
         });
         if let Some(failed) = failed {
             failed.failures = failed.failures.saturating_add(1);
-            failed.due = Some(later(now, backoff.after(failed.failures)));
+            failed.due = Some(backoff.until(failed.failures, now));
         }
         self.progress.failures += 1;
     }

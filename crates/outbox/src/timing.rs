@@ -30,6 +30,13 @@ impl Backoff {
         let doublings = failures.saturating_sub(1).min(31);
         self.min.saturating_mul(1 << doublings).min(self.max)
     }
+
+    /// The end of the wait that begins at `now`, after this number of failures in a row. It is at
+    /// most one day away.
+    #[must_use]
+    pub fn until(self, failures: u32, now: Instant) -> Instant {
+        later(now, self.after(failures))
+    }
 }
 
 /// A rate limiter. Work is reserved before it begins and corrected when its true size is known.
@@ -76,32 +83,3 @@ impl RateLimiter {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
-
-/// Current rate per second, over windows of two seconds.
-#[derive(Debug, Default)]
-pub(crate) struct Rate {
-    began: Option<Instant>,
-    units: u64,
-    /// Rate of the window before.
-    last: Option<u64>,
-}
-
-impl Rate {
-    /// Counts `units` and returns the rate of the last complete window; in the first window, the
-    /// rate so far.
-    pub(crate) fn add(&mut self, units: u64, now: Instant) -> u64 {
-        let began = *self.began.get_or_insert(now);
-        self.units += units;
-        let passed = now.saturating_duration_since(began);
-        let so_far = u128::from(self.units) * 1_000 / passed.as_millis().max(1);
-        let so_far = u64::try_from(so_far).unwrap_or(u64::MAX);
-        if passed >= RATE_WINDOW {
-            self.last = Some(so_far);
-            self.began = Some(now);
-            self.units = 0;
-        }
-        self.last.unwrap_or(so_far)
-    }
-}
-
-const RATE_WINDOW: Duration = Duration::from_secs(2);
