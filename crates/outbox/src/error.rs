@@ -84,13 +84,13 @@ pub enum Error {
         path: PathBuf,
     },
     /// Bytes that were durable have changed. Restore the file, or cut it at `offset`: that gives up
-    /// all later pushes, whose ids are then used again. At offset 0, move the file away.
+    /// what follows, whose ids are then used again. At offset 0, move the file away.
     #[error("{} is damaged at byte {offset}; restore it, or give up what follows that byte", path.display())]
     #[non_exhaustive]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The start of the damaged record, in bytes.
+        /// The start of the damaged part, in bytes.
         offset: u64,
     },
     /// The file has a later format. Open it with the release that wrote it.

@@ -6,11 +6,14 @@ mod config;
 mod deliver;
 mod delivery_config;
 mod error;
+#[cfg(feature = "file")]
+mod file_store;
 mod memory_store;
 mod outbox;
 mod queues;
 mod scheduler;
 mod store;
+pub mod testing;
 mod timing;
 
 pub use batch::Batch;
@@ -18,6 +21,8 @@ pub use config::{Config, Order};
 pub use deliver::{Failure, Report};
 pub use delivery_config::DeliveryConfig;
 pub use error::{Error, Limit};
+#[cfg(feature = "file")]
+pub use file_store::FileStore;
 pub use memory_store::MemoryStore;
 pub use outbox::Outbox;
 pub use scheduler::{Job, Outcome, Scheduler};

@@ -1,0 +1,63 @@
+//! The operations that change the disk. Tests make them fail.
+
+use std::fs::{self, File};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::path::Path;
+
+#[cfg(test)]
+use super::tests::fault;
+use crate::Error;
+
+#[cfg(not(test))]
+fn fault() -> io::Result<()> {
+    Ok(())
+}
+
+/// Returns a function that adds `path` to an error.
+pub(super) fn failed_at(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |cause| Error::Io {
+        path: path.to_owned(),
+        cause,
+    }
+}
+
+pub(super) fn write(mut file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fault()?;
+    file.seek(SeekFrom::Start(offset))?;
+    file.write_all(bytes)
+}
+
+pub(super) fn cut(file: &File, length: u64) -> io::Result<()> {
+    fault()?;
+    file.set_len(length)
+}
+
+pub(super) fn sync(file: &File) -> io::Result<()> {
+    fault()?;
+    file.sync_data()
+}
+
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fault()?;
+    fs::rename(from, to)
+}
+
+/// Makes the name of a file or folder durable. `path` is absolute.
+pub(super) fn sync_name(path: &Path) -> io::Result<()> {
+    fault()?;
+    match path.parent() {
+        // Other systems cannot open a folder as a file.
+        Some(folder) if cfg!(unix) => File::open(folder)?.sync_all(),
+        _ => Ok(()),
+    }
+}
+
+/// Creates the folder and those above it, durably. `folder` is absolute.
+pub(super) fn create_folder(folder: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = folder
+        .ancestors()
+        .take_while(|path| !path.exists())
+        .collect();
+    fs::create_dir_all(folder)?;
+    missing.into_iter().try_for_each(sync_name)
+}

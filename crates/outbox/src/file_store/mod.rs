@@ -1,0 +1,190 @@
+//! The store in a folder.
+
+mod body;
+mod disk;
+mod frame;
+mod index;
+mod log;
+mod record;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File, TryLockError};
+use std::path::{self, Path, PathBuf};
+use std::{fmt, io};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::disk::failed_at;
+use self::index::Place;
+use self::log::Log;
+use self::record::{APPENDED, Entry, REMOVED};
+use crate::{Error, Message, Store};
+
+const LOG: &str = "outbox.log";
+const DRAFT: &str = "outbox.new";
+const LOCK: &str = "outbox.lock";
+
+/// Least number of bytes that a compaction frees, so that its two syncs are rare.
+const GARBAGE_MIN: u64 = 1 << 20;
+
+/// A store in a folder, for any message that serde can write and read.
+///
+/// Each append and each removal is one record in a log, and one sync. Bodies stay on disk. The
+/// removal that makes more than half of the log garbage, and at least 1 MiB, also copies the
+/// waiting messages to a new log. If that fails, the old log stays and a later removal tries again.
+pub struct FileStore {
+    folder: PathBuf,
+    log: Log,
+    /// Size that the log must reach before the next attempt, after a compaction failed.
+    compact_from: u64,
+    /// Last, so that it is released after the log is closed.
+    _lock: File,
+}
+
+impl FileStore {
+    /// Opens the store in `folder`, and creates both if they are missing. Reads the whole log, and
+    /// cuts a write that a crash left unfinished.
+    ///
+    /// Fails with [`Error::InUse`] while another store has the folder open, in any process, and
+    /// with [`Error::Damaged`] if durable bytes have changed. A damaged log is left as it is.
+    pub fn open(folder: impl AsRef<Path>) -> Result<Self, Error> {
+        let folder = folder.as_ref();
+        let folder = path::absolute(folder).map_err(failed_at(folder))?;
+        disk::create_folder(&folder).map_err(failed_at(&folder))?;
+        let lock = lock(&folder)?;
+        let (path, draft) = (folder.join(LOG), folder.join(DRAFT));
+        if !path.try_exists().map_err(failed_at(&path))? {
+            Log::draft(&draft, 0)?.publish(&path)?;
+        }
+        let log = Log::open(&path)?;
+        remove_if_present(&draft)?;
+        Ok(Self {
+            folder,
+            log,
+            compact_from: 0,
+            _lock: lock,
+        })
+    }
+
+    /// Reads the entry at `place`, and returns what `read` makes of it.
+    fn with_entry<T>(
+        &self,
+        place: &Place,
+        read: impl FnOnce(Entry) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let bytes = self.log.read(place)?;
+        read(Entry::take(&mut &bytes[..]).ok_or_else(|| self.log.damaged(place.offset))?)
+    }
+
+    /// Returns a message and its size in bytes.
+    fn message<M: DeserializeOwned>(&self, id: u64) -> Result<(Message<M>, usize), Error> {
+        let place = self
+            .log
+            .index
+            .places
+            .get(&id)
+            .ok_or_else(|| Error::missing(id))?;
+        self.with_entry(place, |entry| match body::decode(entry.body) {
+            Ok(body) => Ok((Message::new(id, body), place.length)),
+            Err(cause) => Err(Error::undecodable(entry.receiver, id, cause)),
+        })
+    }
+
+    fn compact_if_due(&mut self) {
+        let (size, live) = (self.log.end, self.log.index.bytes);
+        // Without messages there is nothing to copy, so another attempt costs little.
+        let is_postponed = size < self.compact_from && live > 0;
+        if size - live < live.max(GARBAGE_MIN) || is_postponed {
+            return;
+        }
+        let draft = self.folder.join(DRAFT);
+        self.compact_from = 0;
+        // The removal that led here is durable, so its caller must not see a failure.
+        if self.log.compact(&draft).is_err() {
+            let _ = remove_if_present(&draft);
+            self.compact_from = size + GARBAGE_MIN;
+        }
+    }
+}
+
+impl<M: Serialize + DeserializeOwned> Store<M> for FileStore {
+    fn load(&mut self, visit: &mut dyn FnMut(&str, u64)) -> Result<u64, Error> {
+        for place in self.log.index.places.values() {
+            self.with_entry(place, |entry| {
+                visit(entry.receiver, entry.id);
+                Ok(())
+            })?;
+        }
+        Ok(self.log.index.last_id)
+    }
+
+    fn append(&mut self, messages: Vec<(String, Message<M>)>) -> Result<(), Error> {
+        let mut record = vec![APPENDED];
+        for (receiver, message) in &messages {
+            let body = &body::encode(&message.body)?;
+            Entry {
+                id: message.id,
+                receiver,
+                body,
+            }
+            .encode(&mut record);
+        }
+        self.log.append(&record)
+    }
+
+    fn read(&mut self, _: &str, ids: &[u64], bytes_max: usize) -> Result<Vec<Message<M>>, Error> {
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        for &id in ids {
+            let (message, size) = match self.message(id) {
+                Ok(read) => read,
+                Err(error) if messages.is_empty() => return Err(error),
+                // The read that begins with this message reports it.
+                Err(_) => break,
+            };
+            messages.push(message);
+            bytes += size;
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(messages)
+    }
+
+    fn remove(&mut self, _: &str, ids: &[u64]) -> Result<(), Error> {
+        let mut record = vec![REMOVED];
+        record.extend(ids.iter().flat_map(|id| id.to_le_bytes()));
+        self.log.append(&record)?;
+        self.compact_if_due();
+        Ok(())
+    }
+}
+
+impl fmt::Debug for FileStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileStore")
+            .field("folder", &self.folder)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Locks a file of its own, because a compaction replaces the log.
+fn lock(folder: &Path) -> Result<File, Error> {
+    let path = folder.join(LOCK);
+    let file = File::create(&path).map_err(failed_at(&path))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(Error::InUse {
+            path: folder.to_owned(),
+        }),
+        Err(TryLockError::Error(cause)) => Err(failed_at(&path)(cause)),
+    }
+}
+
+fn remove_if_present(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(failed_at(path)(cause)),
+        _ => Ok(()),
+    }
+}
