@@ -50,3 +50,26 @@ pub trait Store<M>: Send {
     /// id that is not stored is ignored.
     fn remove(&mut self, receiver: &str, ids: &[u64]) -> Result<(), Error>;
 }
+
+impl<M, S: Store<M> + ?Sized> Store<M> for Box<S> {
+    fn load(&mut self, visit: &mut dyn FnMut(&str, u64)) -> Result<u64, Error> {
+        (**self).load(visit)
+    }
+
+    fn append(&mut self, messages: Vec<(String, Message<M>)>) -> Result<(), Error> {
+        (**self).append(messages)
+    }
+
+    fn read(
+        &mut self,
+        receiver: &str,
+        ids: &[u64],
+        bytes_max: usize,
+    ) -> Result<Vec<Message<M>>, Error> {
+        (**self).read(receiver, ids, bytes_max)
+    }
+
+    fn remove(&mut self, receiver: &str, ids: &[u64]) -> Result<(), Error> {
+        (**self).remove(receiver, ids)
+    }
+}

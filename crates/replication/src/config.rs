@@ -26,6 +26,9 @@ pub struct Config {
     /// Greatest number of answered writes that still wait for their last replicas. Beyond it,
     /// missing copies become hints at once, which is durable but costs a delivery.
     pub background_max: NonZeroUsize,
+    /// Greatest number of hints that a [started](crate::Coordinator::start) node holds for each
+    /// other node. Beyond it that node misses writes, until reads repair them.
+    pub hints_max: usize,
 }
 
 impl Default for Config {
@@ -38,6 +41,7 @@ impl Default for Config {
             slow_after: Duration::from_millis(200),
             in_flight_max: NonZeroUsize::MIN.saturating_add(4095),
             background_max: NonZeroUsize::MIN.saturating_add(4095),
+            hints_max: 100_000,
         }
     }
 }

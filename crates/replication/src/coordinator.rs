@@ -3,6 +3,7 @@
 
 mod attempts;
 mod calls;
+mod delivery;
 mod detach;
 mod quorums;
 mod read;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_ring::{NodeId, Token};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 use self::repairs::Repairs;
@@ -48,17 +49,19 @@ pub struct Reply<V> {
 ///
 /// Cheap to clone.
 pub struct Coordinator<S, M, T> {
-    pub(crate) shared: Arc<Shared<S, M, T>>,
+    shared: Arc<Shared<S, M, T>>,
+    /// Ends the delivery of hints: by a message, or by the drop of its last clone.
+    stop: watch::Sender<()>,
 }
 
-pub(crate) struct Shared<S, M, T> {
-    pub(crate) config: Config,
-    pub(crate) membership: Arc<M>,
-    pub(crate) transport: T,
-    pub(crate) replica: Arc<Replica<S, M>>,
-    pub(crate) drain: Arc<Drain>,
-    pub(crate) repairs: Repairs,
-    pub(crate) background: Arc<Semaphore>,
+struct Shared<S, M, T> {
+    config: Config,
+    membership: Arc<M>,
+    transport: T,
+    replica: Arc<Replica<S, M>>,
+    drain: Arc<Drain>,
+    repairs: Repairs,
+    background: Arc<Semaphore>,
     foreground: Arc<Semaphore>,
 }
 
@@ -66,12 +69,13 @@ impl<S, M, T> Clone for Coordinator<S, M, T> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
+            stop: self.stop.clone(),
         }
     }
 }
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
-    pub(crate) fn begin(&self) -> (DrainGuard, Arc<View>) {
+    fn begin(&self) -> (DrainGuard, Arc<View>) {
         self.drain.enter(|| {
             let view = self.membership.view();
             (view.phase, view)
@@ -79,19 +83,18 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     }
 
     /// Sends a copy outside of an operation to a node, which may be this one.
-    pub(crate) async fn send(
-        &self,
-        to: NodeId,
-        request: Write<S::Key, S::Value>,
-    ) -> Result<(), ReplicaError> {
+    async fn send(&self, to: NodeId, request: Write<S::Key, S::Value>) -> Result<(), ReplicaError> {
         if to == self.membership.view().me {
             return self.replica.write(request).await;
         }
-        self.transport.write(to, request, self.config.timeout).await
+        // A transport that ignores its timeout must not hold up repairs and hints for ever.
+        let limit = self.config.timeout;
+        let sent = tokio::time::timeout(limit, self.transport.write(to, request, limit)).await;
+        sent.unwrap_or_else(|late| Err(ReplicaError::Lost(late.to_string())))
     }
 
     /// Reports to the failure detector. A refusal is an answer too.
-    pub(crate) fn report<R>(&self, node: NodeId, result: &Result<R, ReplicaError>) {
+    fn report<R>(&self, node: NodeId, result: &Result<R, ReplicaError>) {
         let missed = matches!(
             result,
             Err(ReplicaError::Unreachable(_) | ReplicaError::Lost(_))
@@ -102,7 +105,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Creates a coordinator on the node of `replica`. The caller delivers the hints that its store
-    /// holds.
+    /// holds; [`start`](Self::start) does that too.
     pub fn new(
         config: Config,
         membership: Arc<M>,
@@ -120,7 +123,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 drain: Arc::default(),
                 repairs: Repairs::default(),
             }),
+            stop: watch::Sender::new(()),
         }
+    }
+
+    /// The id of this node.
+    pub fn id(&self) -> NodeId {
+        self.shared.membership.view().me
     }
 
     /// The replica of this node, which serves the requests that a [`Transport`] brings.

@@ -4,15 +4,24 @@
 mod config;
 mod coordinator;
 mod drain;
+mod fixed_membership;
+mod hinted;
+mod in_process;
 mod membership;
+mod memory_store;
 mod replica;
 mod store;
+pub mod testing;
 mod transport;
 
 pub use config::{Config, Options};
 pub use coordinator::{Coordinator, Durable, Reply, Scan};
 pub use drain::{Drain, DrainGuard};
+pub use fixed_membership::FixedMembership;
+pub use hinted::Hinted;
+pub use in_process::InProcess;
 pub use membership::Membership;
+pub use memory_store::MemoryStore;
 pub use replica::Replica;
 pub use store::{Hints, Store, StoreError};
 pub use transport::{Read, Transport, Write};
@@ -21,5 +30,5 @@ pub use dynamokv_quorum::{
     Answer, AnswerKind, ErrorKind, Fence, Found, Key, LocalRole, Merge, QuorumError, QuorumMode,
     Refusal, ReplicaError, RequestId, Retry, ScanAsk, Scanned, View,
 };
-pub use dynamokv_ring as ring;
 pub use dynamokv_ring::{NodeId, Token, TokenRange};
+pub use {dynamokv_outbox as outbox, dynamokv_quorum as quorum, dynamokv_ring as ring};

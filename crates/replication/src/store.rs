@@ -32,6 +32,9 @@ pub trait Store: Send + Sync + 'static {
 }
 
 /// A store that also keeps hints: values for replicas that are not reachable.
+///
+/// [`Hinted`](crate::Hinted) makes one of any [`Store`]. Implement it only to write a hint in one
+/// transaction with the value.
 pub trait Hints: Store {
     /// Keeps `value` until `target` has it, and completes when that is durable. Meanwhile
     /// [`get`](Store::get) finds it, as `held`.

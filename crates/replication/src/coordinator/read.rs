@@ -46,10 +46,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let run = GetRun {
                 key: key.clone(),
                 fence: view.fence,
-                guard,
                 permit: permit.take(),
             };
-            let running = Box::pin(run_get(shared, run, plan, deadline, respond));
+            let running = Box::pin(run_get(guard, shared, run, plan, deadline, respond));
             let answered = until_answered(running, response).await;
             let (verdict, refused_by) = answered.map_err(|_| QuorumError::Unreadable {
                 needed: quorum,

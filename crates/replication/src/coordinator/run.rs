@@ -27,8 +27,6 @@ pub(super) struct PutRun<K, V> {
     /// W for each ring to which it goes.
     pub(super) quorums: SmallVec<[usize; 2]>,
     pub(super) fence: Fence,
-    /// Held to the end: membership changes wait for the operation.
-    pub(super) guard: DrainGuard,
     /// Held until the client is answered.
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
@@ -37,15 +35,14 @@ pub(super) struct PutRun<K, V> {
 pub(super) struct GetRun<K> {
     pub(super) key: K,
     pub(super) fence: Fence,
-    /// Held to the end: membership changes wait for the operation.
-    pub(super) guard: DrainGuard,
     /// Held until the client is answered.
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Runs a write to its end. `respond` receives the verdict, and the peer that refused because this
-/// node's view is stale.
+/// node's view is stale. The guard is dropped last: membership changes and a stop wait for it.
 pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+    _guard: DrainGuard,
     shared: Arc<Shared<S, M, T>>,
     mut run: PutRun<S::Key, S::Value>,
     plan: WritePlan,
@@ -125,11 +122,12 @@ pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Val
             }
         }
     }
-    drop((background, run.guard));
+    drop(background);
 }
 
 /// Runs a read to its end, including repairs.
 pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Value>>(
+    _guard: DrainGuard,
     shared: Arc<Shared<S, M, T>>,
     mut run: GetRun<S::Key>,
     plan: ReadPlan,
@@ -212,7 +210,7 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
         // Rare work is boxed, so that the future of a normal read stays small.
         Box::pin(repair(&shared, run.fence, &run.key, repairs)).await;
     }
-    drop((background, run.guard));
+    drop(background);
 }
 
 /// Remembers the node that refused because this node's view is stale, and reports to the failure

@@ -118,12 +118,11 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 value: value.clone(),
                 applied: applied.take(),
                 fence: view.fence,
-                guard,
                 permit: permit.take(),
                 quorums,
             };
             let shared = Arc::clone(&self.shared);
-            let running = Box::pin(run_put(shared, run, plan, deadline, respond));
+            let running = Box::pin(run_put(guard, shared, run, plan, deadline, respond));
             let answered = until_answered(running, response).await;
             let (verdict, refused_by) = answered.map_err(|_| unknown(Vec::new()))?;
             if verdict.applied {

@@ -1,0 +1,63 @@
+//! Members that never change.
+
+use std::sync::Arc;
+
+use dynamokv_ring::{Error, NamedMember, NamedRing};
+
+use crate::{Fence, Membership, NodeId, View};
+
+/// Enough for even shares among some dozens of members.
+const PARTITIONS: u32 = 1024;
+
+/// A [`Membership`] from a list of names, which must be the same on all nodes. A node with another
+/// list is refused.
+///
+/// It detects no failures: each request tries all its replicas, and turns to a stand-in after an
+/// error or [`Config::slow_after`](crate::Config::slow_after).
+#[derive(Clone)]
+pub struct FixedMembership {
+    ring: Arc<NamedRing>,
+    view: Arc<View>,
+}
+
+impl FixedMembership {
+    /// Creates the membership of the node `me`. Each key has `copies` replicas (N), or all members
+    /// if these are fewer. A member can have a weight and a zone: see [`NamedMember`].
+    ///
+    /// If `me` is no member, its requests fail with [`NotMember`](crate::QuorumError::NotMember).
+    ///
+    /// # Errors
+    /// Those of [`NamedRing::new`].
+    pub fn new(
+        me: &str,
+        members: impl IntoIterator<Item = impl Into<NamedMember>>,
+        copies: usize,
+    ) -> Result<Self, Error> {
+        let members: Vec<NamedMember> = members.into_iter().map(Into::into).collect();
+        let ring = NamedRing::new(PARTITIONS, copies.min(members.len().max(1)), members)?;
+        let mut view = View::fixed(NodeId::from_name(me), Arc::new(ring.placement().clone()));
+        // Gossip cannot settle a difference between two lists, so they are two clusters.
+        view.fence.cluster = view.fence.fingerprint;
+        Ok(Self {
+            ring: Arc::new(ring),
+            view: Arc::new(view),
+        })
+    }
+
+    /// Returns the name of a member, for example to find its address.
+    pub fn name(&self, member: NodeId) -> Option<&str> {
+        self.ring.name(member)
+    }
+}
+
+impl Membership for FixedMembership {
+    fn view(&self) -> Arc<View> {
+        Arc::clone(&self.view)
+    }
+
+    fn report(&self, _: NodeId, _: bool) {}
+
+    async fn catch_up(&self, _: NodeId, _: Fence) {
+        std::future::pending().await
+    }
+}

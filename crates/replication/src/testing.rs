@@ -1,0 +1,294 @@
+//! Conformance suites: call one in a test of each implementation of a trait.
+//!
+//! Each panics with the rule that was broken. `keys` are at least three different keys that the
+//! store does not know, and `values` at least three, of which no two are the same.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::{
+    Fence, Found, Hints, Membership, Merge, NodeId, Read, Refusal, Replica, ReplicaError, Store,
+    Transport, Write,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const ANY_FENCE: Fence = Fence {
+    cluster: 1,
+    number: 1,
+    fingerprint: 1,
+    seen: 1,
+};
+
+/// Checks the laws of [`Merge`] on all pairs and triples of `values`.
+pub fn check_merge<V: Merge + Debug>(values: &[V]) {
+    for a in values {
+        assert_eq!(&merged([a, a]), a, "merge must be idempotent");
+        for b in values {
+            let both = merged([a, b]);
+            assert_eq!(both, merged([b, a]), "merge must be commutative");
+            assert_eq!(
+                a.is_same(b),
+                a == b,
+                "is_same must agree with == for {a:?} and {b:?}"
+            );
+            let repaired = merged([a, &both.missing_in(a)]);
+            assert_eq!(
+                repaired, both,
+                "missing_in must bring the older value up to date"
+            );
+            for c in values {
+                let other = merged([a, &merged([b, c])]);
+                assert_eq!(merged([&both, c]), other, "merge must be associative");
+            }
+        }
+    }
+}
+
+/// Checks a [`Store`]. It cannot see whether values are durable.
+pub async fn check_store<S: Store<Value: Debug>>(store: &S, keys: &[S::Key], values: &[S::Value]) {
+    let ([one, two, three], [a, b, c]) = (first_three(keys), first_three(values));
+    let merge = async |changes: &[(&S::Key, &S::Value)]| {
+        let owned = changes
+            .iter()
+            .map(|&(key, value)| (key.clone(), value.clone()));
+        succeeds(store.merge(owned.collect()).await, "merge");
+    };
+    let get = |keys: &[&S::Key]| -> Vec<_> { found(store, keys).map(|(value, _)| value).collect() };
+    merge(&[]).await;
+    assert_eq!(
+        get(&[one, two]),
+        [None, None],
+        "a key that was never written has no value"
+    );
+
+    merge(&[(one, a)]).await;
+    let only_a = Some(a.clone());
+    let expected = [None, only_a.clone(), only_a];
+    assert_eq!(
+        get(&[two, one, one]),
+        expected,
+        "get must answer each key, in order"
+    );
+
+    merge(&[(one, b), (two, b), (two, c), (two, a)]).await;
+    merge(&[(one, a)]).await;
+    let expected = [Some(merged([a, b])), Some(merged([a, b, c]))];
+    assert_eq!(
+        get(&[one, two]),
+        expected,
+        "values must be merged, also within a batch"
+    );
+
+    let overlapping = values
+        .iter()
+        .map(|value| store.merge(vec![(three.clone(), value.clone())]));
+    for result in join_all(overlapping).await {
+        succeeds(result, "merge");
+    }
+    let expected = [Some(merged(values))];
+    assert_eq!(
+        get(&[three]),
+        expected,
+        "merges that overlap must not undo each other"
+    );
+    check_hash(store, one, c).await;
+}
+
+/// A store need not keep hashes. If it does, an outdated one must not pass for the present value.
+async fn check_hash<S: Store<Value: Debug>>(store: &S, key: &S::Key, more: &S::Value) {
+    let mut read = Read::new(ANY_FENCE, key);
+    let Some(Ok(Found::Copy { value, hash, .. })) = store.get(&[read]).next() else {
+        panic!("a read without a hash must get a copy");
+    };
+    succeeds(
+        store.merge(vec![(key.clone(), more.clone())]).await,
+        "merge",
+    );
+    read.known = hash;
+    let is_same = matches!(store.get(&[read]).next(), Some(Ok(Found::Same { .. })));
+    let is_unchanged = value.is_some_and(|value| merged([&value, more]) == value);
+    assert!(
+        !is_same || is_unchanged,
+        "the hash must change with the value"
+    );
+}
+
+/// Checks a store with [`Hints`], whose node does not deliver them meanwhile.
+pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], values: &[S::Value]) {
+    let ([one, two, three], [a, b, c]) = (first_three(keys), first_three(values));
+    succeeds(
+        store
+            .merge(vec![(one.clone(), a.clone()), (two.clone(), a.clone())])
+            .await,
+        "merge",
+    );
+    for (target, key, value) in [(1, two, b), (1, three, a), (1, three, b), (2, three, c)] {
+        succeeds(
+            store.hold(NodeId(target), key.clone(), value.clone()).await,
+            "hold",
+        );
+    }
+    let expected = [
+        (Some(a.clone()), false),
+        (Some(merged([a, b])), true),
+        (Some(merged([a, b, c])), true),
+    ];
+    let found: Vec<_> = found(store, &[one, two, three]).collect();
+    assert_eq!(found, expected, "get must find the hints of a key, as held");
+}
+
+/// Checks a [`Transport`] that reaches `replica`, which owns the keys, and does not reach `absent`.
+pub async fn check_transport<S: Hints<Value: Debug>, M: Membership>(
+    transport: &impl Transport<S::Key, S::Value>,
+    (replica, absent): (&Replica<S, M>, NodeId),
+    keys: &[S::Key],
+    values: &[S::Value],
+) {
+    let ([one, two, three], [a, ..]) = (first_three(keys), first_three(values));
+    let (to, fence) = (replica.view().me, replica.view().fence);
+    let write = |key: &S::Key, value: &S::Value| Write::new(fence, key.clone(), value.clone());
+    let read = async |to, read| transport.read(to, read, TIMEOUT).await.map(copy);
+
+    let writes = values
+        .iter()
+        .map(|value| transport.write(to, write(one, value), TIMEOUT));
+    for result in join_all(writes).await {
+        succeeds(result, "write");
+    }
+    let all = (Some(merged(values)), false);
+    let stored: Vec<_> = found(replica.store(), &[one]).collect();
+    assert_eq!(
+        stored,
+        std::slice::from_ref(&all),
+        "a write must be stored when it is answered"
+    );
+    let answer = read(to, Read::new(fence, one.clone())).await;
+    assert_eq!(answer, Ok(all), "a read must return the replica's answer");
+    let answer = read(to, Read::new(fence, two.clone())).await;
+    assert_eq!(
+        answer,
+        Ok((None, false)),
+        "an unknown key must stay unknown"
+    );
+
+    let mut hint = write(three, a);
+    hint.hint_for = Some(absent);
+    succeeds(transport.write(to, hint, TIMEOUT).await, "write");
+    let answer = read(to, Read::new(fence, three.clone())).await;
+    assert_eq!(
+        answer,
+        Ok((Some(a.clone()), true)),
+        "`hint_for` and `held` must arrive"
+    );
+
+    let mut foreign = write(two, a);
+    foreign.fence.cluster ^= 1;
+    let answers = [
+        read(to, Read::new(foreign.fence, two.clone())).await.err(),
+        transport.write(to, foreign, TIMEOUT).await.err(),
+    ];
+    let refused = Some(ReplicaError::from(Refusal::OtherCluster));
+    assert_eq!(
+        answers,
+        [refused.clone(), refused],
+        "a refusal must arrive as it is"
+    );
+
+    let answers = [
+        read(absent, Read::new(fence, two.clone())).await.err(),
+        transport.write(absent, write(two, a), TIMEOUT).await.err(),
+    ];
+    for answer in answers {
+        assert!(
+            matches!(
+                answer,
+                Some(ReplicaError::Unreachable(_) | ReplicaError::Lost(_))
+            ),
+            "a node that is not reached must be `Unreachable` or `Lost`, not {answer:?}"
+        );
+    }
+}
+
+/// Checks the [`Membership`] of a member, while the members do not change.
+pub fn check_membership(membership: &impl Membership) {
+    let view = membership.view();
+    assert!(view.has_member(view.me), "the node must be in a ring");
+    assert!(
+        view.live.contains(&view.me),
+        "the node itself must count as live"
+    );
+    let admitted = view.fence.admit(&view.fence, view.required);
+    assert_eq!(admitted, Ok(()), "the node must admit its own requests");
+    for copies in view.copies_kept() {
+        let quorums = [
+            membership.read_quorum(copies),
+            membership.write_quorum(copies),
+        ];
+        let fit = quorums
+            .iter()
+            .flatten()
+            .all(|quorum| quorum.get() <= copies);
+        assert!(
+            fit,
+            "R and W are {quorums:?}, but must be at most N = {copies}"
+        );
+    }
+    for member in view
+        .current
+        .members()
+        .iter()
+        .filter(|member| member.id != view.me)
+    {
+        membership.report(member.id, false);
+        membership.report(member.id, true);
+    }
+    let later = membership.view();
+    let ring = |view: &crate::View| (view.me, view.fence, view.phase, view.current.fingerprint());
+    assert_eq!(
+        ring(&later),
+        ring(&view),
+        "reports must not change the ring"
+    );
+}
+
+fn merged<'a, V: Merge>(values: impl IntoIterator<Item = &'a V>) -> V {
+    let all = values.into_iter().cloned().reduce(|mut all, value| {
+        all.merge(&value);
+        all
+    });
+    all.unwrap_or_else(|| panic!("the suite needs values"))
+}
+
+fn first_three<T>(samples: &[T]) -> [&T; 3] {
+    match samples {
+        [one, two, three, ..] => [one, two, three],
+        _ => panic!(
+            "the suite needs three keys and three values, not {}",
+            samples.len()
+        ),
+    }
+}
+
+/// The value of each key, and whether it is held.
+fn found<S: Store>(
+    store: &S,
+    keys: &[&S::Key],
+) -> impl Iterator<Item = (Option<S::Value>, bool)> + use<S> {
+    let reads: Vec<_> = keys.iter().map(|key| Read::new(ANY_FENCE, *key)).collect();
+    let found = store.get(&reads).map(|found| copy(succeeds(found, "get")));
+    found.collect::<Vec<_>>().into_iter()
+}
+
+fn copy<V>(found: Found<V>) -> (Option<V>, bool) {
+    match found {
+        Found::Copy { value, held, .. } => (value, held),
+        Found::Same { .. } => panic!("a read without a hash must get a copy"),
+    }
+}
+
+#[track_caller]
+fn succeeds<T>(result: Result<T, impl Debug>, call: &str) -> T {
+    result.unwrap_or_else(|error| panic!("{call} failed: {error:?}"))
+}
