@@ -5,7 +5,6 @@ use std::time::Duration;
 
 /// Limits and waits of a [`Scheduler`](crate::Scheduler).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs)]
 pub struct DeliveryConfig {
     /// Greatest number of items in a batch. Large enough that many items share a round trip and a
     /// sync.

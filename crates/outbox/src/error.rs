@@ -30,7 +30,8 @@ impl fmt::Display for Limit {
 pub enum Error {
     /// The push would exceed a limit, and stored nothing. Deliver or discard messages first.
     #[error(
-        "the outbox has no room for a message to {receiver:?}: its limit is {limit}; deliver or discard messages, or raise the limit"
+        "the outbox has no room for a message to {receiver:?}: its limit is {limit}; \
+         deliver or discard messages, or raise the limit"
     )]
     #[non_exhaustive]
     Full {
@@ -45,7 +46,8 @@ pub enum Error {
     /// A stored message cannot be read as the message type. Open the store with a type that reads
     /// it, or [`discard`](crate::Outbox::discard) it. Other receivers are not held up.
     #[error(
-        "message {id} to {receiver:?} cannot be decoded: {cause}; use a type that reads it, or discard it"
+        "message {id} to {receiver:?} cannot be decoded: {cause}; \
+         use a type that reads it, or discard it"
     )]
     #[non_exhaustive]
     Undecodable {
@@ -85,7 +87,10 @@ pub enum Error {
     },
     /// Bytes that were durable have changed. Restore the file, or cut it at `offset`: that gives up
     /// what follows, whose ids are then used again. At offset 0, move the file away.
-    #[error("{} is damaged at byte {offset}; restore it, or give up what follows that byte", path.display())]
+    #[error(
+        "{} is damaged at byte {offset}; restore it, or give up what follows that byte",
+        path.display()
+    )]
     #[non_exhaustive]
     Damaged {
         /// The file.
@@ -94,7 +99,10 @@ pub enum Error {
         offset: u64,
     },
     /// The file has a later format. Open it with the release that wrote it.
-    #[error("{} has format {found}, and this release reads format {supported}; use a later release", path.display())]
+    #[error(
+        "{} has format {found}, and this release reads format {supported}; use a later release",
+        path.display()
+    )]
     #[non_exhaustive]
     Format {
         /// The file.

@@ -304,7 +304,8 @@ impl<M, S: Store<M>> Outbox<M, S> {
         match read.last() {
             Some(last) if ids.starts_with(&read) => Ok((messages, last + 1..pass.end)),
             _ => Err(Error::store(format!(
-                "a read of the messages from {first} on returned the ids {read:?}; test the store with `check_store`"
+                "a read of the messages from {first} on returned the ids {read:?}; \
+                 test the store with `check_store`"
             ))),
         }
     }

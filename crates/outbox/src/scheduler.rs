@@ -70,7 +70,7 @@ struct TargetState<C> {
     from: Option<C>,
     /// The next batch waits until then; `None` means now.
     due: Option<Instant>,
-    /// An item was added since the pass began, possibly at a position that the pass has left behind.
+    /// An item was added since the pass began, possibly at a position that it has left behind.
     marked: bool,
     /// The pass began early, because an item was added.
     early: bool,
@@ -179,7 +179,7 @@ impl<T: Ord + Clone, C: Clone> Scheduler<T, C> {
         self.under_way += 1;
         self.served_last = Some(target.clone());
         let from = state.from.clone();
-        // Even a reservation that costs nothing would hold back a thread that read its clock sooner.
+        // Even a free reservation would hold back a thread that read its clock sooner.
         if self.config.items_per_second < NonZeroU64::MAX {
             self.rate_limiter.reserve(self.batch_units(), now);
         }

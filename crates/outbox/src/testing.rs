@@ -37,7 +37,7 @@ where
         stored: BTreeMap::new(),
         last_id: 0,
     };
-    let steps: [(&str, fn(&mut Suite<S, _>)); 8] = [
+    let steps: [Step<S, _>; 8] = [
         ("the first start", |_| {}),
         ("one append", |suite| suite.append(1..=1)),
         ("an append for many receivers", |suite| {
@@ -62,6 +62,9 @@ where
         suite.check_reads(&name);
     }
 }
+
+/// The name of a change, and the change.
+type Step<S, B> = (&'static str, fn(&mut Suite<S, B>));
 
 /// A store, and what it must hold.
 struct Suite<S, B> {
