@@ -10,6 +10,7 @@ mod object_store;
 mod pause;
 mod replica;
 mod request;
+pub mod testing;
 mod transport;
 mod write;
 

@@ -147,3 +147,33 @@ impl HintSink for Hints {
         self.log.is_marked(key)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_coordinator::replication::FixedMembership;
+    use dynamokv_coordinator::{Replica, testing};
+    use dynamokv_gossip::{Config, Gossip, GossipHandle, LocalNode};
+    use dynamokv_storage::{Family, MemoryEngine, StoreOptions};
+
+    use super::*;
+    use crate::NodeConfig;
+
+    #[tokio::test]
+    async fn the_hints_of_a_node_conform() {
+        let engine = Arc::new(MemoryEngine::new(Family::CLUSTER));
+        let store = ObjectStore::open(engine, StoreOptions::new(1, 1)).unwrap();
+        let (local, now) = (
+            LocalNode::new(NodeId(1), 1, "a:1"),
+            std::time::Instant::now(),
+        );
+        let gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
+        let clock = Clock::new(
+            &NodeConfig::default(),
+            Arc::new(|| 0),
+            GossipHandle::new(gossip),
+        );
+        let hints = Hints::open(Arc::clone(&store), HintBounds::default(), clock).unwrap();
+        let members = FixedMembership::new("a", ["a"], 1).unwrap();
+        testing::check_hint_sink(&Replica::new(store, Arc::new(members), Arc::new(hints))).await;
+    }
+}

@@ -63,7 +63,7 @@ pub enum Refusal {
     #[error("this node is not a replica of the key; gossip, then retry")]
     NotOwner,
     /// The sender belongs to another cluster. Its address list is wrong.
-    #[error("this node belongs to another cluster; check the addresses")]
+    #[error("this node belongs to another cluster; check the addresses and the members")]
     OtherCluster,
 }
 

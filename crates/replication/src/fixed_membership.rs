@@ -36,7 +36,7 @@ impl FixedMembership {
         let members: Vec<NamedMember> = members.into_iter().map(Into::into).collect();
         let ring = NamedRing::new(PARTITIONS, copies.min(members.len().max(1)), members)?;
         let mut view = View::fixed(NodeId::from_name(me), Arc::new(ring.placement().clone()));
-        // Gossip cannot settle a difference between two lists, so they are two clusters.
+        // Nothing settles a difference between two lists, so they are two clusters.
         view.fence.cluster = view.fence.fingerprint;
         Ok(Self {
             ring: Arc::new(ring),

@@ -5,9 +5,8 @@ use std::time::Duration;
 use crate::{Fence, Found, NodeId, ReplicaError};
 
 /// Calls to other nodes, which pass each request to their [`Replica`](crate::Replica) and return
-/// its answer. `timeout` limits each call.
-///
-/// Dropping a returned future abandons the call. The other node may still carry it out.
+/// its answer. The coordinator waits for at most `timeout`, and then drops the future. The other
+/// node may still carry the call out.
 pub trait Transport<K, V>: Send + Sync + 'static {
     /// Calls [`Replica::write`](crate::Replica::write) on the node `to`.
     fn write(

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep_until};
 use super::calls::Calls;
 use super::{Durable, Shared};
 use crate::{
-    DrainGuard, Fence, Found, Hints, LocalRole, Membership, NodeId, Read, ReplicaError, Transport,
-    Write,
+    DrainGuard, Fence, Found, Hints, LocalRole, Membership, NodeId, Read, Refusal, ReplicaError,
+    Transport, Write,
 };
 
 /// The write of a [`PutOp`].
@@ -222,7 +222,8 @@ pub(super) fn note<S: Hints, M: Membership, T: Transport<S::Key, S::Value>, R>(
     result: &Result<R, ReplicaError>,
     refused_by: &mut Option<NodeId>,
 ) {
-    if let Err(ReplicaError::Refused(_)) = result {
+    // No newer view helps with another cluster.
+    if matches!(result, Err(ReplicaError::Refused(refusal)) if *refusal != Refusal::OtherCluster) {
         *refused_by = Some(node);
     }
     if node != me {

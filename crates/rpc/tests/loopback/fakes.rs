@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse as TreeAnswer};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Error, Fence, Forwarded, GetReply, GetRequest, Options, PutReply,
-    PutRequest, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaWrite,
+    PutRequest, Replica, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaWrite,
 };
 use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
@@ -21,6 +21,8 @@ use dynamokv_storage::{ObjectKey, State, StateHash, Value};
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+
+use crate::conformance::{Alone, Markers};
 
 pub(crate) const NODE: NodeId = NodeId(7);
 
@@ -205,6 +207,8 @@ pub(crate) enum Received {
 
 /// Returns the configured results.
 pub(crate) struct FakePeer {
+    /// Answers reads and writes in place of the configured results.
+    pub(crate) replica: Option<Arc<Replica<Alone, Markers>>>,
     pub(crate) barrier: Barrier,
     /// For copies that arrive together.
     pub(crate) put_barrier: Barrier,
@@ -235,6 +239,7 @@ impl Default for FakePeer {
         Self {
             barrier: Barrier::default(),
             put_barrier: Barrier::default(),
+            replica: None,
             received: Mutex::default(),
             put: Ok(()),
             get: Ok(ReplicaAnswer::Copy(ReplicaState::default())),
@@ -270,11 +275,17 @@ impl PeerService for FakePeer {
     }
 
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
+        if let Some(replica) = &self.replica {
+            return replica.write(write).await;
+        }
         self.begin(Received::Put(write)).await;
         self.put.clone()
     }
 
     async fn internal_put_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
+        if let Some(replica) = &self.replica {
+            return replica.write_all(writes).await;
+        }
         let results = vec![self.put.clone(); writes.len()];
         self.begin(Received::PutAll(writes)).await;
         self.put_barrier.pass().await;
@@ -282,6 +293,9 @@ impl PeerService for FakePeer {
     }
 
     async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
+        if let Some(replica) = &self.replica {
+            return replica.read(&read);
+        }
         self.begin(Received::Get(read)).await;
         self.get.clone()
     }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod admin;
+mod conformance;
 mod fakes;
 mod in_memory;
 mod kv;

@@ -1,0 +1,124 @@
+//! The ready-made parts pass their suites, and faulty ones fail them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv_replication::testing::*;
+use dynamokv_replication::{
+    Config, Found, Hinted, MemoryStore, Merge, NodeId, Read, ReplicaError, Store, StoreError,
+    Transport, Write, outbox,
+};
+use parking_lot::Mutex;
+
+use crate::support::*;
+
+const KEYS: [u64; 3] = [1, 2, 3];
+
+fn values() -> [Set; 4] {
+    [[1].into(), [2].into(), [3].into(), [1, 4].into()]
+}
+
+fn hinted() -> Hinted<MemoryStore<u64, Set>> {
+    Hinted::open(MemoryStore::new(), outbox::MemoryStore::new(), 10).unwrap()
+}
+
+#[tokio::test]
+async fn values_stores_and_members_conform() {
+    check_merge(&values());
+    check_merge(&values().map(|set| BTreeMap::from([(set.len(), set)])));
+    check_store(&MemoryStore::new(), &KEYS, &values()).await;
+    check_store(&hinted(), &KEYS, &values()).await;
+    check_hints(&hinted(), &KEYS, &values()).await;
+    check_membership(&members(1, 5));
+}
+
+/// Sends requests and answers as JSON, after it has changed them.
+struct Json(Network, fn(&mut Write<u64, Set>));
+
+fn by_json<T: serde::Serialize + serde::de::DeserializeOwned>(message: T) -> T {
+    serde_json::from_str(&serde_json::to_string(&message).unwrap()).unwrap()
+}
+
+impl Transport<u64, Set> for Json {
+    async fn write(
+        &self,
+        to: NodeId,
+        mut write: Write<u64, Set>,
+        limit: Duration,
+    ) -> Result<(), ReplicaError> {
+        self.1(&mut write);
+        by_json(self.0.write(to, by_json(write), limit).await)
+    }
+
+    async fn read(
+        &self,
+        to: NodeId,
+        read: Read<u64>,
+        limit: Duration,
+    ) -> Result<Found<Set>, ReplicaError> {
+        by_json(self.0.read(to, by_json(read), limit).await)
+    }
+}
+
+async fn check_json(change: fn(&mut Write<u64, Set>)) {
+    let (network, nodes) = cluster(3, &Config::default());
+    network.nodes.detach(&nodes[1]);
+    let ends = (&**nodes[0].replica(), nodes[1].id());
+    check_transport(&Json(network, change), ends, &KEYS, &values()).await;
+}
+
+#[tokio::test]
+async fn the_transport_in_one_process_conforms_also_through_json() {
+    check_json(|_| {}).await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "`hint_for` and `held` must arrive")]
+async fn a_transport_that_loses_a_field_fails() {
+    check_json(|write| write.hint_for = None).await;
+}
+
+#[test]
+#[should_panic(expected = "merge must be idempotent")]
+fn a_sum_is_no_merge() {
+    #[derive(Debug, Clone, PartialEq)]
+    struct Sum(u32);
+
+    impl Merge for Sum {
+        fn merge(&mut self, other: &Self) {
+            self.0 += other.0;
+        }
+    }
+
+    check_merge(&[Sum(1), Sum(2), Sum(3)]);
+}
+
+/// Reads, waits, and writes back without a lock.
+#[derive(Default)]
+struct Racing(Mutex<BTreeMap<u64, Set>>);
+
+impl Store for Racing {
+    type Key = u64;
+    type Value = Set;
+
+    fn get(&self, reads: &[Read<&u64>]) -> impl Iterator<Item = Result<Found<Set>, StoreError>> {
+        reads
+            .iter()
+            .map(|read| Ok(self.0.lock().get(read.key).cloned().into()))
+    }
+
+    async fn merge(&self, changes: Vec<(u64, Set)>) -> Result<(), StoreError> {
+        for (key, mut value) in changes {
+            value.extend(self.0.lock().get(&key).into_iter().flatten());
+            tokio::task::yield_now().await;
+            self.0.lock().insert(key, value);
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+#[should_panic(expected = "merges that overlap must not undo each other")]
+async fn a_store_that_loses_updates_fails() {
+    check_store(&Racing::default(), &KEYS, &values()).await;
+}

@@ -1,0 +1,86 @@
+//! Random faults, against the sets of numbers that were sent and that were acknowledged.
+
+use std::time::Duration;
+
+use dynamokv_replication::{Config, Options};
+use futures_util::future::join_all;
+
+use crate::support::*;
+
+const KEYS: usize = 3;
+
+#[tokio::test(start_paused = true)]
+async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_date() {
+    let (mut reads, mut failures) = (0, 0);
+    for seed in 0..150 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (network, nodes) = cluster(random.usize(3..=6), &Config::default());
+        let [mut sent, mut acknowledged, mut strict] = [(); 3].map(|()| vec![Set::new(); KEYS]);
+        for round in 0..12 {
+            network.heal();
+            for _ in 0..random.usize(0..=3) {
+                let slow = Fault::Slow(Duration::from_millis(random.u64(1..3000)));
+                let faults = [Fault::Down, Fault::Silent, Fault::AnswerLost, slow];
+                network.fail(
+                    random.choice(&nodes).unwrap(),
+                    random.choice(faults).unwrap(),
+                );
+            }
+            let writes: Vec<_> = (0..3)
+                .map(|nth| (round * 3 + nth, random.usize(..KEYS), random.bool()))
+                .collect();
+            let puts = writes.iter().map(|&(number, key, is_strict)| {
+                let options = Options::default();
+                let options = if is_strict { options.strict() } else { options };
+                random
+                    .choice(&nodes)
+                    .unwrap()
+                    .put_with(key as u64, [number].into(), options)
+            });
+            for (result, (number, key, is_strict)) in join_all(puts).await.iter().zip(writes) {
+                sent[key].insert(number);
+                acknowledged[key].extend(result.is_ok().then_some(number));
+                strict[key].extend((result.is_ok() && is_strict).then_some(number));
+                failures += usize::from(result.is_err());
+            }
+            // Half of the runs have no reads, whose repairs could hide a lost hint.
+            if seed % 2 == 0 {
+                network.heal();
+                network.fail(random.choice(&nodes).unwrap(), Fault::Down);
+                let (key, reader) = (random.usize(..KEYS), random.choice(&nodes).unwrap());
+                let read = reader
+                    .get_with(key as u64, Options::default().strict())
+                    .await;
+                let read = read.unwrap().value.unwrap_or_default();
+                assert!(
+                    read.is_superset(&strict[key]) && read.is_subset(&sent[key]),
+                    "seed {seed}"
+                );
+                reads += 1;
+            }
+        }
+        network.heal();
+        settled(&nodes).await;
+        for key in 0..KEYS {
+            let (owners, others) = owners(&nodes, key as u64);
+            let first = stored(owners[0], key as u64);
+            assert!(
+                owners.iter().all(|node| stored(node, key as u64) == first),
+                "seed {seed}"
+            );
+            assert!(
+                others.iter().all(|node| stored(node, key as u64).is_none()),
+                "seed {seed}"
+            );
+            let kept = first.unwrap_or_default();
+            assert!(
+                kept.is_superset(&acknowledged[key]) && kept.is_subset(&sent[key]),
+                "seed {seed}"
+            );
+        }
+    }
+    assert!(
+        reads > 0 && failures > 100,
+        "{reads} reads, {failures} failed writes"
+    );
+}

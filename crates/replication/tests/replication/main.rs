@@ -1,0 +1,8 @@
+//! Clusters of a value that is not DynamoKV's, in one process.
+#![allow(clippy::unwrap_used)]
+
+mod conformance;
+mod faults;
+mod hints;
+mod requests;
+mod support;

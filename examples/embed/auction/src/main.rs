@@ -1,0 +1,79 @@
+//! Three nodes keep the highest bid for each lot. They talk over TCP and keep all on disk, so each
+//! could be a process of its own.
+
+mod folder_store;
+mod tcp;
+
+use std::path::Path;
+use std::time::Duration;
+
+use dynamokv_replication::outbox::FileStore;
+use dynamokv_replication::{Config, Coordinator, FixedMembership, Hinted, Merge, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpSocket;
+
+use crate::folder_store::FolderStore;
+use crate::tcp::Tcp;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+type Node = Coordinator<Hinted<FolderStore>, FixedMembership, Tcp>;
+
+const NAMES: [&str; 3] = ["oslo", "lima", "pune"];
+
+#[derive(Clone, Debug, PartialEq, PartialOrd, Serialize, Deserialize)]
+pub struct Bid(u32, String);
+
+impl Merge for Bid {
+    fn merge(&mut self, other: &Self) {
+        if other > self {
+            *self = other.clone();
+        }
+    }
+}
+
+fn start(name: &str, root: &Path, tcp: &Tcp) -> Result<Node, Error> {
+    let members = FixedMembership::new(name, NAMES, 3)?;
+    let store = FolderStore::open(root.join(name).join("bids"))?;
+    let hints = FileStore::open(root.join(name).join("hints"))?;
+    Ok(Coordinator::start(
+        Config::default(),
+        members,
+        tcp.clone(),
+        store,
+        hints,
+    )?)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let root = std::env::temp_dir().join(format!("auction-{}", std::process::id()));
+    let mut tcp = Tcp::default();
+    // A socket refuses connections until it listens.
+    let mut bind = |name| -> Result<_, Error> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind("127.0.0.1:0".parse()?)?;
+        tcp.addresses
+            .insert(NodeId::from_name(name), socket.local_addr()?);
+        Ok(socket)
+    };
+    let (_at_oslo, at_lima, at_pune) = (bind("oslo")?, bind("lima")?, bind("pune")?);
+
+    let lima = start("lima", &root, &tcp)?;
+    tokio::spawn(tcp::serve(at_lima.listen(128)?, lima));
+    let oslo = start("oslo", &root, &tcp)?;
+    oslo.put(7_u64, Bid(120, "Ada".to_owned())).await?;
+    println!("the bid is accepted, although pune is down");
+
+    oslo.stop().await;
+    let oslo = start("oslo", &root, &tcp)?;
+    println!("oslo has restarted; it holds {} hint", oslo.hints_waiting());
+
+    let pune = start("pune", &root, &tcp)?;
+    tokio::spawn(tcp::serve(at_pune.listen(128)?, pune.clone()));
+    while oslo.hints_waiting() > 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    println!("pune is back, and has {:?}", pune.store().load(7)?);
+    oslo.stop().await;
+    Ok(std::fs::remove_dir_all(root)?)
+}
