@@ -56,8 +56,9 @@ impl PartialOrd for ActorId {
     }
 }
 
-/// The type of an actor, over which the clocks of this crate are generic. [`ActorId`] is the
-/// default; `u64` is enough if epochs are not needed.
+/// An actor with a compact binary form, which `encode` and `decode` of the clocks need. All else
+/// works with any actor that is `Ord` and `Clone`. [`ActorId`] is the default; `u64` is enough if
+/// epochs are not needed.
 ///
 /// Lists are written in ascending order, and each actor is encoded relative to the previous one.
 pub trait Actor: Copy + Ord + Hash + fmt::Debug {

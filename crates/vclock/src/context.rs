@@ -1,6 +1,7 @@
 //! Causal contexts: exact sets of dots, stored as a version vector and the dots beyond it.
 
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 use core::cmp::Ordering;
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -28,13 +29,13 @@ use crate::{Actor, ActorId, Dot, Error, VersionVector};
 /// assert_eq!((seen.gaps().count(), seen.vector().get(&7)), (0, 3));
 /// ```
 #[derive(Clone, Debug)]
-pub struct CausalContext<A: Actor = ActorId> {
+pub struct CausalContext<A = ActorId> {
     vector: VersionVector<A>,
     /// Sorted. Each counter is at least two greater than that of the vector.
     gaps: InlineVec<Dot<A>, INLINE_GAPS>,
 }
 
-impl<A: Actor> CausalContext<A> {
+impl<A: Ord + Clone> CausalContext<A> {
     /// Returns the empty set.
     pub const fn new() -> Self {
         Self {
@@ -51,10 +52,11 @@ impl<A: Actor> CausalContext<A> {
     /// Adds a dot. Returns whether it was new. O(entries) if a list grows or a gap closes, O(log
     /// entries) otherwise.
     pub fn insert(&mut self, dot: Dot<A>) -> bool {
-        if self.vector.covers(&dot) {
+        let known = self.vector.get(&dot.actor);
+        if dot.counter <= known {
             return false;
         }
-        if self.vector.next_dot(dot.actor) == Some(dot) {
+        if dot.counter - 1 == known {
             self.vector.advance(dot);
             if !self.gaps.is_empty() {
                 self.compact();
@@ -80,6 +82,20 @@ impl<A: Actor> CausalContext<A> {
         self.merge_gaps(other, advanced)
     }
 
+    /// Deletes all dots of `actor`. Returns whether there were any. O(entries).
+    ///
+    /// Two sets compare and merge as before if they had the same dots of the actor and both forget
+    /// it. [`VersionVector::forget`] says when that is so.
+    pub fn forget<Q: Eq + ?Sized>(&mut self, actor: &Q) -> bool
+    where
+        A: Borrow<Q>,
+    {
+        let before = self.len();
+        self.vector.forget(actor);
+        self.gaps.retain(|gap| gap.actor.borrow() != actor);
+        self.len() < before
+    }
+
     /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.vector.is_empty() && self.gaps.is_empty()
@@ -98,7 +114,7 @@ impl<A: Actor> CausalContext<A> {
 
     /// Returns the dots beyond the contiguous part, ascending.
     pub fn gaps(&self) -> impl ExactSizeIterator<Item = Dot<A>> + '_ {
-        self.gaps.iter().copied()
+        self.gaps.iter().cloned()
     }
 
     /// Returns the greatest counter of `actor`, including gaps, or 0 if there is none. O(log
@@ -118,35 +134,17 @@ impl<A: Actor> CausalContext<A> {
             let next = [tips.first(), gaps.first()]
                 .into_iter()
                 .flatten()
-                .map(|dot| dot.actor)
+                .map(|dot| &dot.actor)
                 .min()?;
             for list in [&mut tips, &mut gaps] {
                 while let Some((_, rest)) =
-                    list.split_first().filter(|(first, _)| first.actor == next)
+                    list.split_first().filter(|(first, _)| first.actor == *next)
                 {
                     *list = rest;
                 }
             }
-            Some(next)
+            Some(next.clone())
         })
-    }
-
-    /// Appends the canonical encoding: equal sets have equal bytes.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        Format::Context.put(out);
-        self.encode_body(out);
-    }
-
-    /// Decodes the output of [`CausalContext::encode`], which must be the whole input.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::UnknownFormat`], [`Error::NotCanonical`] or
-    /// [`Error::TrailingBytes`].
-    pub fn decode(mut input: &[u8]) -> Result<Self, Error> {
-        Format::Context.take(&mut input)?;
-        let context = Self::decode_body(&mut input)?;
-        wire::finish(input, Format::Context)?;
-        Ok(context)
     }
 
     /// Returns a subset without any of `dots`, which must ascend. It has the dots of each actor
@@ -186,21 +184,6 @@ impl<A: Actor> CausalContext<A> {
         }
     }
 
-    pub(crate) fn encode_body(&self, out: &mut Vec<u8>) {
-        self.vector.encode_body(out);
-        wire::put_dots(&self.gaps, out);
-    }
-
-    pub(crate) fn decode_body(input: &mut &[u8]) -> Result<Self, Error> {
-        let vector = VersionVector::decode_body(input)?;
-        let count = wire::take_count(input)?;
-        let mut gaps = InlineVec::with_capacity(wire::justified(count, input));
-        for _ in 0..count {
-            gaps.push(Dot::decode_after(gaps.last(), input)?);
-        }
-        Self::from_parts(vector, gaps)
-    }
-
     /// Creates a context, if the vector and the gaps are in canonical form.
     pub(crate) fn from_parts(
         vector: VersionVector<A>,
@@ -230,8 +213,8 @@ impl<A: Actor> CausalContext<A> {
         self.drop_covered();
         // Dots that went into the vector do not count as new.
         let (known, missing) = (self.gaps.len(), self.missing_gaps(other));
-        if let Some(&filler) = other.gaps.first().filter(|_| missing > 0) {
-            self.gaps.grow(missing, filler);
+        if let Some(filler) = other.gaps.first().filter(|_| missing > 0) {
+            self.gaps.grow(missing, filler.clone());
             let beyond = other
                 .gaps
                 .iter()
@@ -259,6 +242,41 @@ impl<A: Actor> CausalContext<A> {
     }
 }
 
+impl<A: Actor> CausalContext<A> {
+    /// Appends the canonical encoding: equal sets have equal bytes.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        Format::Context.put(out);
+        self.encode_body(out);
+    }
+
+    /// Decodes the output of [`CausalContext::encode`], which must be the whole input.
+    ///
+    /// # Errors
+    /// [`Error::Truncated`], [`Error::UnknownFormat`], [`Error::NotCanonical`] or
+    /// [`Error::TrailingBytes`].
+    pub fn decode(mut input: &[u8]) -> Result<Self, Error> {
+        Format::Context.take(&mut input)?;
+        let context = Self::decode_body(&mut input)?;
+        wire::finish(input, Format::Context)?;
+        Ok(context)
+    }
+
+    pub(crate) fn encode_body(&self, out: &mut Vec<u8>) {
+        self.vector.encode_body(out);
+        wire::put_dots(&self.gaps, out);
+    }
+
+    pub(crate) fn decode_body(input: &mut &[u8]) -> Result<Self, Error> {
+        let vector = VersionVector::decode_body(input)?;
+        let count = wire::take_count(input)?;
+        let mut gaps = InlineVec::with_capacity(wire::justified(count, input));
+        for _ in 0..count {
+            gaps.push(Dot::decode_after(gaps.last(), input)?);
+        }
+        Self::from_parts(vector, gaps)
+    }
+}
+
 impl CausalContext {
     /// Returns whether `other` has a dot of `node`, in any epoch, that `self` lacks. O(own entries
     /// x log entries).
@@ -276,35 +294,35 @@ pub(crate) struct Cover<'a, A> {
     gaps: Walk<'a, Dot<A>>,
 }
 
-impl<A: Actor> Cover<'_, A> {
+impl<A: Ord + Clone> Cover<'_, A> {
     pub(crate) fn covers(&mut self, dot: &Dot<A>) -> bool {
         dot.counter <= tip_of(&dot.actor, &mut self.tips)
             || self.gaps.seek(|gap| gap < dot) == Some(dot)
     }
 }
 
-impl<A: Actor> Default for CausalContext<A> {
+impl<A: Ord + Clone> Default for CausalContext<A> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<A: Actor> PartialEq for CausalContext<A> {
+impl<A: Ord + Clone> PartialEq for CausalContext<A> {
     fn eq(&self, other: &Self) -> bool {
         self.vector == other.vector && *self.gaps == *other.gaps
     }
 }
 
-impl<A: Actor> Eq for CausalContext<A> {}
+impl<A: Ord + Clone> Eq for CausalContext<A> {}
 
-impl<A: Actor> Hash for CausalContext<A> {
+impl<A: Ord + Clone + Hash> Hash for CausalContext<A> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.vector.hash(state);
         self.gaps.hash(state);
     }
 }
 
-impl<A: Actor> PartialOrd for CausalContext<A> {
+impl<A: Ord + Clone> PartialOrd for CausalContext<A> {
     /// The subset order. O(entries of both).
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         let vectors = self.vector.partial_cmp(&other.vector);
@@ -321,14 +339,14 @@ impl<A: Actor> PartialOrd for CausalContext<A> {
     }
 }
 
-impl<A: Actor> From<Dot<A>> for CausalContext<A> {
+impl<A: Ord + Clone> From<Dot<A>> for CausalContext<A> {
     /// Returns the set with this dot.
     fn from(dot: Dot<A>) -> Self {
         Self::from_iter([dot])
     }
 }
 
-impl<A: Actor> From<VersionVector<A>> for CausalContext<A> {
+impl<A: Ord + Clone> From<VersionVector<A>> for CausalContext<A> {
     fn from(vector: VersionVector<A>) -> Self {
         Self {
             vector,
@@ -337,7 +355,7 @@ impl<A: Actor> From<VersionVector<A>> for CausalContext<A> {
     }
 }
 
-impl<A: Actor> FromIterator<Dot<A>> for CausalContext<A> {
+impl<A: Ord + Clone> FromIterator<Dot<A>> for CausalContext<A> {
     fn from_iter<I: IntoIterator<Item = Dot<A>>>(dots: I) -> Self {
         let mut context = Self::new();
         context.extend(dots);
@@ -345,7 +363,7 @@ impl<A: Actor> FromIterator<Dot<A>> for CausalContext<A> {
     }
 }
 
-impl<A: Actor> Extend<Dot<A>> for CausalContext<A> {
+impl<A: Ord + Clone> Extend<Dot<A>> for CausalContext<A> {
     fn extend<I: IntoIterator<Item = Dot<A>>>(&mut self, dots: I) {
         for dot in dots {
             self.insert(dot);
@@ -353,7 +371,7 @@ impl<A: Actor> Extend<Dot<A>> for CausalContext<A> {
     }
 }
 
-impl<A: Actor + fmt::Display> fmt::Display for CausalContext<A> {
+impl<A: Ord + Clone + fmt::Display> fmt::Display for CausalContext<A> {
     /// Formats the vector, then each gap after a `+`: `{a@3, b@1} + b@4`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.vector)?;
@@ -370,12 +388,12 @@ fn own_dots(node: u64, dots: &[Dot]) -> impl Iterator<Item = &Dot> {
 }
 
 /// Returns whether `dot` comes after the tip of its actor, but not directly.
-fn is_gap<A: Actor>(dot: &Dot<A>, tips: &mut Walk<'_, Dot<A>>) -> bool {
+fn is_gap<A: Ord + Clone>(dot: &Dot<A>, tips: &mut Walk<'_, Dot<A>>) -> bool {
     dot.counter.saturating_sub(tip_of(&dot.actor, tips)) > 1
 }
 
 /// Returns the counter up to which all dots of `actor` are known, or 0.
-fn tip_of<A: Actor>(actor: &A, tips: &mut Walk<'_, Dot<A>>) -> u64 {
+fn tip_of<A: Ord + Clone>(actor: &A, tips: &mut Walk<'_, Dot<A>>) -> u64 {
     match tips.seek(|tip| tip.actor < *actor) {
         Some(tip) if tip.actor == *actor => tip.counter,
         _ => 0,

@@ -25,16 +25,16 @@ impl<A> Dot<A> {
     pub const fn new(actor: A, counter: u64) -> Self {
         Self { actor, counter }
     }
-}
 
-impl<A: Actor> Dot<A> {
     /// Raises the counter to at least `counter`. Returns whether it changed.
     pub(crate) fn raise(&mut self, counter: u64) -> bool {
         let news = self.counter < counter;
         self.counter = self.counter.max(counter);
         news
     }
+}
 
+impl<A: Actor> Dot<A> {
     /// Appends `self` relative to `previous`, which must be less.
     pub(crate) fn encode_after(&self, previous: Option<&Self>, out: &mut Vec<u8>) {
         self.actor.encode_after(previous.map(|p| &p.actor), out);

@@ -12,11 +12,14 @@ use core::ops::{Deref, DerefMut};
 pub(crate) enum InlineVec<T, const N: usize> {
     /// The first `len` items; the others are unused copies.
     Inline { items: [T; N], len: usize },
-    /// An empty list, or one that had more than `N` items at some time.
+    /// An empty list, one of items that own memory, or one that had more than `N` items.
     Heap(Vec<T>),
 }
 
-impl<T: Copy, const N: usize> InlineVec<T, N> {
+impl<T: Clone, const N: usize> InlineVec<T, N> {
+    /// Unused copies of an item that owns memory would each allocate, and outlive the item.
+    const IS_INLINE: bool = !core::mem::needs_drop::<T>();
+
     pub(crate) const fn new() -> Self {
         Self::Heap(Vec::new())
     }
@@ -43,10 +46,17 @@ impl<T: Copy, const N: usize> InlineVec<T, N> {
 
     /// Inserts `item` at position `at`.
     pub(crate) fn insert(&mut self, at: usize, item: T) {
-        self.grow(1, item);
-        let last = self.len() - 1;
-        self.copy_within(at..last, at + 1);
-        self[at] = item;
+        match self {
+            Self::Heap(items) if items.capacity() > 0 => items.insert(at, item),
+            _ => {
+                self.grow(1, item.clone());
+                let items = &mut self[at..];
+                for to in (1..items.len()).rev() {
+                    items[to] = items[to - 1].clone();
+                }
+                items[0] = item;
+            }
+        }
     }
 
     /// Keeps only the items that are `wanted`, in their order.
@@ -57,7 +67,7 @@ impl<T: Copy, const N: usize> InlineVec<T, N> {
                 let mut kept = 0;
                 for at in 0..*len {
                     if wanted(&items[at]) {
-                        items[kept] = items[at];
+                        items[kept] = items[at].clone();
                         kept += 1;
                     }
                 }
@@ -69,9 +79,11 @@ impl<T: Copy, const N: usize> InlineVec<T, N> {
     /// Appends `more` copies of `filler`, to be overwritten.
     pub(crate) fn grow(&mut self, more: usize, filler: T) {
         match self {
-            Self::Heap(items) if items.capacity() == 0 && (1..=N).contains(&more) => {
+            Self::Heap(items)
+                if Self::IS_INLINE && items.capacity() == 0 && (1..=N).contains(&more) =>
+            {
                 *self = Self::Inline {
-                    items: [filler; N],
+                    items: core::array::from_fn(|_| filler.clone()),
                     len: more,
                 };
             }

@@ -12,7 +12,11 @@ mod error;
 mod hybrid_time;
 mod inline;
 mod lease;
+#[cfg(feature = "serde")]
+pub mod lists;
 mod position;
+#[cfg(feature = "serde")]
+mod serde_actor;
 #[cfg(feature = "serde")]
 mod serde_forms;
 mod siblings;
@@ -30,6 +34,8 @@ pub use error::Error;
 pub use hybrid_time::{HybridClock, HybridTime};
 pub use lease::EpochLease;
 pub use position::{Position, issue_dot};
+#[cfg(feature = "serde")]
+pub use serde_actor::SerdeActor;
 pub use siblings::Siblings;
 pub use token::ContextToken;
 pub use vector::VersionVector;

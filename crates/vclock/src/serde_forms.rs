@@ -11,8 +11,9 @@ use core::str::FromStr;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-use crate::inline::InlineVec;
-use crate::{Actor, ActorId, CausalContext, Dot, Epoch, Error, Siblings, VersionVector};
+use crate::lists::{self, Listed, SiblingsFields};
+use crate::serde_actor::Codec;
+use crate::{ActorId, CausalContext, Dot, Epoch, Error, SerdeActor, Siblings, VersionVector};
 
 impl Serialize for Epoch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -66,84 +67,70 @@ impl<'de, A: Deserialize<'de>> Deserialize<'de> for Dot<A> {
     }
 }
 
-impl<A: Actor + Serialize> Serialize for VersionVector<A> {
+impl<A: SerdeActor + Serialize> Serialize for VersionVector<A> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            serializer.collect_seq(self.tips())
-        } else {
+        put(self, A::VECTOR, serializer)
+    }
+}
+
+impl<'de, A: SerdeActor + Deserialize<'de>> Deserialize<'de> for VersionVector<A> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        take(A::VECTOR, deserializer)
+    }
+}
+
+impl<A: SerdeActor + Serialize> Serialize for CausalContext<A> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        put(self, A::CONTEXT, serializer)
+    }
+}
+
+impl<'de, A: SerdeActor + Deserialize<'de>> Deserialize<'de> for CausalContext<A> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        take(A::CONTEXT, deserializer)
+    }
+}
+
+impl<V: Serialize, A: SerdeActor + Serialize> Serialize for Siblings<V, A> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        SiblingsFields::of(self, self.context()).serialize(serializer)
+    }
+}
+
+impl<'de, V: Deserialize<'de>, A: SerdeActor + Deserialize<'de>> Deserialize<'de>
+    for Siblings<V, A>
+{
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let SiblingsFields { context, values } = SiblingsFields::deserialize(deserializer)?;
+        Self::from_parts(context, values).map_err(de::Error::custom)
+    }
+}
+
+/// Writes a clock as its encoding, if it has one and the format is binary, or else as lists.
+fn put<'a, T, S>(clock: &'a T, codec: Option<Codec<T>>, serializer: S) -> Result<S::Ok, S::Error>
+where
+    Listed<&'a T>: Serialize,
+    S: Serializer,
+{
+    match codec.filter(|_| !serializer.is_human_readable()) {
+        Some(codec) => {
             let mut bytes = Vec::new();
-            self.encode(&mut bytes);
+            (codec.encode)(clock, &mut bytes);
             serializer.serialize_bytes(&bytes)
         }
+        None => lists::serialize(clock, serializer),
     }
 }
 
-impl<'de, A: Actor + Deserialize<'de>> Deserialize<'de> for VersionVector<A> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if !deserializer.is_human_readable() {
-            return deserializer.deserialize_bytes(Encoded::new(Self::decode));
-        }
-        let mut vector = Self::new();
-        for entry in Vec::<Dot<A>>::deserialize(deserializer)? {
-            vector.push(entry).map_err(de::Error::custom)?;
-        }
-        Ok(vector)
-    }
-}
-
-/// The fields of a context, for writing and for reading.
-#[derive(serde::Serialize, serde::Deserialize)]
-#[serde(rename = "CausalContext", deny_unknown_fields)]
-struct ContextFields<V, G> {
-    vector: V,
-    gaps: G,
-}
-
-impl<A: Actor + Serialize> Serialize for CausalContext<A> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            let (vector, gaps) = (self.vector(), self.gaps().collect::<Vec<_>>());
-            ContextFields { vector, gaps }.serialize(serializer)
-        } else {
-            let mut bytes = Vec::new();
-            self.encode(&mut bytes);
-            serializer.serialize_bytes(&bytes)
-        }
-    }
-}
-
-impl<'de, A: Actor + Deserialize<'de>> Deserialize<'de> for CausalContext<A> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if !deserializer.is_human_readable() {
-            return deserializer.deserialize_bytes(Encoded::new(Self::decode));
-        }
-        let fields = ContextFields::<VersionVector<A>, Vec<Dot<A>>>::deserialize(deserializer)?;
-        let mut gaps = InlineVec::new();
-        fields.gaps.into_iter().for_each(|gap| gaps.push(gap));
-        Self::from_parts(fields.vector, gaps).map_err(de::Error::custom)
-    }
-}
-
-/// The fields of a sibling set, for writing and for reading.
-#[derive(serde::Serialize, serde::Deserialize)]
-#[serde(rename = "Siblings", deny_unknown_fields)]
-struct SiblingsFields<C, L> {
-    context: C,
-    values: L,
-}
-
-impl<V: Serialize, A: Actor + Serialize> Serialize for Siblings<V, A> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (context, values) = (self.context(), self.values().collect::<Vec<_>>());
-        SiblingsFields { context, values }.serialize(serializer)
-    }
-}
-
-impl<'de, V: Deserialize<'de>, A: Actor + Deserialize<'de>> Deserialize<'de> for Siblings<V, A> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let fields =
-            SiblingsFields::<CausalContext<A>, Vec<(Dot<A>, V)>>::deserialize(deserializer)?;
-        Self::from_parts(fields.context, fields.values).map_err(de::Error::custom)
+/// Reads the output of [`put`].
+fn take<'de, T, D>(codec: Option<Codec<T>>, deserializer: D) -> Result<T, D::Error>
+where
+    Listed<T>: Deserialize<'de>,
+    D: Deserializer<'de>,
+{
+    match codec.filter(|_| !deserializer.is_human_readable()) {
+        Some(codec) => deserializer.deserialize_bytes(codec),
+        None => lists::deserialize(deserializer),
     }
 }
 
@@ -170,18 +157,7 @@ where
     deserializer.deserialize_str(Shown(PhantomData))
 }
 
-/// Decodes a value from the bytes of `encode`.
-struct Encoded<T> {
-    decode: fn(&[u8]) -> Result<T, Error>,
-}
-
-impl<T> Encoded<T> {
-    fn new(decode: fn(&[u8]) -> Result<T, Error>) -> Self {
-        Self { decode }
-    }
-}
-
-impl<T> Visitor<'_> for Encoded<T> {
+impl<T> Visitor<'_> for Codec<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -8,6 +8,7 @@ use crate::wire::{self, Format};
 use crate::{Actor, ActorId, CausalContext, Dot, Error, varint};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 
 /// The concurrent values of a key, each with the dot of its write, and the context of all known
 /// writes.
@@ -33,14 +34,14 @@ use alloc::vec::Vec;
 /// replica.join(Siblings::delta(Dot::new(1, 2), "milk, eggs", &seen));
 /// assert_eq!(replica.values().map(|(_, v)| *v).collect::<Vec<_>>(), ["milk, eggs"]);
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Siblings<V, A: Actor = ActorId> {
+#[derive(Clone, Debug)]
+pub struct Siblings<V, A = ActorId> {
     context: CausalContext<A>,
     /// Sorted by dot. `context` covers each dot.
     values: Vec<(Dot<A>, V)>,
 }
 
-impl<V, A: Actor> Siblings<V, A> {
+impl<V, A: Ord + Clone> Siblings<V, A> {
     /// Returns the state of a key that was never written.
     pub const fn new() -> Self {
         Self {
@@ -57,7 +58,7 @@ impl<V, A: Actor> Siblings<V, A> {
     /// value (see [`issue_dot`](crate::issue_dot)).
     pub fn delta(dot: Dot<A>, value: V, client: &CausalContext<A>) -> Self {
         let mut context = client.clone();
-        context.insert(dot);
+        context.insert(dot.clone());
         Self {
             context,
             values: vec![(dot, value)],
@@ -135,7 +136,7 @@ impl<V, A: Actor> Siblings<V, A> {
         let held = |dot: &Dot<A>| replica.context.covers(dot);
         let mut context = self
             .context
-            .without(self.values.iter().map(|(dot, _)| *dot).filter(held));
+            .without(self.values.iter().map(|(dot, _)| dot.clone()).filter(held));
         let values: Vec<_> = self
             .values
             .iter()
@@ -143,12 +144,12 @@ impl<V, A: Actor> Siblings<V, A> {
             .cloned()
             .collect();
         for (dot, _) in &values {
-            context.insert(*dot);
+            context.insert(dot.clone());
         }
         let superseded =
             |dot: &&Dot<A>| self.values.binary_search_by_key(dot, |(at, _)| at).is_err();
         for dot in replica.values.iter().map(|(dot, _)| dot).filter(superseded) {
-            context.insert(*dot);
+            context.insert(dot.clone());
         }
         let mut reached = replica.context.clone();
         reached.merge(&context);
@@ -159,12 +160,31 @@ impl<V, A: Actor> Siblings<V, A> {
         }
     }
 
+    /// Deletes the dots of `actor` from the context. Returns whether any were deleted. None are
+    /// while a value of the actor is left: replace it by a write of another actor first.
+    /// O(entries + values).
+    ///
+    /// This is safe once the actor writes no more, and **no state or delta that will be joined has
+    /// a value of it**, in messages and on disks too. Else that value comes back, as a sibling of
+    /// the one that replaced it. Replicas need not forget at the same time: a join with one that
+    /// has not keeps the right values, and only brings the entry back.
+    pub fn forget<Q: Eq + ?Sized>(&mut self, actor: &Q) -> bool
+    where
+        A: Borrow<Q>,
+    {
+        let is_replaced = self.values().all(|(dot, _)| dot.actor.borrow() != actor);
+        is_replaced && self.context.forget(actor)
+    }
+
     /// Replaces each value.
     pub fn map<W>(self, mut change: impl FnMut(&Dot<A>, V) -> W) -> Siblings<W, A> {
         let values = self
             .values
             .into_iter()
-            .map(|(dot, value)| (dot, change(&dot, value)))
+            .map(|(dot, value)| {
+                let changed = change(&dot, value);
+                (dot, changed)
+            })
             .collect();
         Siblings {
             context: self.context,
@@ -175,43 +195,6 @@ impl<V, A: Actor> Siblings<V, A> {
     /// Returns the context, and the values ascending by dot.
     pub fn into_parts(self) -> (CausalContext<A>, Vec<(Dot<A>, V)>) {
         (self.context, self.values)
-    }
-
-    /// Appends the canonical encoding. Equal states have equal bytes if `put_value` writes equal
-    /// bytes for equal values.
-    pub fn encode_with(&self, out: &mut Vec<u8>, mut put_value: impl FnMut(&V, &mut Vec<u8>)) {
-        Format::Siblings.put(out);
-        self.context.encode_body(out);
-        varint::put(out, self.values.len() as u64);
-        let mut previous = None;
-        for (dot, value) in &self.values {
-            dot.encode_after(previous, out);
-            put_value(value, out);
-            previous = Some(dot);
-        }
-    }
-
-    /// Reads the output of [`Siblings::encode_with`] from the front of `input`. `take_value` must
-    /// read exactly what `put_value` wrote.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::UnknownFormat`] or [`Error::NotCanonical`], or an error of
-    /// `take_value`.
-    pub fn decode_with<E: From<Error>>(
-        input: &mut &[u8],
-        mut take_value: impl FnMut(&mut &[u8]) -> Result<V, E>,
-    ) -> Result<Self, E> {
-        Format::Siblings.take(input)?;
-        let context = CausalContext::decode_body(input)?;
-        let count = wire::take_count(input)?;
-        let mut values: Vec<(Dot<A>, V)> = Vec::new();
-        let mut cover = context.cover();
-        for _ in 0..count {
-            let dot = Dot::decode_after(values.last().map(|(dot, _)| dot), input)?;
-            covered(&mut cover, &dot)?;
-            values.push((dot, take_value(input)?));
-        }
-        Ok(Self { context, values })
     }
 
     /// Creates a set, if the context and the values are in canonical form.
@@ -252,19 +235,66 @@ impl<V, A: Actor> Siblings<V, A> {
             self.values = incoming;
         } else if !incoming.is_empty() {
             self.values.extend(incoming);
-            self.values.sort_by_key(|(dot, _)| *dot); // two sorted runs: linear
+            self.values.sort_by(|(a, _), (b, _)| a.cmp(b)); // two sorted runs: linear
         }
         self.context.merge(context) // news if a value was: its dot was not covered
     }
 }
 
-impl<V, A: Actor> Default for Siblings<V, A> {
+impl<V, A: Actor> Siblings<V, A> {
+    /// Appends the canonical encoding. Equal states have equal bytes if `put_value` writes equal
+    /// bytes for equal values.
+    pub fn encode_with(&self, out: &mut Vec<u8>, mut put_value: impl FnMut(&V, &mut Vec<u8>)) {
+        Format::Siblings.put(out);
+        self.context.encode_body(out);
+        varint::put(out, self.values.len() as u64);
+        let mut previous = None;
+        for (dot, value) in &self.values {
+            dot.encode_after(previous, out);
+            put_value(value, out);
+            previous = Some(dot);
+        }
+    }
+
+    /// Reads the output of [`Siblings::encode_with`] from the front of `input`. `take_value` must
+    /// read exactly what `put_value` wrote.
+    ///
+    /// # Errors
+    /// [`Error::Truncated`], [`Error::UnknownFormat`] or [`Error::NotCanonical`], or an error of
+    /// `take_value`.
+    pub fn decode_with<E: From<Error>>(
+        input: &mut &[u8],
+        mut take_value: impl FnMut(&mut &[u8]) -> Result<V, E>,
+    ) -> Result<Self, E> {
+        Format::Siblings.take(input)?;
+        let context = CausalContext::decode_body(input)?;
+        let count = wire::take_count(input)?;
+        let mut values: Vec<(Dot<A>, V)> = Vec::new();
+        let mut cover = context.cover();
+        for _ in 0..count {
+            let dot = Dot::decode_after(values.last().map(|(dot, _)| dot), input)?;
+            covered(&mut cover, &dot)?;
+            values.push((dot, take_value(input)?));
+        }
+        Ok(Self { context, values })
+    }
+}
+
+impl<V, A: Ord + Clone> Default for Siblings<V, A> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-fn covered<A: Actor>(context: &mut Cover<'_, A>, dot: &Dot<A>) -> Result<(), Error> {
+impl<V: PartialEq, A: Ord + Clone> PartialEq for Siblings<V, A> {
+    fn eq(&self, other: &Self) -> bool {
+        self.context == other.context && self.values == other.values
+    }
+}
+
+impl<V: Eq, A: Ord + Clone> Eq for Siblings<V, A> {}
+
+fn covered<A: Ord + Clone>(context: &mut Cover<'_, A>, dot: &Dot<A>) -> Result<(), Error> {
     if context.covers(dot) {
         Ok(())
     } else {

@@ -49,7 +49,7 @@ pub(crate) fn merged<'a, T: Ord>(
 /// Merges `other`, which descends, into the first `filled` items of `list`, in place. The rest of
 /// the list must have exactly the space for those items of `other` that have no equal among them;
 /// of equal items, the present one stays. Works from the end, so that each item moves once.
-pub(crate) fn interleave<'a, T: Copy + 'a>(
+pub(crate) fn interleave<'a, T: Clone + 'a>(
     list: &mut [T],
     filled: usize,
     other: impl Iterator<Item = &'a T>,
@@ -57,22 +57,22 @@ pub(crate) fn interleave<'a, T: Copy + 'a>(
 ) {
     let (mut read, mut write) = (filled, list.len());
     for theirs in other {
+        if read == write {
+            return; // no room is left: all of the rest is here
+        }
         let mut found = None;
-        while read < write && read > 0 && found != Some(Ordering::Equal) {
+        while read > 0 && found != Some(Ordering::Equal) {
             let next = order(&list[read - 1], theirs);
             if next == Ordering::Less {
                 break;
             }
             found = Some(next);
             (read, write) = (read - 1, write - 1);
-            list[write] = list[read];
-        }
-        if read == write {
-            return; // no room is left: all of the rest is here
+            list[write] = list[read].clone();
         }
         if found != Some(Ordering::Equal) {
             write -= 1;
-            list[write] = *theirs;
+            list[write] = theirs.clone();
         }
     }
 }

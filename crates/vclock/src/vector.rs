@@ -1,6 +1,7 @@
 //! Version vectors: for each actor, up to which write all are known.
 
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 use core::cmp::Ordering;
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -11,8 +12,9 @@ use crate::{Actor, ActorId, Dot, Error, sorted};
 
 /// A version vector: for each actor the counter up to which **all** its dots are known.
 ///
-/// Entries are sorted by actor; up to four need no heap. `PartialOrd` is the causal order: `Less`
-/// means happened before, `None` concurrent. (Parker et al. 1983; Fidge and Mattern 1988.)
+/// An actor is of any type that is `Ord` and `Clone`. Entries are sorted by actor; up to four need
+/// no heap, unless the actors own memory themselves. `PartialOrd` is the causal order: `Less` means
+/// happened before, `None` concurrent. (Parker et al. 1983; Fidge and Mattern 1988.)
 ///
 /// ```
 /// use dynamokv_vclock::{Dot, VersionVector};
@@ -30,7 +32,7 @@ pub struct VersionVector<A = ActorId> {
     entries: InlineVec<Dot<A>, INLINE>,
 }
 
-impl<A: Actor> VersionVector<A> {
+impl<A: Ord + Clone> VersionVector<A> {
     /// Returns the empty vector.
     pub const fn new() -> Self {
         Self {
@@ -40,6 +42,15 @@ impl<A: Actor> VersionVector<A> {
 
     /// Returns the counter up to which `actor` is known, or 0. O(log actors).
     pub fn get(&self, actor: &A) -> u64 {
+        self.get_by(actor)
+    }
+
+    /// Does the same as [`VersionVector::get`] by a borrowed form of the actor, such as `&str` for
+    /// a `String`.
+    pub fn get_by<Q: Ord + ?Sized>(&self, actor: &Q) -> u64
+    where
+        A: Borrow<Q>,
+    {
         self.find(actor).map_or(0, |at| self.entries[at].counter)
     }
 
@@ -66,11 +77,11 @@ impl<A: Actor> VersionVector<A> {
             Ok(at) => {
                 let entry = &mut self.entries[at];
                 entry.counter = entry.counter.checked_add(1)?;
-                Some(*entry)
+                Some(entry.clone())
             }
             Err(at) => {
                 let first = Dot::new(actor, 1);
-                self.entries.insert(at, first);
+                self.entries.insert(at, first.clone());
                 Some(first)
             }
         }
@@ -107,11 +118,42 @@ impl<A: Actor> VersionVector<A> {
         raised
     }
 
+    /// Deletes the entry of `actor`. Returns whether there was one. O(actors).
+    ///
+    /// Two vectors compare and merge as before if they had **the same counter** of the actor and
+    /// **both** forget it. So forget an actor once it writes no more, and its last write is known
+    /// to every vector that will be compared or merged, in messages and on disks too. A vector that
+    /// still has the entry seems to know more than one that has forgotten it, and a merge brings
+    /// the entry back. The name of the actor must not be used again while such a vector exists.
+    ///
+    /// ```
+    /// use dynamokv_vclock::VersionVector;
+    ///
+    /// let mut ann = VersionVector::new();
+    /// ann.increment("guest");
+    /// let mut bob = ann.clone();
+    /// bob.increment("bob");
+    /// assert!(ann < bob);
+    ///
+    /// bob.forget(&"guest");
+    /// assert_eq!(ann.partial_cmp(&bob), None); // wrong until both have forgotten
+    /// ann.forget(&"guest");
+    /// assert!(ann < bob);
+    /// ```
+    pub fn forget<Q: Eq + ?Sized>(&mut self, actor: &Q) -> bool
+    where
+        A: Borrow<Q>,
+    {
+        let before = self.len();
+        self.entries.retain(|entry| entry.actor.borrow() != actor);
+        self.len() < before
+    }
+
     /// Returns the actors and their counters, ascending by actor.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (A, u64)> + '_ {
         self.entries
             .iter()
-            .map(|entry| (entry.actor, entry.counter))
+            .map(|entry| (entry.actor.clone(), entry.counter))
     }
 
     /// Returns the number of actors.
@@ -122,39 +164,6 @@ impl<A: Actor> VersionVector<A> {
     /// Returns whether no dot is known.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
-    }
-
-    /// Appends the canonical encoding: equal vectors have equal bytes.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        Format::Vector.put(out);
-        self.encode_body(out);
-    }
-
-    /// Decodes the output of [`VersionVector::encode`], which must be the whole input.
-    ///
-    /// # Errors
-    /// [`Error::Truncated`], [`Error::UnknownFormat`], [`Error::NotCanonical`] or
-    /// [`Error::TrailingBytes`].
-    pub fn decode(mut input: &[u8]) -> Result<Self, Error> {
-        Format::Vector.take(&mut input)?;
-        let vector = Self::decode_body(&mut input)?;
-        wire::finish(input, Format::Vector)?;
-        Ok(vector)
-    }
-
-    pub(crate) fn encode_body(&self, out: &mut Vec<u8>) {
-        wire::put_dots(&self.entries, out);
-    }
-
-    pub(crate) fn decode_body(input: &mut &[u8]) -> Result<Self, Error> {
-        let count = wire::take_count(input)?;
-        let mut vector = Self {
-            entries: InlineVec::with_capacity(wire::justified(count, input)),
-        };
-        for _ in 0..count {
-            vector.push(Dot::decode_after(vector.tips().last(), input)?)?;
-        }
-        Ok(vector)
     }
 
     /// Appends an entry, whose actor must be greater than all before.
@@ -203,18 +212,21 @@ impl<A: Actor> VersionVector<A> {
         &self.entries
     }
 
-    fn find(&self, actor: &A) -> Result<usize, usize> {
+    fn find<Q: Ord + ?Sized>(&self, actor: &Q) -> Result<usize, usize>
+    where
+        A: Borrow<Q>,
+    {
         let entries = self.tips();
         let at = if entries.len() <= INLINE {
             entries
                 .iter()
-                .take_while(|entry| entry.actor < *actor)
+                .take_while(|entry| entry.actor.borrow() < actor)
                 .count()
         } else {
-            entries.partition_point(|entry| entry.actor < *actor)
+            entries.partition_point(|entry| entry.actor.borrow() < actor)
         };
         match entries.get(at) {
-            Some(entry) if entry.actor == *actor => Ok(at),
+            Some(entry) if entry.actor.borrow() == actor => Ok(at),
             _ => Err(at),
         }
     }
@@ -270,11 +282,11 @@ impl<A: Actor> VersionVector<A> {
 
     /// Adds the `missing` actors that only `other` has.
     fn adopt(&mut self, other: &Self, missing: usize) {
-        let Some(&filler) = other.tips().first() else {
+        let Some(filler) = other.tips().first() else {
             return;
         };
         let known = self.entries.len();
-        self.entries.grow(missing, filler);
+        self.entries.grow(missing, filler.clone());
         let theirs = other.tips().iter().rev();
         sorted::interleave(&mut self.entries, known, theirs, |a, b| {
             a.actor.cmp(&b.actor)
@@ -282,27 +294,62 @@ impl<A: Actor> VersionVector<A> {
     }
 }
 
-impl<A: Actor> Default for VersionVector<A> {
+impl<A: Actor> VersionVector<A> {
+    /// Appends the canonical encoding: equal vectors have equal bytes.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        Format::Vector.put(out);
+        self.encode_body(out);
+    }
+
+    /// Decodes the output of [`VersionVector::encode`], which must be the whole input.
+    ///
+    /// # Errors
+    /// [`Error::Truncated`], [`Error::UnknownFormat`], [`Error::NotCanonical`] or
+    /// [`Error::TrailingBytes`].
+    pub fn decode(mut input: &[u8]) -> Result<Self, Error> {
+        Format::Vector.take(&mut input)?;
+        let vector = Self::decode_body(&mut input)?;
+        wire::finish(input, Format::Vector)?;
+        Ok(vector)
+    }
+
+    pub(crate) fn encode_body(&self, out: &mut Vec<u8>) {
+        wire::put_dots(&self.entries, out);
+    }
+
+    pub(crate) fn decode_body(input: &mut &[u8]) -> Result<Self, Error> {
+        let count = wire::take_count(input)?;
+        let mut vector = Self {
+            entries: InlineVec::with_capacity(wire::justified(count, input)),
+        };
+        for _ in 0..count {
+            vector.push(Dot::decode_after(vector.tips().last(), input)?)?;
+        }
+        Ok(vector)
+    }
+}
+
+impl<A: Ord + Clone> Default for VersionVector<A> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<A: Actor> PartialEq for VersionVector<A> {
+impl<A: Ord + Clone> PartialEq for VersionVector<A> {
     fn eq(&self, other: &Self) -> bool {
         self.tips() == other.tips()
     }
 }
 
-impl<A: Actor> Eq for VersionVector<A> {}
+impl<A: Ord + Clone> Eq for VersionVector<A> {}
 
-impl<A: Actor> Hash for VersionVector<A> {
+impl<A: Ord + Clone + Hash> Hash for VersionVector<A> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.tips().hash(state);
     }
 }
 
-impl<A: Actor> PartialOrd for VersionVector<A> {
+impl<A: Ord + Clone> PartialOrd for VersionVector<A> {
     /// The causal order. O(actors of both).
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         let (mine, theirs) = (self.tips(), other.tips());
@@ -323,7 +370,7 @@ impl<A: Actor> PartialOrd for VersionVector<A> {
     }
 }
 
-impl<A: Actor> FromIterator<Dot<A>> for VersionVector<A> {
+impl<A: Ord + Clone> FromIterator<Dot<A>> for VersionVector<A> {
     /// Each dot stands for all dots of its actor up to it.
     fn from_iter<I: IntoIterator<Item = Dot<A>>>(dots: I) -> Self {
         let mut vector = Self::new();
@@ -334,7 +381,7 @@ impl<A: Actor> FromIterator<Dot<A>> for VersionVector<A> {
     }
 }
 
-impl<A: Actor + fmt::Display> fmt::Display for VersionVector<A> {
+impl<A: Ord + Clone + fmt::Display> fmt::Display for VersionVector<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
         for (at, entry) in self.tips().iter().enumerate() {

@@ -1,10 +1,10 @@
 //! Splits a sibling set that is too large to be sent or read at once.
 
 use super::Siblings;
-use crate::{Actor, CausalContext, Dot, VersionVector};
+use crate::{CausalContext, Dot, VersionVector};
 use alloc::vec::Vec;
 
-impl<V, A: Actor> Siblings<V, A> {
+impl<V, A: Ord + Clone> Siblings<V, A> {
     /// Returns the next part of this state; `before` is the merged context of the previous parts.
     /// It has the next values in the order of dots, until their sizes fill `room`, and at least
     /// one. Returns `None` once `before` covers everything known here.
@@ -54,9 +54,9 @@ impl<V, A: Actor> Siblings<V, A> {
             };
             filled = filled.saturating_add(size(value));
             if filled > room && !values.is_empty() {
-                break Some(*dot);
+                break Some(dot);
             }
-            values.push((*dot, value.clone()));
+            values.push((dot.clone(), value.clone()));
         };
         let context = self.context_of_part(end, before, &values);
         Some(context.map_or_else(|| self.clone(), |context| Self { context, values }))
@@ -66,7 +66,7 @@ impl<V, A: Actor> Siblings<V, A> {
     /// the first value of the next one. `None` if it takes too many dots.
     fn context_of_part(
         &self,
-        end: Option<Dot<A>>,
+        end: Option<&Dot<A>>,
         before: &CausalContext<A>,
         values: &[(Dot<A>, V)],
     ) -> Option<CausalContext<A>> {
@@ -75,9 +75,9 @@ impl<V, A: Actor> Siblings<V, A> {
         for (actor, known) in self.context.vector().iter() {
             // All dots up to the first value of another part are one entry of the vector. Each
             // later one is a dot of its own.
-            let elsewhere = self.first_elsewhere(actor, values);
+            let elsewhere = self.first_elsewhere(&actor, values);
             let contiguous = elsewhere.map_or(known, |first| known.min(first - 1));
-            vector.advance(Dot::new(actor, contiguous));
+            vector.advance(Dot::new(actor.clone(), contiguous));
             let told = contiguous.max(before.vector().get(&actor));
             let is_short = known.saturating_sub(told) <= DOTS_AHEAD_MAX;
             let due = match end {
@@ -89,11 +89,11 @@ impl<V, A: Actor> Siblings<V, A> {
             if dots > DOTS_MAX {
                 return None;
             }
-            beyond.extend((told + 1..=due).map(|counter| Dot::new(actor, counter)));
+            beyond.extend((told + 1..=due).map(|counter| Dot::new(actor.clone(), counter)));
         }
         beyond.extend(self.context.gaps());
-        let is_value = |dot: &Dot<A>| self.values.binary_search_by_key(dot, |(at, _)| *at).is_ok();
-        let is_later = |dot: &Dot<A>| end.is_some_and(|end| *dot >= end) && is_value(dot);
+        let is_value = |dot: &Dot<A>| self.values.binary_search_by_key(&dot, |(at, _)| at).is_ok();
+        let is_later = |dot: &Dot<A>| end.is_some_and(|end| dot >= end) && is_value(dot);
         beyond.retain(|dot| !before.covers(dot) && !is_later(dot));
         let mut context = CausalContext::from(vector);
         context.extend(beyond);
@@ -101,10 +101,10 @@ impl<V, A: Actor> Siblings<V, A> {
     }
 
     /// Returns the counter of the first value of `actor` that is not among `values`.
-    fn first_elsewhere(&self, actor: A, values: &[(Dot<A>, V)]) -> Option<u64> {
-        let from = self.values.partition_point(|(dot, _)| dot.actor < actor);
+    fn first_elsewhere(&self, actor: &A, values: &[(Dot<A>, V)]) -> Option<u64> {
+        let from = self.values.partition_point(|(dot, _)| dot.actor < *actor);
         let own = self.values[from..].iter().map(|(dot, _)| dot);
-        own.take_while(|dot| dot.actor == actor)
+        own.take_while(|dot| dot.actor == *actor)
             .find(|dot| values.binary_search_by_key(dot, |(at, _)| at).is_err())
             .map(|dot| dot.counter)
     }

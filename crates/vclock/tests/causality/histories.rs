@@ -175,7 +175,7 @@ fn world() -> impl Strategy<Value = World> {
     })
 }
 
-fn step() -> impl Strategy<Value = Step> {
+pub(crate) fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => (0_usize..3, 0_usize..50).prop_map(|(replica, context)| Step::Write { replica, context }),
         1 => (0_usize..3).prop_map(|replica| Step::Read { replica }),

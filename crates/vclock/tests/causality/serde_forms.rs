@@ -118,7 +118,7 @@ proptest! {
     }
 }
 
-fn is_shown_as<T>(value: &T, text: &str)
+pub(crate) fn is_shown_as<T>(value: &T, text: &str)
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
@@ -126,7 +126,7 @@ where
     assert_eq!(serde_json::from_str::<T>(text).unwrap(), *value);
 }
 
-fn comes_back<T>(value: &T)
+pub(crate) fn comes_back<T>(value: &T)
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {

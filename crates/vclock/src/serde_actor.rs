@@ -1,0 +1,72 @@
+//! The choice between the two serialized forms of a clock, by the type of its actors.
+
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::{IpAddr, SocketAddr};
+
+use crate::{Actor, CausalContext, Error, VersionVector};
+
+/// An actor whose clocks are `Serialize` and `Deserialize`, if it is so itself.
+///
+/// Clocks of an [`Actor`] are written to binary formats in their compact encoding, all others as
+/// lists. Rust cannot choose a form by whether a type has a trait, so a type of your own needs this
+/// empty implementation. For a type of a third crate, use [`lists`](crate::lists).
+///
+/// ```
+/// use dynamokv_vclock::{SerdeActor, VersionVector};
+///
+/// #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+/// enum Device {
+///     Phone(String),
+/// }
+/// impl SerdeActor for Device {}
+///
+/// let mut clock = VersionVector::new();
+/// clock.increment(Device::Phone("ann".into()));
+/// assert_eq!(serde_json::to_string(&clock)?, r#"[[{"Phone":"ann"},1]]"#);
+/// # Ok::<(), serde_json::Error>(())
+/// ```
+#[diagnostic::on_unimplemented(
+    note = "add `impl SerdeActor for {Self} {{}}`, or use `#[serde(with = \"dynamokv_vclock::lists\")]`"
+)]
+pub trait SerdeActor: Ord + Clone {
+    #[doc(hidden)]
+    const VECTOR: Option<Codec<VersionVector<Self>>> = None;
+    #[doc(hidden)]
+    const CONTEXT: Option<Codec<CausalContext<Self>>> = None;
+}
+
+/// The compact encoding of a clock.
+#[doc(hidden)]
+pub struct Codec<T> {
+    pub(crate) encode: fn(&T, &mut Vec<u8>),
+    pub(crate) decode: fn(&[u8]) -> Result<T, Error>,
+}
+
+impl<A: Actor> SerdeActor for A {
+    const VECTOR: Option<Codec<VersionVector<A>>> = Some(Codec {
+        encode: VersionVector::encode,
+        decode: VersionVector::decode,
+    });
+    const CONTEXT: Option<Codec<CausalContext<A>>> = Some(Codec {
+        encode: CausalContext::encode,
+        decode: CausalContext::decode,
+    });
+}
+
+macro_rules! as_lists {
+    ($($actor:ty),*) => { $(impl SerdeActor for $actor {})* };
+}
+
+as_lists!(String, &str, Box<str>, Rc<str>, Cow<'_, str>, char);
+as_lists!(u8, u16, u32, u128, usize, i8, i16, i32, i64, i128, isize);
+as_lists!(Vec<u8>, IpAddr, SocketAddr);
+#[cfg(target_has_atomic = "ptr")]
+as_lists!(alloc::sync::Arc<str>);
+
+impl<const N: usize> SerdeActor for [u8; N] {}
+
+impl<A: Ord + Clone, B: Ord + Clone> SerdeActor for (A, B) {}
