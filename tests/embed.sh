@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds and runs the examples of single crates (examples/embed) as strangers would: copied to another folder, each by itself, and
-# compares what they print.
+# Builds and runs the programs of the front pages and of examples/embed as strangers would: in another folder, each by itself. Compares
+# what they print.
 #
 #   tests/embed.sh packages    against the packages that `cargo package` makes
 #   tests/embed.sh git         against the last commit, by the URL of a repository
@@ -24,14 +24,34 @@ case "${1:-}" in
             echo "${name%-*} = { path = '$work/packages/$name' }" >>"$work/.cargo/config.toml"
         done
         source='version = "0.1"'
+        add() { cargo add --quiet "$@" --path "$work/packages/$1"-[0-9]*; }
         ;;
     git)
         git clone --quiet "$root" "$work/repository"
         source="git = \"file://$work/repository\""
+        add() { cargo add --quiet "$@" --git "file://$work/repository"; }
         ;;
     *) sed -n '2,/^set/{s/^# \?//p}' "$0" >&2; exit 2 ;;
 esac
 sed -i "s|path = \"../../../crates/[a-z-]*\"|$source|" "$work"/examples/*/Cargo.toml
+
+# The first block of a language on the page of a crate.
+block() { awk -v fence="\`\`\`$2" 'inside && /^```$/ { exit } inside; $0 == fence { inside = 1 }' "$root/crates/$1/README.md"; }
+
+for crate in ring vclock gossip storage coordinator handoff rpc; do
+    page=$work/examples/page-of-$crate
+    cargo new --quiet --vcs none "$page"
+    block "$crate" rust >"$page/src/main.rs"
+    block "$crate" text >"$page/output.txt"
+    block "$crate" sh | sed 's/ --git [^ ]*//' | while read -r _ _ name options; do
+        read -ra options <<<"$options"
+        cd "$page"
+        case $name in
+            dynamokv-*) add "$name" "${options[@]}" ;;
+            *) cargo add --quiet "$name" "${options[@]}" ;;
+        esac
+    done
+done
 
 for example in "$work"/examples/*/; do
     name=$(basename "$example")

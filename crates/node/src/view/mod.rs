@@ -366,3 +366,25 @@ impl Membership for ViewPublisher {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_coordinator::replication::testing::check_membership;
+    use dynamokv_gossip::{Config, LocalNode};
+    use dynamokv_ring::Member;
+
+    use super::*;
+    use crate::NodeConfig;
+
+    #[tokio::test]
+    async fn the_membership_of_a_node_conforms() {
+        let (me, now) = (NodeId(1), std::time::Instant::now());
+        let local = LocalNode::new(me, 1, "n1:7070");
+        let mut gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
+        let facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(me)).unwrap();
+        gossip.set_facts(facts).unwrap();
+        let (quorums, gossip) = (NodeConfig::default().quorums(), GossipHandle::new(gossip));
+        let members = ViewPublisher::new(me, quorums, gossip, None, [].into(), [].into());
+        check_membership(&members.unwrap());
+    }
+}
