@@ -18,10 +18,11 @@ pub async fn check_hint_sink<M: Membership, H: HintSink>(replica: &Replica<M, H>
 /// reach `absent`.
 pub async fn check_transport<M: Membership, H: HintSink>(
     transport: Arc<impl ReplicaTransport>,
-    (replica, absent): (&Replica<M, H>, NodeId),
+    replica: &Replica<M, H>,
+    absent: NodeId,
 ) {
-    let (transport, nodes) = (ObjectTransport(transport), (&*replica.general, absent));
-    replication::testing::check_transport(&transport, nodes, &keys(), &objects()).await;
+    let (transport, replica) = (ObjectTransport(transport), &*replica.general);
+    replication::testing::check_transport(&transport, replica, absent, &keys(), &objects()).await;
 }
 
 fn keys() -> Vec<ObjectKey> {

@@ -54,7 +54,7 @@ impl fmt::Display for Answer {
             AnswerKind::Fallback => write!(f, "{} answered as a fallback", self.node),
             AnswerKind::Failed(reason) => write!(f, "{} failed: {reason}", self.node),
             AnswerKind::Down => write!(f, "{} is down", self.node),
-            AnswerKind::Silent => write!(f, "{} gave no answer in time", self.node),
+            AnswerKind::Silent => write!(f, "{} had not answered", self.node),
         }
     }
 }

@@ -48,8 +48,8 @@ pub enum QuorumError {
         answers: Vec<Answer>,
     },
     /// Fewer than W copies are known. **Unknown**: some replicas may have the write, and then all
-    /// will get it. Read the key before retrying.
-    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); read before retrying", list(.answers))]
+    /// will get it. A value that merges can be written again.
+    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); repeat it if it merges", list(.answers))]
     Unknown {
         /// W.
         needed: usize,

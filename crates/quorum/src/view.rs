@@ -53,16 +53,17 @@ impl Fence {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The sender has not seen a membership change that it must know. It gossips, then retries.
+    /// The sender has not seen a membership change that it must know. It updates its view, then
+    /// retries.
     #[error("stale ring: the sender has not seen membership change {required}; gossip, then retry")]
     StaleRing {
         /// The change number that the sender must have seen.
         required: u64,
     },
-    /// The replica does not own the partition of the key. The sender gossips, then retries.
+    /// The replica does not own the partition of the key. The sender updates its view, then retries.
     #[error("this node is not a replica of the key; gossip, then retry")]
     NotOwner,
-    /// The sender belongs to another cluster. Its address list is wrong.
+    /// The sender belongs to another cluster. Its addresses or its members are wrong.
     #[error("this node belongs to another cluster; check the addresses and the members")]
     OtherCluster,
 }

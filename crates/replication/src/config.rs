@@ -13,21 +13,23 @@ pub struct Config {
     pub read_quorum: Option<NonZeroUsize>,
     /// W: number of replicas that must have a durable copy of a write. By default a majority.
     pub write_quorum: Option<NonZeroUsize>,
-    /// Timeout of requests that have none of their own.
+    /// Timeout of requests that have none of their own. Default: 2 s.
     pub timeout: Duration,
-    /// Greatest timeout that a request may have.
+    /// Greatest timeout that a request may have. Default: 60 s.
     pub timeout_max: Duration,
-    /// Time without an answer after which another node is asked as well: a hedge for reads, a hint
-    /// for writes. Short enough to hide one stalled replica, long enough not to double the traffic
-    /// of a busy cluster.
+    /// Time without an answer after which another node is asked as well: the next replica for a
+    /// read, a stand-in for a write. After twice this time, a `put` that was answered leaves a hint
+    /// instead. The default of 200 ms hides one stalled replica, and does not double the traffic of
+    /// a busy cluster.
     pub slow_after: Duration,
-    /// Greatest number of requests in progress. Further ones are refused as overloaded.
+    /// Greatest number of requests in progress. Further ones are refused as overloaded. Default:
+    /// 4,096.
     pub in_flight_max: NonZeroUsize,
     /// Greatest number of answered writes that still wait for their last replicas. Beyond it,
-    /// missing copies become hints at once, which is durable but costs a delivery.
+    /// missing copies become hints at once, which is durable but costs a delivery. Default: 4,096.
     pub background_max: NonZeroUsize,
     /// Greatest number of hints that a [started](crate::Coordinator::start) node holds for each
-    /// other node. Beyond it that node misses writes, until reads repair them.
+    /// other node. Beyond it that node misses writes, until reads repair them. Default: 100,000.
     pub hints_max: usize,
 }
 
@@ -47,15 +49,25 @@ impl Default for Config {
 }
 
 /// Settings of one request. `None` means that of the [`Config`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
     /// R for a read, W for a write.
     pub quorum: Option<usize>,
-    /// Whose answers count.
+    /// Whose answers count. By default only those of the replicas of the key.
     pub mode: QuorumMode,
     /// Greatest time to wait for the answer.
     pub timeout: Option<Duration>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            quorum: None,
+            mode: QuorumMode::Strict,
+            timeout: None,
+        }
+    }
 }
 
 impl Options {
@@ -66,11 +78,11 @@ impl Options {
         Self { quorum, ..self }
     }
 
-    /// Counts only the replicas of the key, and no stand-ins. With R + W > N, a strict read then
-    /// sees every strict write that was acknowledged before it began.
+    /// Counts a stand-in for a replica that is not reachable. More requests succeed, but a read can
+    /// miss an acknowledged write until the stand-in has delivered it.
     #[must_use]
-    pub fn strict(self) -> Self {
-        let mode = QuorumMode::Strict;
+    pub fn sloppy(self) -> Self {
+        let mode = QuorumMode::Sloppy;
         Self { mode, ..self }
     }
 

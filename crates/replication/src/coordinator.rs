@@ -83,7 +83,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     }
 
     /// Sends a copy outside of an operation to a node, which may be this one.
-    async fn send(&self, to: NodeId, request: Write<S::Key, S::Value>) -> Result<(), ReplicaError> {
+    async fn send(
+        &self,
+        to: NodeId,
+        mut request: Write<S::Key, S::Value>,
+    ) -> Result<(), ReplicaError> {
+        request.to = Some(to);
         if to == self.membership.view().me {
             return self.replica.write(request).await;
         }
@@ -91,6 +96,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         let limit = self.config.timeout;
         let sent = tokio::time::timeout(limit, self.transport.write(to, request, limit)).await;
         sent.unwrap_or_else(|late| Err(ReplicaError::Lost(late.to_string())))
+    }
+
+    /// Returns the text of a node's failure, after its name if it has one.
+    fn reason(&self, node: NodeId, error: &ReplicaError) -> String {
+        match self.membership.name(node) {
+            Some(name) => format!("{name}: {error}"),
+            None => error.to_string(),
+        }
     }
 
     /// Reports to the failure detector. A refusal is an answer too.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use dynamokv_ring::{Error, NamedMember, NamedRing};
+use dynamokv_ring::{NamedMember, NamedRing};
 
-use crate::{Fence, Membership, NodeId, View};
+use crate::{Fence, Membership, NodeId, SetupError, View};
 
 /// Enough for even shares among some dozens of members.
 const PARTITIONS: u32 = 1024;
@@ -24,17 +24,18 @@ impl FixedMembership {
     /// Creates the membership of the node `me`. Each key has `copies` replicas (N), or all members
     /// if these are fewer. A member can have a weight and a zone: see [`NamedMember`].
     ///
-    /// If `me` is no member, its requests fail with [`NotMember`](crate::QuorumError::NotMember).
-    ///
     /// # Errors
-    /// Those of [`NamedRing::new`].
+    /// [`SetupError::Members`] or [`SetupError::NotListed`].
     pub fn new(
         me: &str,
         members: impl IntoIterator<Item = impl Into<NamedMember>>,
         copies: usize,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, SetupError> {
         let members: Vec<NamedMember> = members.into_iter().map(Into::into).collect();
-        let ring = NamedRing::new(PARTITIONS, copies.min(members.len().max(1)), members)?;
+        if members.iter().all(|member| member.name != me) {
+            return Err(SetupError::NotListed(me.to_owned()));
+        }
+        let ring = NamedRing::new(PARTITIONS, copies.min(members.len()), members)?;
         let mut view = View::fixed(NodeId::from_name(me), Arc::new(ring.placement().clone()));
         // Nothing settles a difference between two lists, so they are two clusters.
         view.fence.cluster = view.fence.fingerprint;
@@ -43,16 +44,15 @@ impl FixedMembership {
             view: Arc::new(view),
         })
     }
-
-    /// Returns the name of a member, for example to find its address.
-    pub fn name(&self, member: NodeId) -> Option<&str> {
-        self.ring.name(member)
-    }
 }
 
 impl Membership for FixedMembership {
     fn view(&self) -> Arc<View> {
         Arc::clone(&self.view)
+    }
+
+    fn name(&self, member: NodeId) -> Option<&str> {
+        self.ring.name(member)
     }
 
     fn report(&self, _: NodeId, _: bool) {}

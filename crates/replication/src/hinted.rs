@@ -8,7 +8,7 @@ use dynamokv_outbox::{self as outbox, Batch, Order, Outbox};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{Found, Hints, Key, Merge, NodeId, Read, Store, StoreError};
+use crate::{Found, Hints, Key, Merge, NodeId, Read, SetupError, Store, StoreError};
 
 /// Greatest wait before a node that did not answer is offered its hints again.
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -44,12 +44,12 @@ impl<S: Store> Hinted<S> {
     /// Opens the outbox in `hints`, with at most `hints_max` for each node. O(hints).
     ///
     /// # Errors
-    /// The outbox cannot be read.
+    /// [`SetupError::Hints`] or [`SetupError::ForeignMessages`].
     pub fn open(
         store: S,
         hints: impl outbox::Store<(S::Key, S::Value)> + 'static,
         hints_max: usize,
-    ) -> Result<Self, outbox::Error> {
+    ) -> Result<Self, SetupError> {
         let mut config = outbox::Config::default();
         config.order = Order::Unordered;
         (config.messages_max, config.receiver_messages_max) = (usize::MAX, hints_max);
@@ -72,9 +72,7 @@ impl<S: Store> Hinted<S> {
             })?;
         match foreign {
             None => Ok(Self { store, hints }),
-            Some(receiver) => Err(outbox::Error::store(format!(
-                "it has messages to {receiver:?}, which is no node; give the hints a store of their own"
-            ))),
+            Some(receiver) => Err(SetupError::ForeignMessages(receiver)),
         }
     }
 

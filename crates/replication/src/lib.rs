@@ -4,6 +4,7 @@
 mod config;
 mod coordinator;
 mod drain;
+mod error;
 mod fixed_membership;
 mod hinted;
 mod in_process;
@@ -17,6 +18,7 @@ mod transport;
 pub use config::{Config, Options};
 pub use coordinator::{Coordinator, Durable, Reply, Scan};
 pub use drain::{Drain, DrainGuard};
+pub use error::SetupError;
 pub use fixed_membership::FixedMembership;
 pub use hinted::Hinted;
 pub use in_process::InProcess;

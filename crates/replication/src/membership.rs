@@ -21,6 +21,11 @@ pub trait Membership: Send + Sync + 'static {
         None
     }
 
+    /// Returns the name of a member, for errors and logs. By default members have only ids.
+    fn name(&self, _member: NodeId) -> Option<&str> {
+        None
+    }
+
     /// Returns whether `node` is being refilled, and so refuses some reads. Scans ask it last.
     fn is_recovering(&self, _node: NodeId) -> bool {
         false

@@ -6,7 +6,8 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, join_all};
 
 use crate::{
-    Found, Hints, Key, Membership, NodeId, Read, Refusal, ReplicaError, StoreError, View, Write,
+    Fence, Found, Hints, Key, Membership, NodeId, Read, Refusal, ReplicaError, StoreError, View,
+    Write,
 };
 
 /// Serves the requests of coordinators: checks that the sender's view is new enough and that this
@@ -117,12 +118,20 @@ impl<S: Hints, M: Membership> Replica<S, M> {
     }
 }
 
+fn admit(view: &View, fence: &Fence, to: Option<NodeId>) -> Result<(), ReplicaError> {
+    if to.is_some_and(|to| to != view.me) {
+        let reason = format!("its address leads to the node {}; correct it", view.me);
+        return Err(ReplicaError::Unreachable(reason));
+    }
+    Ok(view.fence.admit(fence, view.required)?)
+}
+
 /// Returns the node to hold the copy for; `None` if it is this node's own.
 fn check_write<K: Key, V>(
     view: &View,
     write: &Write<K, V>,
 ) -> Result<Option<NodeId>, ReplicaError> {
-    view.fence.admit(&write.fence, view.required)?;
+    admit(view, &write.fence, write.to)?;
     let target = write.hint_for.filter(|target| *target != view.me);
     if target.is_none() && !view.stores(view.me, write.key.token()) {
         return Err(Refusal::NotOwner.into());
@@ -131,7 +140,7 @@ fn check_write<K: Key, V>(
 }
 
 fn check_read<K: Key>(view: &View, read: &Read<&K>) -> Result<(), ReplicaError> {
-    view.fence.admit(&read.fence, view.required)?;
+    admit(view, &read.fence, read.to)?;
     let token = read.key.token();
     if !read.as_fallback && !view.answers(token) {
         return Err(Refusal::NotOwner.into());

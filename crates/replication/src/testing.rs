@@ -1,7 +1,8 @@
 //! Conformance suites: call one in a test of each implementation of a trait.
 //!
 //! Each panics with the rule that was broken. `keys` are at least three different keys that the
-//! store does not know, and `values` at least three, of which no two are the same.
+//! store does not know, and `values` at least three, of which no two are the same. Races show
+//! best with values that do not contain each other, and with many keys.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -48,7 +49,7 @@ pub fn check_merge<V: Merge + Debug>(values: &[V]) {
 
 /// Checks a [`Store`]. It cannot see whether values are durable.
 pub async fn check_store<S: Store<Value: Debug>>(store: &S, keys: &[S::Key], values: &[S::Value]) {
-    let ([one, two, three], [a, b, c]) = (first_three(keys), first_three(values));
+    let ([one, two, _], [a, b, c]) = (first_three(keys), first_three(values));
     let merge = async |changes: &[(&S::Key, &S::Value)]| {
         let owned = changes
             .iter()
@@ -81,18 +82,20 @@ pub async fn check_store<S: Store<Value: Debug>>(store: &S, keys: &[S::Key], val
         "values must be merged, also within a batch"
     );
 
-    let overlapping = values
-        .iter()
-        .map(|value| store.merge(vec![(three.clone(), value.clone())]));
-    for result in join_all(overlapping).await {
-        succeeds(result, "merge");
+    for (nth, key) in keys.iter().skip(2).enumerate() {
+        // Each value comes first for some key, since only the loss of some shows.
+        let turned = values.iter().rev().cycle().skip(nth).take(values.len());
+        let overlapping = turned.map(|value| store.merge(vec![(key.clone(), value.clone())]));
+        for result in join_all(overlapping).await {
+            succeeds(result, "merge");
+        }
+        let expected = [Some(merged(values))];
+        assert_eq!(
+            get(&[key]),
+            expected,
+            "merges that overlap must not undo each other"
+        );
     }
-    let expected = [Some(merged(values))];
-    assert_eq!(
-        get(&[three]),
-        expected,
-        "merges that overlap must not undo each other"
-    );
     check_hash(store, one, c).await;
 }
 
@@ -142,7 +145,8 @@ pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], val
 /// Checks a [`Transport`] that reaches `replica`, which owns the keys, and does not reach `absent`.
 pub async fn check_transport<S: Hints<Value: Debug>, M: Membership>(
     transport: &impl Transport<S::Key, S::Value>,
-    (replica, absent): (&Replica<S, M>, NodeId),
+    replica: &Replica<S, M>,
+    absent: NodeId,
     keys: &[S::Key],
     values: &[S::Value],
 ) {

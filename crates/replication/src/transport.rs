@@ -32,6 +32,8 @@ pub trait Transport<K, V>: Send + Sync + 'static {
 pub struct Write<K, V> {
     /// What the sender knows of the cluster.
     pub fence: Fence,
+    /// The node that it is for. Any other refuses it, so that no node counts twice.
+    pub to: Option<NodeId>,
     /// The key.
     pub key: K,
     /// The value to merge.
@@ -45,6 +47,7 @@ impl<K, V> Write<K, V> {
     pub fn new(fence: Fence, key: K, value: V) -> Self {
         Self {
             fence,
+            to: None,
             key,
             value,
             hint_for: None,
@@ -59,6 +62,8 @@ impl<K, V> Write<K, V> {
 pub struct Read<K> {
     /// What the sender knows of the cluster.
     pub fence: Fence,
+    /// The node that it is for. Any other refuses it, so that no node counts twice.
+    pub to: Option<NodeId>,
     /// The key.
     pub key: K,
     /// Whether the receiver is asked as a fallback, for a copy that it may hold for another node.
@@ -73,6 +78,7 @@ impl<K> Read<K> {
     pub fn new(fence: Fence, key: K) -> Self {
         Self {
             fence,
+            to: None,
             key,
             as_fallback: false,
             known: None,
@@ -83,6 +89,7 @@ impl<K> Read<K> {
     pub fn as_ref(&self) -> Read<&K> {
         Read {
             fence: self.fence,
+            to: self.to,
             key: &self.key,
             as_fallback: self.as_fallback,
             known: self.known,

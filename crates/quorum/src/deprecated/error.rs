@@ -57,8 +57,8 @@ pub enum Error {
         /// The answers of the nodes.
         answers: Vec<Answer>,
     },
-    /// See [`QuorumError::Unknown`].
-    #[error("{}", QuorumError::Unknown { needed: *needed, answers: answers.clone() })]
+    /// See [`QuorumError::Unknown`]. Read the key before retrying: a second write is a sibling.
+    #[error("unknown: some replicas may have the write, but {needed} copies are needed ({}); read before retrying", list(.answers))]
     Unknown {
         /// W.
         needed: usize,

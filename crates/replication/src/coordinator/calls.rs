@@ -27,6 +27,10 @@ impl<'a, R> Calls<'a, R> {
         self.0.is_empty()
     }
 
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.0.iter().any(|(to, _)| *to == node)
+    }
+
     /// The node and the result of the next call that ends; `None` if there is none. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<(NodeId, R)> {
         if self.is_empty() {

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Coordinator, Shared};
 use crate::{
-    Config, Hinted, Key, Membership, NodeId, Replica, ReplicaError, Store, Transport, View, Write,
+    Config, Hinted, Key, Membership, NodeId, Replica, ReplicaError, SetupError, Store, Transport,
+    View, Write,
 };
 
 /// A batch of hints, its node, and whether each hint was accepted.
@@ -24,7 +25,7 @@ impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted
     /// delivers them until the node is [stopped](Self::stop), or its last clone is dropped.
     ///
     /// # Errors
-    /// `hints` cannot be read.
+    /// [`SetupError::Hints`] or [`SetupError::ForeignMessages`].
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -34,7 +35,7 @@ impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted
         transport: T,
         store: S,
         hints: impl outbox::Store<(S::Key, S::Value)> + 'static,
-    ) -> Result<Self, outbox::Error> {
+    ) -> Result<Self, SetupError> {
         let membership = Arc::new(membership);
         let store = Hinted::open(store, hints, config.hints_max)?;
         let replica = Arc::new(Replica::new(store, Arc::clone(&membership)));
@@ -112,6 +113,9 @@ async fn send<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
         try_join_all(recipients(&view, target, key).into_iter().map(send))
     });
     let results = join_all(sends).await;
+    if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
+        tracing::warn!(%target, error = shared.reason(target, error), "hint delivery failed");
+    }
     let is_missed = |result: &Result<_, _>| {
         matches!(
             result,

@@ -2,6 +2,7 @@
 //! the state machine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv_quorum::{
     PutAction, PutOp, PutVerdict, ReadAction, ReadOp, ReadPlan, ReadVerdict, WritePlan,
@@ -18,12 +19,18 @@ use crate::{
     Transport, Write,
 };
 
+/// The timers of tokio have this resolution.
+const TICK_MIN: Duration = Duration::from_millis(1);
+
 /// The write of a [`PutOp`].
 pub(super) struct PutRun<K, V> {
     pub(super) key: K,
     pub(super) value: V,
     /// The sync of this node's copy, if that was written already.
     pub(super) applied: Option<Durable>,
+    /// Whether the value was given, not applied here. Such a value has only its hints to reach a
+    /// silent node, and the store of this node may begin its merge only when that is polled.
+    pub(super) is_given: bool,
     /// W for each ring to which it goes.
     pub(super) quorums: SmallVec<[usize; 2]>,
     pub(super) fence: Fence,
@@ -77,6 +84,7 @@ pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Val
                 PutAction::Send { to, hint_for } => {
                     let request = Write {
                         fence: run.fence,
+                        to: Some(to),
                         key: run.key.clone(),
                         value: run.value.clone(),
                         hint_for,
@@ -98,7 +106,8 @@ pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Val
                 }
             }
         }
-        if op.is_finished() && (hints.is_empty() || Instant::now() >= deadline) {
+        let is_stored = hints.is_empty() && !(run.is_given && calls.has(me));
+        if op.is_finished() && (is_stored || Instant::now() >= deadline) {
             break;
         }
         tokio::select! {
@@ -110,15 +119,19 @@ pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Val
             }
             Some((node, result)) = calls.next() => {
                 note(&shared, me, node, &result, &mut refused_by);
-                op.on_reply(node, result.map_err(|error| error.to_string()));
+                op.on_reply(node, result.map_err(|error| shared.reason(node, &error)));
             }
             () = &mut timer => {
-                if timer.deadline() < deadline {
-                    op.on_slow();
-                } else {
+                let now = timer.deadline();
+                if now >= deadline || (now > slow && op.responded()) {
                     op.on_deadline();
+                } else if now == slow {
+                    op.on_slow();
                 }
-                timer.as_mut().reset(deadline);
+                // A crash loses the hints that are not written yet, so they do not wait for the
+                // deadline where nothing else would make up for them.
+                let next = if run.is_given { now + shared.config.slow_after } else { deadline };
+                timer.as_mut().reset(next.max(now + TICK_MIN).min(deadline));
             }
         }
     }
@@ -160,11 +173,12 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
                     if let Ok(Found::Copy { hash, .. }) = &found {
                         known = *hash;
                     }
-                    op.on_reply(me, found.map_err(|error| error.to_string()));
+                    op.on_reply(me, found.map_err(|error| shared.reason(node, &error)));
                 }
                 ReadAction::Ask { node, as_fallback } => {
                     let request = Read {
                         fence: run.fence,
+                        to: Some(node),
                         key: run.key.clone(),
                         as_fallback,
                         known,
@@ -193,7 +207,7 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
             biased;
             Some((node, result)) = calls.next() => {
                 note(&shared, me, node, &result, &mut refused_by);
-                op.on_reply(node, result.map_err(|error| error.to_string()));
+                op.on_reply(node, result.map_err(|error| shared.reason(node, &error)));
             }
             () = &mut timer => {
                 let slow = timer.deadline();

@@ -113,7 +113,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             match timeout_at(slow.min(deadline), calls.next()).await {
                 Ok(Some((node, (number, answer)))) => {
                     note(&self.shared, view.me, node, &answer, &mut refused_by);
-                    op.on_reply(number, answer.map_err(|error| error.to_string()));
+                    op.on_reply(
+                        number,
+                        answer.map_err(|error| self.shared.reason(node, &error)),
+                    );
                 }
                 Err(_) if slow < deadline => {
                     slow += slow_after;

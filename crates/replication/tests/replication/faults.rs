@@ -31,7 +31,7 @@ async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_d
                 .collect();
             let puts = writes.iter().map(|&(number, key, is_strict)| {
                 let options = Options::default();
-                let options = if is_strict { options.strict() } else { options };
+                let options = if is_strict { options } else { options.sloppy() };
                 random
                     .choice(&nodes)
                     .unwrap()
@@ -48,9 +48,7 @@ async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_d
                 network.heal();
                 network.fail(random.choice(&nodes).unwrap(), Fault::Down);
                 let (key, reader) = (random.usize(..KEYS), random.choice(&nodes).unwrap());
-                let read = reader
-                    .get_with(key as u64, Options::default().strict())
-                    .await;
+                let read = reader.get_with(key as u64, Options::default()).await;
                 let read = read.unwrap().value.unwrap_or_default();
                 assert!(
                     read.is_superset(&strict[key]) && read.is_subset(&sent[key]),

@@ -1,7 +1,9 @@
 //! Writes for nodes that are away.
 
 use dynamokv_replication::outbox::FileStore;
-use dynamokv_replication::{Config, MemoryStore, Options, QuorumError};
+use dynamokv_replication::{
+    Config, Coordinator, Found, MemoryStore, Options, QuorumError, Read, Store, StoreError, outbox,
+};
 
 use crate::support::*;
 
@@ -13,7 +15,7 @@ async fn a_node_gets_what_it_missed_without_a_read() {
         for key in 0..300_u64 {
             nodes[key as usize % 2].put(key, [1].into()).await.unwrap();
         }
-        tokio::time::sleep(Config::default().timeout * 2).await;
+        tokio::time::sleep(Config::default().slow_after * 3).await;
         assert_eq!(nodes[0].hints_waiting() + nodes[1].hints_waiting(), 300);
         network.heal();
         settled(&nodes).await;
@@ -22,7 +24,7 @@ async fn a_node_gets_what_it_missed_without_a_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stand_in_counts_for_writes_and_reads_through_any_node_unless_they_are_strict() {
+async fn a_stand_in_counts_for_writes_and_reads_through_any_node_if_they_are_sloppy() {
     let (network, nodes) = cluster(4, &Config::default());
     let (owners, others) = owners(&nodes, 1);
     let up = [owners[2], others[0]];
@@ -30,10 +32,15 @@ async fn a_stand_in_counts_for_writes_and_reads_through_any_node_unless_they_are
         .iter()
         .for_each(|node| network.fail(node, Fault::Down));
     for (number, writer) in (0..).zip(up) {
-        writer.put(1_u64, [number].into()).await.unwrap();
+        let sloppy = Options::default().sloppy();
+        writer
+            .put_with(1_u64, [number].into(), sloppy)
+            .await
+            .unwrap();
         for reader in up {
-            assert_eq!(reader.get(1_u64).await, Ok(Some((0..=number).collect())));
-            let strict = reader.get_with(1_u64, Options::default().strict()).await;
+            let read = reader.get_with(1_u64, sloppy).await.unwrap();
+            assert_eq!(read.value, Some((0..=number).collect()));
+            let strict = reader.get(1_u64).await;
             assert!(matches!(strict, Err(QuorumError::Unreadable { .. })));
         }
     }
@@ -96,4 +103,32 @@ async fn hints_on_disk_survive_a_restart() {
     network.heal();
     settled(&nodes).await;
     assert_eq!(stored(&nodes[2], 1), Some((0..20).collect()));
+}
+
+/// Takes a second for each merge, and has done nothing until then.
+struct Slow(MemoryStore<u64, Set>);
+
+impl Store for Slow {
+    type Key = u64;
+    type Value = Set;
+
+    fn get(&self, reads: &[Read<&u64>]) -> impl Iterator<Item = Result<Found<Set>, StoreError>> {
+        self.0.get(reads)
+    }
+
+    async fn merge(&self, changes: Vec<(u64, Set)>) -> Result<(), StoreError> {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        self.0.merge(changes).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_gets_the_write_of_its_own_node_which_has_no_hint() {
+    let (network, _nodes) = cluster(3, &Config::default());
+    let (values, hints) = (MemoryStore::new(), outbox::MemoryStore::new());
+    let slow = Slow(values.clone());
+    let node = Coordinator::start(Config::default(), members(0, 3), network, slow, hints).unwrap();
+    node.put(1_u64, [1].into()).await.unwrap();
+    node.stop().await;
+    assert_eq!(values.to_map().len(), 1);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv_replication::{
     Config, FixedMembership, Found, Membership, MemoryStore, Options, QuorumError, Read, Refusal,
-    ReplicaError, Store, Write, outbox,
+    ReplicaError, SetupError, Store, Write, outbox,
 };
 
 use crate::support::*;
@@ -122,4 +122,29 @@ async fn a_replica_answers_a_batch_in_order_and_refuses_single_requests() {
         .replica()
         .read_all(&[foreign, own].map(|key| Read::new(fence, key)));
     assert_eq!(found, [Err(refused), Ok(Found::from(Some([5].into())))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_address_does_not_make_one_node_count_twice() {
+    let (network, nodes) = cluster(3, &Config::default());
+    network.fail(&nodes[1], Fault::Astray(nodes[0].id()));
+    network.fail(&nodes[2], Fault::Down);
+    let error = nodes[0]
+        .put(1_u64, [1].into())
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("b: unreachable: its address leads to"),
+        "{error}"
+    );
+    assert!(nodes[0].get(1_u64).await.is_err());
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(nodes[0].hints_waiting(), 2);
+}
+
+#[test]
+fn a_node_that_is_not_in_its_list_does_not_start() {
+    let members = FixedMembership::new("cc", ["a", "b", "c"], 3);
+    assert!(matches!(members, Err(SetupError::NotListed(name)) if name == "cc"));
 }

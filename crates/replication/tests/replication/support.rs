@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     /// The call is carried out, but its answer is lost.
     AnswerLost,
     Slow(Duration),
+    /// The address is that of another node.
+    Astray(NodeId),
 }
 
 #[derive(Clone, Default)]
@@ -42,21 +44,24 @@ impl Network {
         self.faults.lock().clear();
     }
 
-    async fn call<R>(
+    async fn call<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
-        to: NodeId,
-        call: impl Future<Output = Result<R, ReplicaError>>,
+        mut to: NodeId,
+        call: impl FnOnce(NodeId) -> F,
     ) -> Result<R, ReplicaError> {
         *self.calls.lock() += 1;
         let fault = self.faults.lock().get(&to).copied();
         match fault {
             None => {}
+            Some(Fault::Astray(other)) => to = other,
             Some(Fault::Down) => return Err(ReplicaError::Unreachable("down".into())),
             Some(Fault::Silent) => std::future::pending().await,
-            Some(Fault::AnswerLost) => return call.await.and(Err(ReplicaError::Lost("".into()))),
+            Some(Fault::AnswerLost) => {
+                return call(to).await.and(Err(ReplicaError::Lost("".into())));
+            }
             Some(Fault::Slow(delay)) => tokio::time::sleep(delay).await,
         }
-        call.await
+        call(to).await
     }
 }
 
@@ -67,7 +72,7 @@ impl Transport<u64, Set> for Network {
         write: Write<u64, Set>,
         limit: Duration,
     ) -> Result<(), ReplicaError> {
-        self.call(to, self.nodes.write(to, write, limit)).await
+        self.call(to, |to| self.nodes.write(to, write, limit)).await
     }
 
     async fn read(
@@ -76,7 +81,7 @@ impl Transport<u64, Set> for Network {
         read: Read<u64>,
         limit: Duration,
     ) -> Result<Found<Set>, ReplicaError> {
-        self.call(to, self.nodes.read(to, read, limit)).await
+        self.call(to, |to| self.nodes.read(to, read, limit)).await
     }
 }
 

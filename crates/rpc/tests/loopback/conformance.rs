@@ -48,5 +48,5 @@ async fn peers_conform() {
         ..FakePeer::default()
     };
     let (_, peers, _server) = start(fake).await;
-    testing::check_transport(Arc::new(peers), (&replica, NodeId(NODE.0 + 1))).await;
+    testing::check_transport(Arc::new(peers), &replica, NodeId(NODE.0 + 1)).await;
 }
