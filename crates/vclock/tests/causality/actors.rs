@@ -93,9 +93,11 @@ fn replicas<A: Ord + Clone>(writes: &[Write], actor: impl Fn(u64) -> A) -> [Sibl
     let mut replicas = [Siblings::new(), Siblings::new()];
     for &(number, counter, replica, has_seen) in writes {
         let replica = &mut replicas[usize::from(replica)];
-        let seen = has_seen
-            .then(|| replica.context().clone())
-            .unwrap_or_default();
+        let seen = if has_seen {
+            replica.context().clone()
+        } else {
+            CausalContext::new()
+        };
         let dot = Dot::new(actor(number), counter);
         replica.join(Siblings::delta(dot, 10 * number + counter, &seen));
     }
