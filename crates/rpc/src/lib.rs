@@ -39,3 +39,19 @@ pub use dynamokv_proto::{
 pub use dynamokv_serve::{
     Connection, ConnectionSlot, ConnectionSlots, FreshStream, Freshness, Listener, Usage,
 };
+
+// All that the signatures name, so that a caller needs no other dependency.
+pub use dynamokv_antientropy as antientropy;
+pub use dynamokv_api as api;
+pub use dynamokv_coordinator as coordinator;
+pub use dynamokv_gossip as gossip;
+pub use dynamokv_handoff as handoff;
+pub use dynamokv_ring as ring;
+pub use dynamokv_security as security;
+pub use dynamokv_storage as storage;
+pub use dynamokv_vclock as vclock;
+#[doc(no_inline)]
+pub use futures_util::{Stream, future::BoxFuture};
+#[doc(no_inline)]
+pub use tonic::codegen::{Service, http};
+pub use {bytes, http_body, prost, tokio, tonic};

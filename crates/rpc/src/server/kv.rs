@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_api::{Caller, ErrorKind, Failure, Items, Method, Reason, Store, Values};
 use dynamokv_security::Access;
 use futures_util::stream::{BoxStream, StreamExt};
@@ -12,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::Permit;
 use super::codec::stop_if_cancelled;
 use super::pipeline::Pipeline;
+use super::read_only::ReadOnly;
 use super::{batch, keys, stopping_of};
 use crate::{Topology, deadline, pb, status_of};
 
@@ -39,6 +41,29 @@ impl KvFrontEnd {
             local: None,
             timeout_max: Method::TIMEOUT_MAX,
         }
+    }
+
+    /// Serves a store that is no cluster. Clients send all their requests to this server.
+    pub fn standalone(store: impl Store) -> Self {
+        let topology = Arc::new(Topology::of_proxy(0));
+        Self::new(Arc::new(store), move || Ok(Arc::clone(&topology)))
+    }
+
+    /// Serves the values that `read` returns, as a [standalone](Self::standalone) store. `None`
+    /// means that the key does not exist. Writes, items and listings are refused.
+    ///
+    /// `read` gets only requests whose caller has the role, and its future is dropped at their
+    /// timeout. Its error reaches the client: the [kind](Failure::kind) as the status, with the
+    /// message.
+    pub fn read_only<R, V, E>(
+        read: impl Fn(dynamokv_api::Request) -> R + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: Future<Output = Result<Option<V>, E>> + Send,
+        V: Into<Bytes>,
+        E: Into<Failure>,
+    {
+        Self::standalone(ReadOnly(read))
     }
 
     /// Names the caller of requests that are passed in directly, without a server that identifies

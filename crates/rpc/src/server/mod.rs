@@ -14,6 +14,7 @@ mod order;
 mod peer;
 mod pipeline;
 mod raw;
+mod read_only;
 mod replication;
 mod running;
 mod traced;

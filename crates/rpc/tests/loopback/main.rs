@@ -11,6 +11,7 @@ mod kv;
 mod orders;
 mod peers;
 mod raw;
+mod read_only;
 mod replication;
 mod running;
 mod serving;
