@@ -185,6 +185,13 @@ impl From<&Error> for Failure {
                 let (value, limit) = (value.as_millis(), limit.as_millis());
                 format!("timeout_ms: {value}, but must be 1 to {limit}")
             }
+            // The store knows neither the cluster settings nor the other members.
+            #[cfg(feature = "storage")]
+            Error::Storage(dynamokv_storage::Error::KeyspaceDropped { keyspace, number }) => {
+                format!(
+                    "keyspace {keyspace} is being dropped (change {number} of the cluster settings): its name is free again once all members have deleted its data"
+                )
+            }
             _ => error.to_string(),
         };
         Self {

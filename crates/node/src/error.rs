@@ -32,10 +32,10 @@ pub enum Error {
         reason: std::io::Error,
     },
     /// The store cannot be opened, or has failed.
-    #[error("storage: {0}")]
+    #[error("storage: {}{}", .0, advice(.0))]
     Storage(#[from] dynamokv_storage::Error),
     /// The data directory cannot be used; the reason says what to do. Nothing runs.
-    #[error("data directory {}: {reason}", path.display())]
+    #[error("data directory {}: {reason}{}", path.display(), advice(reason))]
     DataDir {
         /// The directory.
         path: PathBuf,
@@ -159,6 +159,18 @@ pub enum Error {
     Stopped,
 }
 
+/// Returns the end of a store's message for an operator: what only a node can do about the error.
+fn advice(error: &dynamokv_storage::Error) -> &'static str {
+    use dynamokv_storage::Error as Storage;
+    match error {
+        Storage::Unfinished { .. } => " (run `dynamokv restore` again)",
+        Storage::Corrupted { .. } | Storage::DamagedMeta { .. } | Storage::MissingFamily { .. } => {
+            ", or replace this node by an empty one"
+        }
+        _ => "",
+    }
+}
+
 impl Error {
     /// Adds the directory to errors of the store that do not name it.
     pub(crate) fn in_folder(self, path: &Path) -> Self {
@@ -177,6 +189,26 @@ impl Error {
         Self::Listen {
             address: address.to_owned(),
             reason,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_storage::Error as Storage;
+
+    use super::*;
+
+    #[test]
+    fn the_node_adds_its_own_advice_to_that_of_the_store() {
+        let (path, entry) = (Path::new("data").into(), "format".into());
+        for (error, advice) in [
+            (Storage::Unfinished { path }, "run `dynamokv restore` again"),
+            (Storage::DamagedMeta { entry }, "replace this node"),
+        ] {
+            assert!(!error.to_string().contains(advice));
+            let told = Error::from(error).in_folder(Path::new("data")).to_string();
+            assert!(told.contains(advice), "{told}");
         }
     }
 }

@@ -41,10 +41,10 @@ pub enum Error {
         limit: usize,
     },
 
-    /// The keyspace is being dropped. Nothing was written; its name is free again once all members
-    /// have deleted its data.
+    /// The keyspace is being dropped. Nothing was written; its name is free again once its data is
+    /// deleted.
     #[error(
-        "keyspace {keyspace} is being dropped (change {number} of the cluster settings): its name is free again once all members have deleted its data"
+        "keyspace {keyspace} is being dropped (drop {number}): its name is free again once its data is deleted"
     )]
     KeyspaceDropped {
         /// The keyspace.
@@ -130,11 +130,8 @@ pub enum Error {
         reason: Damage,
     },
 
-    /// An entry that the store needs for itself is unreadable. Restore the folder from a snapshot,
-    /// or replace this node by an empty one.
-    #[error(
-        "entry {entry:?} of the store is damaged: restore the data folder from a snapshot, or replace this node by an empty one"
-    )]
+    /// An entry that the store needs for itself is unreadable. Restore the folder from a snapshot.
+    #[error("entry {entry:?} of the store is damaged: restore the data folder from a snapshot")]
     DamagedMeta {
         /// Name of the entry.
         entry: Arc<str>,
@@ -219,7 +216,7 @@ pub enum Error {
     },
 
     /// A restore into the folder is in progress or was interrupted. It has no complete data yet.
-    #[error("{} holds an unfinished restore: wait for its end, or run `dynamokv restore` again", path.display())]
+    #[error("{} holds an unfinished restore: wait for its end, or repeat it", path.display())]
     Unfinished {
         /// The folder.
         path: Arc<Path>,
@@ -250,7 +247,7 @@ pub enum Error {
     },
 
     /// A column family of the store is missing, so opening it would silently lose data.
-    #[error("{} holds a store without its column family {:?}: restore the folder from a snapshot, or replace this node by an empty one", path.display(), family.as_str())]
+    #[error("{} holds a store without its column family {:?}: restore the folder from a snapshot", path.display(), family.as_str())]
     MissingFamily {
         /// The folder.
         path: Arc<Path>,
@@ -315,9 +312,9 @@ pub enum Error {
     },
 
     /// Some data on the disk is damaged and cannot be read; all other data can. Get it from another
-    /// replica, restore the folder from a snapshot, or replace this node by an empty one.
+    /// replica, or restore the folder from a snapshot.
     #[error(
-        "data of the {engine} engine is damaged ({reason}): restore the folder from a snapshot, or replace this node by an empty one"
+        "data of the {engine} engine is damaged ({reason}): restore the folder from a snapshot"
     )]
     Corrupted {
         /// The engine's name.

@@ -44,3 +44,8 @@ pub use store::{
 pub use sync::{Durability, SyncMode, SyncWait, WriteSeq};
 pub use usage::Usage;
 pub use value::{State, Value, decode_state, encode_state, keep_last_write, visible_values};
+
+// All that the signatures name, so that a caller needs no other dependency.
+pub use bytes;
+pub use dynamokv_ring as ring;
+pub use dynamokv_vclock as vclock;

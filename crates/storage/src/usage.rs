@@ -1,4 +1,4 @@
-//! The amount of data that clients have stored, as quotas count it.
+//! The amount of data that callers have stored.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 

@@ -53,7 +53,8 @@ pub(super) fn rejoin(args: &RejoinArgs, screen: &Screen) -> Result<()> {
 fn storage_error(error: storage::Error) -> Error {
     match error {
         storage::Error::NoStore { .. } => Error::Usage(error.to_string()),
-        other => Error::Failed(other.to_string()),
+        // The node's error has the advice for an operator.
+        other => Error::Failed(dynamokv::Error::from(other).to_string()),
     }
 }
 

@@ -16,8 +16,7 @@ pub struct StoreOptions {
     pub durability: Durability,
     /// What runs the syncs. Default [`SyncMode::Thread`].
     pub sync_mode: SyncMode,
-    /// Number of siblings of a key from which on a put logs a warning. Default 50. A node overrides
-    /// this and the next default by its settings.
+    /// Number of siblings of a key from which on a put logs a warning. Default 50.
     pub sibling_limit_soft: usize,
     /// Greatest number of siblings of a key. A put that would exceed it is refused. Default 1,000.
     pub sibling_limit_hard: usize,
