@@ -6,7 +6,8 @@
 
 Each folder of tests/compatibility has what one release added, one file per crate. The current items
 come from rustdoc's JSON. A type or trait may be renamed or move to another crate if the old path
-stays, as a deprecated alias or a re-export. No C++ is compiled, but libclang is needed.
+stays, as a deprecated alias or a re-export. Bounds may be loosened, except in a trait. A reusable
+crate must export the types of its signatures. No C++ is compiled, but libclang is needed.
 """
 
 import difflib
@@ -16,6 +17,9 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+
+from exported_types import unexported_types
+from loosened_bounds import loosens
 
 ROOT = Path(__file__).resolve().parent.parent
 LISTS = ROOT / "tests/compatibility"
@@ -441,11 +445,16 @@ def name_of(line):
 
 def losses(accepted, items, reexported):
     for item, lines in accepted.items():
-        if item not in items and item not in reexported:
+        # An implementation of a trait may rely on the bounds of its methods.
+        keeps = str.__eq__ if item.startswith("trait ") else loosens
+        found = [new for each in (items, reexported) for name, new in each.items() if keeps(name, item)]
+        if not found:
             yield f"{item} was removed"
             continue
-        now = items.get(item, set()) | reexported.get(item, set())
+        now = set().union(*found)
         for line in sorted(line for line in lines - now if not line.startswith(DEMAND)):
+            if any(keeps(each, line) for each in now - lines):
+                continue
             instead = [each for each in now - lines if name_of(each) == name_of(line)]
             yield f"{item}: `{line}` is " + (f"now `{instead[0]}`" if instead else "removed")
         for line in sorted(line for line in now - lines if line.startswith(DEMAND)):
@@ -562,6 +571,7 @@ def main():
         for definition, known in released_members(crate, compared[0], current):
             before.setdefault(definition, set()).update(known)
     broken += exhaustive_types(crates, before)
+    broken += unexported_types(published)
     listed = {path.stem: path.read_text() for path in UNRELEASED.glob("*.txt")}
     for name in sorted(lists.keys() | listed.keys()):
         path, old, new = UNRELEASED / f"{name}.txt", listed.get(name, ""), lists.get(name, "")
