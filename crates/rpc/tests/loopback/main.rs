@@ -12,6 +12,7 @@ mod kv;
 mod orders;
 mod peers;
 mod raw;
+mod read_only;
 mod replication;
 mod running;
 mod serving;
