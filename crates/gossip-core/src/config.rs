@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use crate::collection::COLLECTION_BYTES_MAX;
 use crate::node::{TEXT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::{Error, Result};
 
@@ -49,7 +50,8 @@ pub struct Config {
     /// already not counted as silence of the other nodes. At least two intervals.
     pub pause_tolerance: Duration,
     /// Greatest number of nodes that are remembered, including those that left; 16,384 by default.
-    /// Further nodes are ignored. 1 to 1,000,000.
+    /// A further live node takes the place of a dead one outside the rings, or causes
+    /// [`Event::TableFull`](crate::Event::TableFull). 1 to 1,000,000.
     pub max_nodes: usize,
 }
 
@@ -153,9 +155,10 @@ impl Config {
     }
 }
 
-/// Half of a message must hold the greatest single item; the other half holds digests.
+/// Half of a message must hold a collection and the greatest item; the other half holds digests.
 const MESSAGE_BYTES_MIN: usize = 32 * 1024;
-const _: () = assert!(MESSAGE_BYTES_MIN / 2 > VALUE_BYTES_MAX + 8 * TEXT_BYTES_MAX);
+const _: () =
+    assert!(MESSAGE_BYTES_MIN / 2 > COLLECTION_BYTES_MAX + VALUE_BYTES_MAX + 8 * TEXT_BYTES_MAX);
 
 #[cfg(test)]
 mod tests {

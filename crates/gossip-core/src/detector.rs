@@ -35,6 +35,8 @@ pub(crate) struct PeerLiveness {
     sign_at: Timestamp,
     /// When the node last responded or sent a message to this one.
     answered_at: Timestamp,
+    /// When the node was last known to run. Unlike `sign_at`, no pause of this process moves it.
+    pub(crate) alive_at: Timestamp,
 }
 
 /// What the decision depends on besides the liveness of the node itself.
@@ -68,6 +70,7 @@ impl PeerLiveness {
             received_at: now,
             sign_at: if sent_at.is_some() { now } else { long_ago },
             answered_at: long_ago,
+            alive_at: sent_at.unwrap_or(now),
         }
     }
 
@@ -90,6 +93,7 @@ impl PeerLiveness {
         self.received_at = now;
         self.sent_at = self.sent_at.max(made);
         self.sign_at = self.sign_at.max(made);
+        self.alive_at = self.alive_at.max(made);
         // The node lives but may still be unreachable from here, so one heartbeat makes up for one
         // failed request only.
         self.failures = self.failures.saturating_sub(1);
@@ -98,7 +102,7 @@ impl PeerLiveness {
 
     /// Records that the node responded or sent a message, to this node or to one that reports it.
     pub(crate) fn record_success(&mut self, now: Timestamp) {
-        self.sign_at = self.sign_at.max(now);
+        self.record_indirect_ack(now);
         self.answered_at = now;
         self.failures = 0;
     }
@@ -111,6 +115,7 @@ impl PeerLiveness {
     /// Records that another node has reached this one. It may still be unreachable from here.
     pub(crate) fn record_indirect_ack(&mut self, now: Timestamp) {
         self.sign_at = self.sign_at.max(now);
+        self.alive_at = self.alive_at.max(now);
     }
 
     /// Records a failed request to the node.

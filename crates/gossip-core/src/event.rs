@@ -64,4 +64,13 @@ pub enum Event {
         /// The reason.
         refusal: Refusal,
     },
+    /// A node that is down and in no ring is no longer known: see
+    /// [`Gossip::set_forget_after`](crate::Gossip::set_forget_after). It may join again.
+    Forgotten(NodeId),
+    /// A node was ignored, since [`Config::max_nodes`](crate::Config::max_nodes) are known. Raise
+    /// that limit. Reported at most once a round.
+    TableFull {
+        /// The first node that was ignored in this round.
+        ignored: NodeId,
+    },
 }

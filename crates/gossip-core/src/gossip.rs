@@ -5,6 +5,7 @@ mod clock;
 mod compare;
 mod contacts;
 mod exchange;
+mod forgetting;
 mod heartbeats;
 mod liveness;
 mod membership;
@@ -33,6 +34,7 @@ use crate::{
 };
 
 use clock::Clocks;
+use forgetting::Forgetting;
 use membership::PartialFacts;
 use memory::RememberedNode;
 use probing::Probing;
@@ -70,6 +72,7 @@ pub struct Gossip {
     /// When heartbeats were last received from any node.
     heard_at: Timestamp,
     probing: Probing,
+    forgetting: Forgetting,
     /// The latest version of this node's state that each peer is known to have.
     known_versions: BTreeMap<NodeId, u64>,
     /// The peers that have accepted the present generation of this node.
@@ -150,6 +153,7 @@ impl Gossip {
         Ok(Gossip {
             usual_delay: HeartbeatDelay::assumed(config.interval),
             deviations: deviations_at(config.phi_threshold),
+            forgetting: Forgetting::new(&config, began),
             config,
             nodes,
             own_learned: began,
@@ -315,10 +319,13 @@ impl Gossip {
     }
 
     /// Sets a key-value of this node, which all others receive; an empty value deletes it. Returns
-    /// whether anything changed.
+    /// whether anything changed. A key means nothing to gossip, except those of membership changes,
+    /// such as [`KEY_CHANGE`](crate::KEY_CHANGE), in a cluster that has [facts](Self::set_facts).
     ///
     /// # Errors
-    /// [`Error::TooLong`] for more than 256 bytes of key, 8 KiB of value, or 256 keys.
+    /// [`Error::TooLong`] for more than 256 bytes of key, 8 KiB of value, or 256 keys, of which gossip
+    /// itself takes up to two; deleted keys do not count. [`Error::Malformed`] for a key that begins
+    /// with `"\0gossip:"`.
     pub fn set_kv(&mut self, key: impl Into<String>, value: impl Into<String>) -> Result<bool> {
         self.local.set(key.into(), value.into())
     }
@@ -448,7 +455,9 @@ impl Gossip {
     }
 
     fn advance(&mut self, now: Instant) {
+        let before = self.timestamp();
         self.now = self.now.max(now);
+        self.note_time_since(before);
     }
 
     fn timestamp(&self) -> Timestamp {

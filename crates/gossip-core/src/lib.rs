@@ -3,6 +3,7 @@
 
 mod change_planner;
 mod change_progress;
+mod collection;
 mod config;
 mod deprecated;
 mod detector;
@@ -18,6 +19,7 @@ mod keyspaces;
 mod message;
 mod node;
 mod node_table;
+mod own_keys;
 mod settings;
 mod snapshot;
 mod stage;
@@ -43,9 +45,10 @@ pub use message::{
 };
 pub use node::{
     KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_FEATURES, KEY_LEARNER, KEY_PURGED, KEY_REMOVE,
-    KEY_REPLACES, KEY_SETTINGS, KEY_STOPPING, LocalNode, NodeState, Profile, TEXT_BYTES_MAX,
-    VALUE_BYTES_MAX, Versioned,
+    KEY_REPLACES, KEY_SETTINGS, LocalNode, NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
+    Versioned,
 };
+pub use own_keys::KEY_STOPPING;
 pub use settings::{ClusterSettings, Definition, Feature};
 pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};

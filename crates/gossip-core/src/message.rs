@@ -255,7 +255,7 @@ pub enum News {
         upto: u64,
         /// The profile and its version, if it changed.
         profile: Option<(Arc<Profile>, u64)>,
-        /// Keys and values with their versions, oldest first.
+        /// Keys and values with their versions, oldest first, after those of gossip itself.
         kv: Vec<(String, crate::Versioned)>,
     },
     /// The node left for good.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use dynamokv_ring::{Member, NodeId, Zone};
 
-use crate::{Change, ChangeId, Error, Result, StageMark, Status};
+use crate::own_keys::{KEY_COLLECTED, check_settable, is_own};
+use crate::{Change, ChangeId, Error, KEY_STOPPING, Result, StageMark, Status};
 
 /// Key of a node's stage in a membership change: a [`StageMark`].
 pub const KEY_CHANGE: &str = "change";
@@ -24,14 +25,12 @@ pub const KEY_PURGED: &str = "purged-keyspaces";
 /// Key that a node sets, to any value, while it may lack linearizable keys that it owns. Removals
 /// count it as lost.
 pub const KEY_LEARNER: &str = "learner";
-/// Key that a node sets, to any value, when its process is about to end. It counts as down at once.
-pub const KEY_STOPPING: &str = "stopping";
 
 /// Greatest size of a name, an address, a zone or a key, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256;
 /// Greatest size of a gossiped value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 8 * 1024;
-/// Greatest number of keys of one node.
+/// Greatest number of keys of one node, with tombstones and those of gossip itself.
 pub(crate) const KEYS_MAX: usize = 256;
 
 /// Gossiped state of one node. Only the node itself changes it; all others pass it on.
@@ -50,7 +49,7 @@ pub struct NodeState {
     pub profile: Arc<Profile>,
     /// The version of the latest change of the profile.
     pub profile_version: u64,
-    /// The key-values.
+    /// The key-values, with tombstones and those of gossip itself: see [`entries`](Self::entries).
     pub kv: BTreeMap<String, Versioned>,
 }
 
@@ -67,6 +66,14 @@ impl NodeState {
     pub fn value(&self, key: &str) -> Option<&str> {
         let value = self.kv.get(key)?.value.as_str();
         (!value.is_empty()).then_some(value)
+    }
+
+    /// Returns the keys that the node's program has set, with their values, sorted by key.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, &str)> {
+        let entries = self.kv.iter();
+        entries
+            .map(|(key, entry)| (key.as_str(), entry.value.as_str()))
+            .filter(|(key, value)| !value.is_empty() && !is_own(key))
     }
 
     /// Returns how far the node is with which membership change.
@@ -124,17 +131,50 @@ impl NodeState {
     /// Returns whether anything changed.
     pub(crate) fn set(&mut self, key: String, value: String) -> Result<bool> {
         check_item(&key, &value)?;
+        check_settable(&key)?;
         let known = self.kv.get(&key);
         if known.map_or("", |known| &known.value) == value {
             return Ok(false);
         }
         if known.is_none() && self.kv.len() >= KEYS_MAX {
-            return Err(too_long("keys", KEYS_MAX + 1, KEYS_MAX));
+            // The collection needs a key too.
+            let stays = |(key, entry): &(&String, &Versioned)| {
+                !entry.value.is_empty() && *key != KEY_COLLECTED
+            };
+            if self.kv.iter().filter(stays).count() + 1 >= KEYS_MAX {
+                return Err(too_long("keys", KEYS_MAX + 1, KEYS_MAX));
+            }
+            self.collect(self.version);
         }
         self.version += 1;
         let version = self.version;
         self.kv.insert(key, Versioned { value, version });
         Ok(true)
+    }
+
+    /// Adds what a delta has of a peer's keys. Returns whether anything changed.
+    pub(crate) fn merge(&mut self, items: Vec<(String, Versioned)>) -> bool {
+        let mut added = Vec::new();
+        let mut changed = false;
+        for (key, entry) in items {
+            // A key that is missing below the known version was collected, or has a later value.
+            let known = self.kv.get(&key).map(|known| known.version);
+            if entry.version > known.unwrap_or(self.version) {
+                added.extend(known.is_none().then(|| key.clone()));
+                self.kv.insert(key, entry);
+                changed = true;
+            }
+        }
+        if changed {
+            self.drop_collected();
+        }
+        // Only a faulty peer sends more.
+        while self.kv.len() > KEYS_MAX
+            && let Some(key) = added.pop()
+        {
+            self.kv.remove(&key);
+        }
+        changed
     }
 
     pub(crate) fn set_profile(&mut self, profile: Profile) {

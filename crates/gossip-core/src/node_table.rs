@@ -112,6 +112,10 @@ impl NodeTable {
         }
     }
 
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.rows.shrink_to_fit();
+    }
+
     /// Returns the positions of the rows in a span. O(log nodes).
     pub(crate) fn range(&self, span: KeySpan) -> Range<usize> {
         let start = self.rows.partition_point(|row| row.key < span.first);

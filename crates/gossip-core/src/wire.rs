@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
+use crate::own_keys::swap_for_wire;
 use crate::{
     Ack, Delta, Digest, Error, FORMAT_OLDEST, FORMAT_VERSION, Header, Heartbeat, HeartbeatBlock,
     HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Profile, Result, Status,
@@ -114,11 +115,13 @@ impl Digest {
 
 /// Returns an upper limit for the size of a key and its value in a delta.
 pub(crate) fn item_len(key: &str, value: &Versioned) -> usize {
-    Count::of(|sink| {
-        sink.text(key);
-        sink.text(&value.value);
-        sink.varint(value.version);
-    })
+    Count::of(|sink| write_item(sink, key, value))
+}
+
+fn write_item(sink: &mut impl Sink, key: &str, value: &Versioned) {
+    sink.text(swap_for_wire(key));
+    sink.text(&value.value);
+    sink.varint(value.version);
 }
 
 fn write_message(sink: &mut impl Sink, message: &Message) {
@@ -304,11 +307,7 @@ fn write_delta(sink: &mut impl Sink, delta: &Delta) {
                 write_profile(sink, profile);
                 sink.varint(*version);
             });
-            sink.list(kv, |sink, (key, versioned)| {
-                sink.text(key);
-                sink.text(&versioned.value);
-                sink.varint(versioned.version);
-            });
+            sink.list(kv, |sink, (key, value)| write_item(sink, key, value));
         }
     }
 }
@@ -331,7 +330,7 @@ fn read_delta(reader: &mut Reader<'_>) -> Result<Delta> {
                 Ok((profile.into(), r.varint("delta.profile_version")?))
             })?,
             kv: reader.list("delta.kv", 3, |r| {
-                let key = r.text("delta.key")?;
+                let key = swap_for_wire(&r.text("delta.key")?).to_owned();
                 let value = r.text("delta.value")?;
                 let version = r.varint("delta.kv_version")?;
                 Ok((key, Versioned { value, version }))

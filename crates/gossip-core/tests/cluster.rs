@@ -6,8 +6,8 @@ mod support;
 
 use std::time::Duration;
 
-use dynamokv_gossip_core::{Event, Status};
-use dynamokv_ring::NodeId;
+use dynamokv_gossip_core::{ClusterFacts, Event, Status};
+use dynamokv_ring::{Member, NodeId};
 use support::{Cluster, SECOND, configured, local, machine_of, small_messages};
 
 #[test]
@@ -91,12 +91,16 @@ fn all_nodes_notice_a_crash_and_a_restart() {
 }
 
 #[test]
-fn a_down_node_stays_a_member() {
+fn a_down_node_of_a_ring_stays_a_member() {
     let mut cluster = Cluster::of(5, 1);
+    let facts = ClusterFacts::bootstrap(7, "test", 8, 1, Member::new(NodeId(3))).unwrap();
+    cluster.node(3).set_facts(facts).unwrap();
     cluster.run(20 * SECOND);
     cluster.crash(3);
-    cluster.run(24 * 3600 * SECOND);
+    cluster.crash(4);
+    cluster.run(25 * 3600 * SECOND);
     assert!(cluster.all(|node| !node.is_live(NodeId(3)) && node.member(NodeId(3)).is_some()));
+    assert!(cluster.all(|node| node.member(NodeId(4)).is_none()));
 }
 
 #[test]

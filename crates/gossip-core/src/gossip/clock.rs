@@ -17,6 +17,12 @@ pub(super) struct Clocks {
     heard: BTreeMap<NodeId, Reading>,
 }
 
+impl Clocks {
+    pub(super) fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
+        self.heard.retain(|id, _| keep(id));
+    }
+}
+
 /// A wall clock reading and when it was taken. The clock is assumed to go on from there.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
@@ -60,8 +66,8 @@ impl Gossip {
         self.clocks.own = NonZeroU64::new(ms).map(|ms| Reading { ms, at });
         let (peers, facts) = (&self.peers, self.facts.as_ref());
         let is_member = |id: &NodeId| facts.is_some_and(|facts| facts.current.contains(*id));
-        let heard = &mut self.clocks.heard;
-        heard.retain(|id, _| peers.contains_key(id) || is_member(id));
+        self.clocks
+            .retain(|id| peers.contains_key(id) || is_member(id));
     }
 
     /// Compares this node's wall clock, which shows `ms` now, with those of the members heard from

@@ -51,6 +51,11 @@ impl Probing {
         self.suspects.contains_key(&id)
     }
 
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.ping_requests.shrink_to_fit();
+        self.outgoing.shrink_to_fit();
+    }
+
     pub(super) fn push(&mut self, outgoing: Outgoing) {
         if self.outgoing.len() >= OUTGOING_MAX {
             self.outgoing.pop_front();

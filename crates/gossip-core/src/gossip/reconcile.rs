@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
+use super::forgetting::take_silence;
 use super::heartbeats::{is_stale, made_at};
 use super::{Gossip, Peer};
 use crate::detector::PeerLiveness;
 use crate::node::{KEYS_MAX, check_item};
 use crate::node_table::Row;
+use crate::own_keys::KEY_COLLECTED;
 use crate::timestamp::Timestamp;
 use crate::wire::item_len;
 use crate::{Delta, Digest, Event, Heartbeat, News, NodeState, Profile, Status, Versioned};
@@ -52,7 +54,7 @@ impl Gossip {
         if delta.id == self.local.id {
             return self.apply_to_self(delta);
         }
-        let (since, upto, profile, kv) = match delta.news {
+        let (since, upto, profile, mut kv) = match delta.news {
             News::Left { remember } => {
                 if !remember.is_zero() {
                     self.mark_left(delta.id, remember);
@@ -90,6 +92,10 @@ impl Gossip {
         if met.is_none() && remembered() > Some(generation) {
             return;
         }
+        let silence = take_silence(&mut kv);
+        if met.is_none() && self.is_as_good_as_forgotten(id, silence) {
+            return;
+        }
         match (met, profile) {
             (Some(generation), profile) if generation == delta.generation => {
                 self.update(delta.id, since, upto, profile, kv);
@@ -109,7 +115,7 @@ impl Gossip {
                 return;
             }
             (_, Some((profile, profile_version))) if since == 0 => {
-                let state = NodeState {
+                let mut state = NodeState {
                     id,
                     generation,
                     version: upto,
@@ -117,9 +123,12 @@ impl Gossip {
                     profile_version,
                     kv: kv.into_iter().collect(),
                 };
+                state.drop_collected();
                 let now = self.timestamp();
                 let made = made_at(now, delta.age, unit);
-                self.add_node(state, PeerLiveness::new(now, delta.heartbeat, made));
+                let mut liveness = PeerLiveness::new(now, delta.heartbeat, made);
+                liveness.alive_at = liveness.alive_at.min(now.minus(silence));
+                self.add_node(state, liveness);
             }
             _ => return,
         }
@@ -164,6 +173,11 @@ impl Gossip {
         }
         let state = self.member(id)?;
         let with_profile = since == 0 || state.profile_version > since;
+        // A collection goes ahead of its version, since it makes room for keys before it.
+        let collection = state.kv.get_key_value(KEY_COLLECTED);
+        let collection = collection.filter(|(_, entry)| entry.version > since);
+        let collection = collection.map(|(key, entry)| (key.clone(), entry.clone()));
+        let silence = self.silence_item(id).filter(|_| since == 0);
         let mut delta = Delta {
             id,
             generation: state.generation,
@@ -173,28 +187,28 @@ impl Gossip {
                 since,
                 upto: state.version,
                 profile: with_profile.then(|| (Arc::clone(&state.profile), state.profile_version)),
-                kv: Vec::new(),
+                kv: silence.into_iter().chain(collection).collect(),
             },
         };
         let mut left = budget.checked_sub(delta.encoded_len() + LENGTHS_BYTES_MAX)?;
         let mut items: Vec<(&String, &Versioned)> = state
             .kv
             .iter()
-            .filter(|(_, versioned)| versioned.version > since)
+            .filter(|(key, versioned)| versioned.version > since && *key != KEY_COLLECTED)
             .collect();
         items.sort_by_key(|(_, versioned)| versioned.version);
         let News::Writes { upto, kv, .. } = &mut delta.news else {
             return None;
         };
+        let mut complete = since;
         for (key, versioned) in items {
-            let Some(rest) = left.checked_sub(item_len(key, versioned)) else {
+            let rest = left.checked_sub(item_len(key, versioned));
+            let Some(rest) = rest.filter(|_| kv.len() < KEYS_MAX) else {
                 // The receiver will have everything up to here: what is left out is newer.
-                *upto = kv
-                    .last()
-                    .map_or(since, |(_, last): &(String, Versioned)| last.version);
+                *upto = complete;
                 break;
             };
-            left = rest;
+            (left, complete) = (rest, versioned.version);
             kv.push((key.clone(), versioned.clone()));
         }
         let progress = with_profile || *upto > since;
@@ -217,24 +231,12 @@ impl Gossip {
         if since > state.version {
             return;
         }
-        let mut changed = false;
+        let mut changed = state.merge(kv);
         if let Some((profile, version)) = profile
             && version > state.profile_version
         {
             state.profile = profile;
             state.profile_version = version;
-            changed = true;
-        }
-        for (key, versioned) in kv {
-            let room = state.kv.len() < KEYS_MAX;
-            match state.kv.get_mut(&key) {
-                Some(known) if known.version >= versioned.version => continue,
-                Some(known) => *known = versioned,
-                None if room => {
-                    state.kv.insert(key, versioned);
-                }
-                None => continue,
-            }
             changed = true;
         }
         state.version = state.version.max(upto);
@@ -252,12 +254,12 @@ impl Gossip {
     fn add_node(&mut self, state: NodeState, mut liveness: PeerLiveness) {
         let (id, generation) = (state.id, state.generation);
         let before = self.nodes.get(id).map(|row| row.liveness);
-        if before.is_none() && self.peers.len() >= self.config.max_nodes {
-            return;
-        }
         let was_live = before.is_some_and(|before| before.live);
         liveness.stopping = state.is_stopping();
         liveness.live &= !liveness.stopping;
+        if before.is_none() && !self.make_room_for(id, liveness.live) {
+            return;
+        }
         self.clear_suspicion(id);
         self.nodes
             .put(Row::new(id, generation, state.version, liveness));

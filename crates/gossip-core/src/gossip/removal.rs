@@ -151,7 +151,9 @@ impl Gossip {
 
     /// Returns the nodes whose removal was requested, as far as this node knows.
     pub fn removals(&self) -> BTreeSet<NodeId> {
-        Removals::of(self.local.value(KEY_REMOVE)).asked
+        // Without a ring, the key is the program's.
+        let requests = self.facts.as_ref().and(self.local.value(KEY_REMOVE));
+        Removals::of(requests).asked
     }
 
     /// Returns the nodes that left, and those to be removed without regard to the majority.
@@ -195,6 +197,9 @@ impl Gossip {
     /// Repeats the removal requests of the other nodes, and drops those that are done. A node that
     /// was forgotten while it entered a ring is removed from it again.
     pub(super) fn relay_removals(&mut self) {
+        if self.facts.is_none() {
+            return;
+        }
         let own = Removals::of(self.local.value(KEY_REMOVE));
         let mut removals = own.clone();
         for peer in self.peers.values() {

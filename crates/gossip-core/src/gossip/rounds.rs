@@ -44,6 +44,7 @@ impl Gossip {
         self.advance_heartbeat();
         self.forget_expired_left();
         self.update_all_liveness();
+        self.forget_expired();
         if self.is_removed || self.silent {
             return Vec::new();
         }

@@ -62,7 +62,8 @@ impl Counters {
             Event::Joined(_)
             | Event::Restarted { .. }
             | Event::StateChanged(_)
-            | Event::Left(_) => &self.state_changes,
+            | Event::Left(_)
+            | Event::Forgotten(_) => &self.state_changes,
             _ => return,
         };
         counter.fetch_add(1, Relaxed);

@@ -93,6 +93,8 @@ fn handle_event<T: Transport>(
         Event::Up(id) => tracing::info!(node = %id, "up"),
         Event::Down(id) => tracing::info!(node = %id, "down"),
         Event::Left(id) => tracing::info!(node = %id, "node left the cluster"),
+        Event::Forgotten(id) => tracing::info!(node = %id, "dead node forgotten"),
+        Event::TableFull { ignored } => tracing::error!(%ignored, "table of nodes is full"),
         _ => {}
     }
     Ok(())

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{
-    Change, ChangeProgress, ClusterFacts, Gossip, NodeState, PendingRequest, Stage, Status,
+    Change, ChangeProgress, ClusterFacts, Gossip, KEY_STOPPING, NodeState, PendingRequest, Stage,
+    Status,
 };
 use dynamokv_handoff::{Progress, Stream, TransferConfig};
 use dynamokv_ring::{Member, NodeId, Placement};
@@ -226,7 +227,10 @@ fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
             .iter()
             // Before the catalog, tokens travel in gossip. Only operators may list them.
             .filter(|(key, _)| !key.starts_with(TOKEN))
-            .map(|(key, entry)| (key.clone(), entry.value.clone()))
+            .map(|(key, entry)| {
+                let key = if key == KEY_STOPPING { "stopping" } else { key };
+                (key.to_owned(), entry.value.clone())
+            })
             .collect(),
         problems: state
             .value(KEY_PROBLEMS)

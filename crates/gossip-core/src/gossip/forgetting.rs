@@ -1,0 +1,190 @@
+//! Forgets dead nodes outside the rings, and deleted keys.
+//!
+//! A forgotten node leaves no tombstone. Instead, the state of a silent node travels with the length
+//! of its silence. So all nodes forget it at the same moment, those that learned of it late too, and
+//! none accepts it afterwards. A node that was only cut off returns as any new one does.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_ring::NodeId;
+
+use super::Gossip;
+use crate::own_keys::KEY_SILENCE;
+use crate::timestamp::Timestamp;
+use crate::{Config, Error, Event, Result, Versioned};
+
+/// When dead nodes and deleted keys are forgotten.
+#[derive(Debug)]
+pub(super) struct Forgetting {
+    after: Duration,
+    /// When the last sweep ran, and the version of this node then.
+    swept: (Timestamp, u64),
+    /// The start and end of a pause of this process, while messages may be left from it.
+    pause: Option<(Timestamp, Timestamp)>,
+    /// Whether a full table was reported in this round.
+    reported_full: bool,
+}
+
+impl Forgetting {
+    pub(super) fn new(config: &Config, now: Timestamp) -> Self {
+        Forgetting {
+            after: AFTER.max(config.interval * AFTER_INTERVALS_MIN),
+            swept: (now, 0),
+            pause: None,
+            reported_full: false,
+        }
+    }
+}
+
+impl Gossip {
+    /// Sets how long a dead node outside the rings stays known after its last sign of life, 24 h by
+    /// default. It must be the same on all nodes. Groups that were separated for longer find each
+    /// other only through the seeds. Deleted keys are collected after one to two such times.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for less than 64 intervals.
+    pub fn set_forget_after(&mut self, time: Duration) -> Result<()> {
+        if time < self.config.interval * AFTER_INTERVALS_MIN {
+            return Err(Error::Config {
+                field: "forget_after",
+                limit: ">= 64 intervals",
+            });
+        }
+        self.forgetting.after = time;
+        Ok(())
+    }
+
+    /// Forgets what is due in this round. O(nodes).
+    pub(super) fn forget_expired(&mut self) {
+        let (now, after) = (self.timestamp(), self.forgetting.after);
+        self.forgetting.reported_full = false;
+        self.end_pause();
+        let expired = self.forgettable().filter(|(silence, _)| *silence >= after);
+        for (_, id) in expired.collect::<Vec<_>>() {
+            self.forget(id);
+        }
+        if now.since(self.forgetting.swept.0) >= after {
+            self.sweep();
+        }
+    }
+
+    /// Makes room for an unknown node if the table is full, and returns whether there is room. A node
+    /// that is live or in a ring takes the place of the one that has been dead for longest.
+    pub(super) fn make_room_for(&mut self, id: NodeId, live: bool) -> bool {
+        if self.peers.len() < self.config.max_nodes {
+            return true;
+        }
+        if (live || self.in_a_ring(id))
+            && let Some((_, longest_dead)) = self.forgettable().max()
+        {
+            self.forget(longest_dead);
+            return true;
+        }
+        if !std::mem::replace(&mut self.forgetting.reported_full, true) {
+            self.push(Event::TableFull { ignored: id });
+        }
+        false
+    }
+
+    /// Returns whether an unknown node has been silent for too long to become known. The margin
+    /// covers peers that forget it a moment later than this node did.
+    pub(super) fn is_as_good_as_forgotten(&self, id: NodeId, silence: Duration) -> bool {
+        silence.saturating_add(self.margin()) >= self.forgetting.after && !self.in_a_ring(id)
+    }
+
+    /// Returns the item that tells a peer for how long a node has been silent, if that matters.
+    pub(super) fn silence_item(&self, id: NodeId) -> Option<(String, Versioned)> {
+        let silence = self.silence_since(self.nodes.get(id)?.liveness.alive_at);
+        let matters = silence > self.margin() && id != self.local.id && !self.in_a_ring(id);
+        matters.then(|| {
+            let value = silence.as_millis().to_string();
+            (KEY_SILENCE.to_owned(), Versioned { value, version: 0 })
+        })
+    }
+
+    /// Records that the clock moves on from `before`. Messages that waited during a pause look
+    /// fresh, but prove life only for its start.
+    pub(super) fn note_time_since(&mut self, before: Timestamp) {
+        let now = self.timestamp();
+        if now.since(before) > self.margin() {
+            let start = self.forgetting.pause.map_or(before, |(start, _)| start);
+            self.forgetting.pause = Some((start, now));
+        }
+    }
+
+    /// Dates back all signs of life, once the messages that waited during a pause are handled.
+    fn end_pause(&mut self) {
+        let (now, interval) = (self.timestamp(), self.config.interval);
+        let pause = &mut self.forgetting.pause;
+        if let Some((start, _)) = pause.take_if(|(_, end)| now.since(*end) >= interval) {
+            for (_, liveness) in self.nodes.liveness_mut() {
+                liveness.alive_at = liveness.alive_at.min(start);
+            }
+        }
+    }
+
+    fn silence_since(&self, alive_at: Timestamp) -> Duration {
+        let pause = self.forgetting.pause;
+        let proven = pause.map_or(alive_at, |(start, _)| alive_at.min(start));
+        self.timestamp().since(proven)
+    }
+
+    /// Returns the nodes that are down and in no ring, each with its silence.
+    fn forgettable(&self) -> impl Iterator<Item = (Duration, NodeId)> + '_ {
+        let rows = self.nodes.rows().iter();
+        rows.filter(|row| !row.liveness.live && !self.in_a_ring(row.id))
+            .map(|row| (self.silence_since(row.liveness.alive_at), row.id))
+    }
+
+    fn forget(&mut self, id: NodeId) {
+        self.peers.remove(&id);
+        self.unmet.remove(&id);
+        self.nodes.remove(id);
+        self.known_versions.remove(&id);
+        self.accepted_by.remove(&id);
+        self.clear_suspicion(id);
+        self.push(Event::Forgotten(id));
+    }
+
+    /// Collects the keys that were deleted before the last sweep, and releases what is left of nodes
+    /// that are no longer known.
+    fn sweep(&mut self) {
+        // Earlier releases know only tombstones, and a ring relies on the keys of its members
+        // however long they were separated. There, only a lack of room starts a collection.
+        if self.facts.is_none() {
+            self.local.collect(self.forgetting.swept.1);
+        }
+        self.forgetting.swept = (self.timestamp(), self.local.version);
+        let (peers, facts) = (&self.peers, self.facts.as_ref());
+        let is_known =
+            |id: &NodeId| peers.contains_key(id) || facts.is_some_and(|facts| facts.in_a_ring(*id));
+        self.known_versions.retain(|id, _| is_known(id));
+        self.accepted_by.retain(is_known);
+        self.clocks.retain(is_known);
+        let addresses = peers.values().map(|peer| &peer.state.profile.address);
+        let addresses: BTreeSet<&String> = addresses.chain(&self.seeds).collect();
+        self.contacts
+            .retain(|address, _| addresses.contains(address));
+        self.nodes.shrink_to_fit();
+        self.events.shrink_to_fit();
+        self.probing.shrink_to_fit();
+    }
+
+    fn margin(&self) -> Duration {
+        self.config.interval * MARGIN_INTERVALS
+    }
+}
+
+/// Takes the [silence](Gossip::silence_item) out of the items of a delta. It is zero if they have
+/// none, as those of earlier releases.
+pub(super) fn take_silence(kv: &mut Vec<(String, Versioned)>) -> Duration {
+    let item = kv.extract_if(.., |(key, _)| key == KEY_SILENCE).last();
+    let millis = item.and_then(|(_, entry)| entry.value.parse().ok());
+    Duration::from_millis(millis.unwrap_or(0))
+}
+
+const AFTER: Duration = Duration::from_secs(24 * 3600);
+const AFTER_INTERVALS_MIN: u32 = 64;
+/// Intervals by which two nodes may differ in how long they find a third one silent.
+const MARGIN_INTERVALS: u32 = 16;
