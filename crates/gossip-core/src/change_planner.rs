@@ -371,7 +371,7 @@ pub enum WaitReason {
         /// Number of members.
         members: usize,
     },
-    /// Linearizable keys would lose most of their owners with the node, and the request does not
+    /// Data that needs most of its owners would lose them with the node, and the request does not
     /// ignore the majority.
     Owners {
         /// The node to be removed.
@@ -399,19 +399,15 @@ impl fmt::Display for WaitReason {
                 f.write_str("it is the last member: no other node could take its data")
             }
             WaitReason::Majority {
-                removed,
-                remaining,
-                members,
+                remaining, members, ..
             } => write!(
                 f,
-                "only {remaining} of {members} members would remain, but more than half are needed: \
-                 `dynamokv remove {removed} --without-majority` removes it anyway"
+                "only {remaining} of {members} members would remain, but more than half are needed"
             ),
             WaitReason::Owners { removed } => write!(
                 f,
-                "linearizable keys would lose most of their owners, with other removed nodes or with \
-                 owners that have not caught up: `dynamokv remove {removed} --without-majority` \
-                 removes it anyway"
+                "without {removed} some data would lose most of its owners, with other removed nodes \
+                 or with owners that have not caught up"
             ),
         }
     }

@@ -141,8 +141,8 @@ pub enum Error {
     /// Too few members would remain. Bring others back, or repeat the removal without regard to the
     /// majority if they are gone for good. Data that only the removed nodes had may be lost then.
     #[error(
-        "without {id} only {} of {members} members would remain ({}), but {} are needed: bring others back, or repeat the command with \
-         `--without-majority` if all the others are gone for good",
+        "without {id} only {} of {members} members would remain ({}), but {} are needed: bring others back, or remove it without a \
+         majority if all the others are gone for good",
         remaining.len(),
         names(remaining),
         members / 2 + 1
@@ -218,11 +218,11 @@ pub enum Error {
     /// The facts do not describe a valid ring.
     #[error(transparent)]
     Ring(#[from] dynamokv_ring::Error),
-    /// The removal could lose acknowledged writes to linearizable keys. Bring a node back, or accept
-    /// the loss.
+    /// The removal could lose acknowledged writes to data that needs most of its owners. Bring a
+    /// node back, or accept the loss.
     #[error(
-        "without {id} some linearizable keys lose a majority of their owners, with those that are removed or have not caught up, and so perhaps their last writes: bring one of the \
-         nodes back, or accept the loss with `dynamokv remove --without-majority`"
+        "without {id} some data loses a majority of its owners, with those that are removed or have not caught up, and so perhaps its last writes: bring one of the \
+         nodes back, or accept the loss and remove it without a majority"
     )]
     OwnersLost {
         /// The node to be removed.

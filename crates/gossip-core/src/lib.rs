@@ -12,15 +12,11 @@ mod event;
 mod facts;
 mod gossip;
 mod ids;
-mod keyspace_creation;
-mod keyspace_drops;
-mod keyspace_usage;
-mod keyspaces;
 mod message;
 mod node;
 mod node_table;
 mod own_keys;
-mod settings;
+mod ring_rules;
 mod snapshot;
 mod stage;
 mod status;
@@ -36,23 +32,22 @@ pub use event::Event;
 pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
 pub use gossip::{ClockCheck, Contact, Gossip, KnownNode, Outgoing};
 pub use ids::{format_ids, parse_ids};
-pub use keyspace_drops::KeyspaceDrops;
-pub use keyspace_usage::{KEY_USAGE, UsageReport};
-pub use keyspaces::KeyspaceSettings;
 pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,
     HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Syn, SynAck,
 };
 pub use node::{
-    KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_FEATURES, KEY_LEARNER, KEY_PURGED, KEY_REMOVE,
-    KEY_REPLACES, KEY_SETTINGS, LocalNode, NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
-    Versioned,
+    KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES, LocalNode,
+    NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
 };
 pub use own_keys::KEY_STOPPING;
-pub use settings::{ClusterSettings, Definition, Feature};
 pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};
 pub use status::Status;
+
+pub use dynamokv_ring::{
+    Error as RingError, Member, NodeId, PartitionRing, Placement, ReadRing, WriteRings, Zone,
+};
 
 /// Result of this crate's fallible calls.
 pub type Result<T> = std::result::Result<T, Error>;

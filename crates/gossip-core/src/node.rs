@@ -16,14 +16,8 @@ pub const KEY_CHANGE_FINGERPRINT: &str = "change-fingerprint";
 pub const KEY_REMOVE: &str = "remove";
 /// Key under which a node that is [`Status::Replacing`] names the dead node that it replaces.
 pub const KEY_REPLACES: &str = "replaces";
-/// Key of the greatest [`ClusterSettings`](crate::ClusterSettings) that are durable on the node.
-pub const KEY_SETTINGS: &str = "settings";
-/// Key of the [features](crate::Feature) that the node supports, separated by commas.
-pub const KEY_FEATURES: &str = "features";
-/// Key of the [dropped keyspaces](crate::KeyspaceDrops) whose data the node has deleted, durably.
-pub const KEY_PURGED: &str = "purged-keyspaces";
-/// Key that a node sets, to any value, while it may lack linearizable keys that it owns. Removals
-/// count it as lost.
+/// Key that a node sets, to any value, while it may lack data that a majority of the owners must
+/// keep. Removals count it as lost.
 pub const KEY_LEARNER: &str = "learner";
 
 /// Greatest size of a name, an address, a zone or a key, in bytes.

@@ -330,7 +330,7 @@ fn too_many_removals_wait_unless_the_majority_is_ignored() {
     );
     let said = minority.to_string();
     assert!(
-        said.contains("2 of 5") && said.contains("--without-majority"),
+        said.contains("2 of 5") && !said.contains("dynamokv"),
         "{said}"
     );
 

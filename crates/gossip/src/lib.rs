@@ -9,12 +9,12 @@ pub use driver::{GossipHandle, GossipTransport, Metrics, TransportError, run, sp
 
 pub use dynamokv_gossip_core::{
     Ack, Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClockCheck,
-    ClusterFacts, ClusterSettings, Config, Contact, Definition, Delta, Digest, Error, Event,
-    FORMAT_OLDEST, FORMAT_VERSION, FactsDigest, FactsPart, FactsState, Feature, Gossip, Header,
-    Heartbeat, HeartbeatBlock, HeartbeatBucket, IndirectAck, KEY_CHANGE, KEY_CHANGE_FINGERPRINT,
-    KEY_FEATURES, KEY_LEARNER, KEY_PURGED, KEY_REMOVE, KEY_REPLACES, KEY_SETTINGS, KEY_STOPPING,
-    KEY_USAGE, KeySpan, KeyspaceDrops, KeyspaceSettings, KnownNode, LocalNode, MembershipRequest,
-    Message, News, NodeState, Outgoing, PendingRequest, PingRequest, Profile, Refusal, Result,
-    RingMembers, Seen, Snapshot, Stage, StageMark, StageRefusal, Status, Syn, SynAck,
-    TEXT_BYTES_MAX, UsageReport, VALUE_BYTES_MAX, Versioned, WaitReason, format_ids, parse_ids,
+    ClusterFacts, Config, Contact, Delta, Digest, Error, Event, FORMAT_OLDEST, FORMAT_VERSION,
+    FactsDigest, FactsPart, FactsState, Gossip, Header, Heartbeat, HeartbeatBlock, HeartbeatBucket,
+    IndirectAck, KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES,
+    KEY_STOPPING, KeySpan, KnownNode, LocalNode, Member, MembershipRequest, Message, News, NodeId,
+    NodeState, Outgoing, PartitionRing, PendingRequest, PingRequest, Placement, Profile, ReadRing,
+    Refusal, Result, RingError, RingMembers, Seen, Snapshot, Stage, StageMark, StageRefusal,
+    Status, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned, WaitReason, WriteRings, Zone,
+    format_ids, parse_ids,
 };

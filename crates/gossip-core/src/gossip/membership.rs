@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
+use crate::ring_rules::RingRules;
 use crate::wire::{read_facts, write_facts};
 use crate::{
     Candidate, Change, ChangeId, ChangePlanner, ChangeView, ClusterFacts, Error, Event,
-    FactsDigest, FactsPart, FactsState, Feature, KEY_CHANGE, MembershipRequest, NodeState,
-    PendingRequest, Result, RingMembers, StageMark, WaitReason,
+    FactsDigest, FactsPart, FactsState, KEY_CHANGE, MembershipRequest, NodeState, PendingRequest,
+    Result, RingMembers, StageMark, WaitReason,
 };
 
 /// Facts of which only the first part has arrived.
@@ -62,10 +63,8 @@ impl Gossip {
         planned: Option<Change>,
     ) -> Option<Change> {
         let current = &planner.facts.current;
-        let ordered = self.settings().replicas();
-        let ordered = ordered.filter(|ordered| *ordered != current.replicas);
-        let Some(replicas) = ordered.filter(|_| self.unaware_of(Feature::Replicas).is_empty())
-        else {
+        let ordered = self.ordered_replicas();
+        let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;
         };
         let is_due = planner.facts.open.is_none() && planner.proposer() == Some(me);
@@ -81,8 +80,8 @@ impl Gossip {
             })
         };
         let mut change = planned.clone().or_else(unchanged)?;
-        let supports = |id| self.supports(id, Feature::Replicas);
-        if change.target.members.len() < replicas || !change.target.ids().all(supports) {
+        let follows = |id| self.follows_replicas(id);
+        if change.target.members.len() < replicas || !change.target.ids().all(follows) {
             return planned;
         }
         change.target.replicas = replicas;
@@ -165,15 +164,7 @@ impl Gossip {
             live: self.is_live(state.id),
             replaces: state.replaces(),
         };
-        // An earlier release would take partitions without their linearizable keys, and ignore the
-        // catalog and all settings of a keyspace with limits.
-        let may_own = |state: &&NodeState| {
-            let lacks = |feature| !self.supports(state.id, feature);
-            self.in_a_ring(state.id)
-                || !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
-                    || lacks(Feature::Catalog) && self.settings().is_on(Feature::Catalog)
-                    || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
-        };
+        let may_own = |state: &&NodeState| self.in_a_ring(state.id) || self.may_enter(state.id);
         self.members().filter(may_own).map(candidate).collect()
     }
 

@@ -8,10 +8,8 @@ use dynamokv_ring::{NodeId, PartitionRing, Placement};
 
 use super::Gossip;
 use crate::change_planner::removable;
-use crate::{
-    ClusterFacts, ClusterSettings, Error, Event, KEY_LEARNER, KEY_REMOVE, KEY_SETTINGS, Result,
-    format_ids, parse_ids,
-};
+use crate::ring_rules::RingRules;
+use crate::{ClusterFacts, Error, Event, KEY_LEARNER, KEY_REMOVE, Result, format_ids, parse_ids};
 
 /// Returns whether most owners of one of the partitions of `id` are among `removed`.
 fn loses_owners(ring: &dyn Placement, id: NodeId, removed: &BTreeSet<NodeId>) -> bool {
@@ -39,7 +37,7 @@ impl Gossip {
     /// # Errors
     /// [`Error::OwnNode`] for this node, [`Error::UnknownNode`] for an unknown one,
     /// [`Error::BadFacts`] before this node was admitted, [`Error::NoMajority`] if too few members
-    /// would remain, [`Error::OwnersLost`] if too few owners of linearizable keys would,
+    /// would remain, [`Error::OwnersLost`] if data that needs most of its owners would lose them,
     /// [`Error::TooLong`] for more than about 240 requests at once.
     pub fn request_removal(&mut self, id: NodeId) -> Result<()> {
         self.ask_to_remove(id, false)
@@ -100,8 +98,8 @@ impl Gossip {
         Ok(())
     }
 
-    /// Returns those of the removals `asked` for that must wait, since linearizable keys would lose
-    /// most of their owners. Each was allowed where it was requested, but without knowledge of the
+    /// Returns those of the removals `asked` for that must wait, since data would lose the majority
+    /// of owners that it needs. Each was allowed where it was requested, but without knowledge of the
     /// others. As for the majority, those of the highest ids go first.
     pub(super) fn held_removals(&self, asked: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut decided = self.gone();
@@ -122,19 +120,14 @@ impl Gossip {
         held
     }
 
-    /// Returns the rings in which linearizable keys could lose most of their owners with `lost`.
+    /// Returns the rings in which data could lose the majority of owners that it needs with `lost`.
     fn guarded_rings(&self, lost: &BTreeSet<NodeId>) -> Vec<PartitionRing> {
-        // A member that has not caught up may not know of such keys.
-        let live = self
-            .members()
-            .filter(|state| state.id == self.local.id || self.is_live(state.id));
-        let mut records = live.filter_map(|state| state.value(KEY_SETTINGS)?.parse().ok());
         let Some(facts) = &self.facts else {
             return Vec::new();
         };
         let is_harmless =
             lost.len() < 2 && facts.current.replicas.min(facts.current.members.len()) > 1;
-        if is_harmless || !records.any(|record: ClusterSettings| record.has_linearizable()) {
+        if is_harmless || !self.needs_most_owners() {
             return Vec::new();
         }
         // Gossip accepts only facts whose rings can be built.

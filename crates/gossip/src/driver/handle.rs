@@ -176,7 +176,7 @@ impl GossipHandle {
     }
 }
 
-/// For programs that watch the whole view; DynamoKV reads the events.
+/// For programs that watch the whole view.
 impl GossipHandle {
     /// Returns a number that grows with each event, for programs that then read the whole view
     /// again.

@@ -29,6 +29,7 @@ use crate::cluster_settings::Features;
 use crate::cluster_settings::orders::KEYSPACES_MAX;
 use crate::cluster_settings::tokens::TOKENS_MAX;
 use crate::hints::Hints;
+use crate::membership::advice;
 use crate::membership::bootstrap::Bootstrap;
 use crate::problems::{Effect, Kind, Problem};
 use crate::recovery::quarantine::Quarantine;
@@ -393,7 +394,10 @@ fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
         wait @ (WaitReason::StillLive(_)
         | WaitReason::Unknown(_)
         | WaitReason::Others
-        | WaitReason::Majority { .. }) => Some((wish.node, format!("{}: {wait}", wish.wish))),
+        | WaitReason::Majority { .. }) => Some((
+            wish.node,
+            format!("{}: {}", wish.wish, advice::on_wait(wait)),
+        )),
         _ => None,
     };
     gossip

@@ -8,6 +8,7 @@
 //! Rule: what a node tells the others about a change is durable first, and a stage is entered only when
 //! the operations that began under an earlier view have ended.
 
+pub(crate) mod advice;
 mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod change_executor;

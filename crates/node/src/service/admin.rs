@@ -20,6 +20,7 @@ use super::{
 };
 use crate::config::DurabilityMode;
 use crate::health::certificate;
+use crate::membership::advice;
 use crate::problems::Problem;
 use crate::saved_state::{self, WeightAndZone};
 use crate::transport::Transport;
@@ -329,8 +330,7 @@ impl<T: Transport> AdminService for Service<T> {
             let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
             Ok(removals.to_owned())
         });
-        let asked = asked
-            .map_err(|error: dynamokv_gossip::Error| AdminError::Precondition(error.to_string()))?;
+        let asked = asked.map_err(|error| AdminError::Precondition(advice::on_refusal(&error)))?;
         // Durable before the answer, so that a restart continues with it.
         let saved = saved_state::save_removals(&self.core.store, &asked).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;

@@ -14,6 +14,7 @@ use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
 
 use crate::cluster_settings::names::TOKEN;
 use crate::health::KEY_PROBLEMS;
+use crate::membership::advice;
 use crate::problems::Problem;
 use crate::rebalance::stream_in::StreamInStatus;
 
@@ -56,7 +57,7 @@ pub(super) fn pending_requests(gossip: &Gossip) -> Vec<pb::PendingWish> {
         wish: pending.wish.to_string(),
         waits_for: pending
             .waits_for
-            .map_or_else(|| "a live member".to_owned(), |wait| wait.to_string()),
+            .map_or_else(|| "a live member".to_owned(), advice::on_wait),
     };
     gossip.pending().into_iter().map(show).collect()
 }

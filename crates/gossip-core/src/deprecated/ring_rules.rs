@@ -1,0 +1,33 @@
+//! How the cluster settings bear on membership changes.
+
+use dynamokv_ring::NodeId;
+
+use crate::ring_rules::RingRules;
+use crate::{ClusterSettings, Feature, Gossip, KEY_SETTINGS};
+
+impl RingRules for Gossip {
+    fn ordered_replicas(&self) -> Option<usize> {
+        let ordered = self.settings().replicas();
+        ordered.filter(|_| self.unaware_of(Feature::Replicas).is_empty())
+    }
+
+    fn follows_replicas(&self, id: NodeId) -> bool {
+        self.supports(id, Feature::Replicas)
+    }
+
+    /// An earlier release would take partitions without their linearizable keys, and ignore the
+    /// catalog and all settings of a keyspace with limits.
+    fn may_enter(&self, id: NodeId) -> bool {
+        let lacks = |feature| !self.supports(id, feature);
+        !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
+            || lacks(Feature::Catalog) && self.settings().is_on(Feature::Catalog)
+            || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
+    }
+
+    fn needs_most_owners(&self) -> bool {
+        // A member that has not caught up may not know of linearizable keys.
+        let live = self.members().filter(|state| self.is_live(state.id));
+        let mut records = live.filter_map(|state| state.value(KEY_SETTINGS)?.parse().ok());
+        records.any(|record: ClusterSettings| record.has_linearizable())
+    }
+}

@@ -1,0 +1,32 @@
+//! Tells an operator why a removal is refused or waits, with the command that overrides it. Gossip
+//! knows neither the command line nor the kinds of keys.
+
+use dynamokv_gossip::{Error, WaitReason};
+
+/// Returns the message for a refused removal.
+pub(crate) fn on_refusal(error: &Error) -> String {
+    match error {
+        Error::NoMajority { .. } => {
+            format!("{error}: repeat the command with `--without-majority` then")
+        }
+        Error::OwnersLost { id } => format!(
+            "without {id} some linearizable keys lose a majority of their owners, with those that \
+             are removed or have not caught up, and so perhaps their last writes: bring one of the \
+             nodes back, or accept the loss with `dynamokv remove --without-majority`"
+        ),
+        _ => error.to_string(),
+    }
+}
+
+/// Returns the message for a membership request that waits.
+pub(crate) fn on_wait(wait: WaitReason) -> String {
+    let (removed, why) = match wait {
+        WaitReason::Majority { removed, .. } => (removed, wait.to_string()),
+        WaitReason::Owners { removed } => (removed, OWNERS.to_owned()),
+        _ => return wait.to_string(),
+    };
+    format!("{why}: `dynamokv remove {removed} --without-majority` removes it anyway")
+}
+
+const OWNERS: &str = "linearizable keys would lose most of their owners, with other removed nodes \
+                      or with owners that have not caught up";
