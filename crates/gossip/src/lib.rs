@@ -2,10 +2,16 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod deprecated;
+mod discovery;
 mod driver;
+mod udp;
+mod updates;
 
 pub use deprecated::*;
+pub use discovery::{Discovery, DiscoveryBuilder};
 pub use driver::{GossipHandle, GossipTransport, Metrics, TransportError, run, spawn};
+pub use udp::UdpTransport;
+pub use updates::{Update, Updates};
 
 pub use dynamokv_gossip_core::{
     Ack, Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClockCheck,

@@ -1,7 +1,6 @@
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
@@ -54,7 +53,12 @@ impl GossipHandle {
     /// not block or call this handle. Call [`kick`](Self::gossip_now) afterwards if the others should
     /// learn of the change at once.
     pub fn with<R>(&self, work: impl FnOnce(&mut Gossip) -> R) -> R {
-        let mut gossip = self.shared.gossip.lock();
+        // A panic in the `work` of one caller must not end gossip for all.
+        let mut gossip = self
+            .shared
+            .gossip
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let result = work(&mut gossip);
         let mut happened = false;
         // The lock is held, so that events keep their order.
@@ -125,12 +129,16 @@ impl GossipHandle {
     /// seconds.
     pub async fn stop(&self) {
         let mut stopped = self.shared.stopped.subscribe();
-        self.shared.stop.send_replace(true);
+        self.request_stop();
         // A loop that was aborted, or never ran, does not respond.
         let _ = timeout(STOP_MAX, stopped.wait_for(|stopped| *stopped)).await;
     }
 
-    pub(super) fn stop_requested(&self) -> watch::Receiver<bool> {
+    pub(crate) fn request_stop(&self) {
+        self.shared.stop.send_replace(true);
+    }
+
+    pub(crate) fn stop_requested(&self) -> watch::Receiver<bool> {
         self.shared.stop.subscribe()
     }
 

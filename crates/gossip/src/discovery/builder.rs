@@ -1,0 +1,134 @@
+//! Starts a [`Discovery`]: derives its id, generation and randomness.
+
+use std::hash::BuildHasher;
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use tokio::sync::broadcast::{Receiver, error::RecvError};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Discovery;
+use crate::{Config, Error, Event, Gossip, GossipHandle, LocalNode, NodeId, Refusal, UdpTransport};
+
+/// Settings of a [`Discovery`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct DiscoveryBuilder {
+    config: Config,
+    name: String,
+    seeds: Vec<String>,
+    advertised: Option<String>,
+    forget_after: Option<Duration>,
+}
+
+impl DiscoveryBuilder {
+    pub(super) fn new(cluster: String, name: String) -> Self {
+        DiscoveryBuilder {
+            config: Config {
+                // The least, since a datagram is lost with any of its IP fragments.
+                max_message_bytes: 32 * 1024,
+                ..Config::new(cluster)
+            },
+            name,
+            seeds: Vec::new(),
+            advertised: None,
+            forget_after: None,
+        }
+    }
+
+    /// Adds the `host:port` of a node to contact first. It may start later.
+    pub fn seed(mut self, address: impl Into<String>) -> Self {
+        self.seeds.push(address.into());
+        self
+    }
+
+    /// Sets the `host:port` at which the peers reach this node, by default that of its socket.
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.advertised = Some(address.into());
+        self
+    }
+
+    /// Sets how long dead nodes stay known: see [`Gossip::set_forget_after`].
+    pub fn forget_after(mut self, time: Duration) -> Self {
+        self.forget_after = Some(time);
+        self
+    }
+
+    /// Changes other settings, such as the interval.
+    pub fn config(mut self, change: impl FnOnce(Config) -> Config) -> Self {
+        self.config = change(self.config);
+        self
+    }
+
+    /// Binds a socket and starts the node.
+    ///
+    /// # Errors
+    /// Those of the socket, and as for [`start`](Self::start).
+    pub async fn bind(self, address: &str) -> io::Result<Discovery> {
+        let started = self.start(UdpTransport::bind(address).await?);
+        started.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
+    }
+
+    /// Starts the node on the current tokio runtime, with a socket that may have a shared key.
+    ///
+    /// # Errors
+    /// As for [`Gossip::new`]; [`Error::Config`] for a socket on all interfaces without an
+    /// [advertised](Self::advertise) address.
+    pub fn start(self, udp: UdpTransport) -> crate::Result<Discovery> {
+        let bound = Some(udp.address()).filter(|bound| !bound.ip().is_unspecified());
+        let address = self.advertised.or(bound.map(|bound| bound.to_string()));
+        let address = address.ok_or(Error::Config {
+            field: "advertise",
+            limit: "must be set for a socket on all interfaces",
+        })?;
+        let (generation, random) = time_and_randomness();
+        let mut local = LocalNode::new(NodeId(xxh3_64(self.name.as_bytes())), generation, address);
+        local.profile.name = self.name;
+        let now = tokio::time::Instant::now().into_std();
+        let mut gossip = Gossip::new(self.config, local, self.seeds, random, now)?;
+        if let Some(time) = self.forget_after {
+            gossip.set_forget_after(time)?;
+        }
+        let (handle, gossiping) = udp.spawn(gossip)?;
+        let renewing = tokio::spawn(renew_generation(handle.clone(), handle.events()));
+        Ok(Discovery {
+            handle,
+            gossiping,
+            renewing,
+        })
+    }
+}
+
+/// Returns the microseconds since the Unix epoch, which order the starts of a node, and a random
+/// number.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+fn time_and_randomness() -> (u64, u64) {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let micros = since.map_or(0, |since| since.as_micros() as u64);
+    (micros, std::hash::RandomState::new().hash_one(micros))
+}
+
+/// Overtakes an earlier start whose clock was ahead of this one's.
+async fn renew_generation(handle: GossipHandle, mut events: Receiver<Event>) {
+    // A refusal does not say by how much, so the step doubles from 1 s.
+    let mut step: u64 = 1_000_000;
+    loop {
+        let own = || handle.with(|gossip| gossip.local().generation);
+        let next = match events.recv().await {
+            Ok(Event::GenerationAhead { seen }) => seen.saturating_add(1),
+            Ok(Event::Refused {
+                refusal: Refusal::LostMemory,
+                ..
+            }) => {
+                let next = own().saturating_add(step);
+                step = step.saturating_mul(2);
+                next
+            }
+            Ok(_) | Err(RecvError::Lagged(_)) => continue,
+            Err(RecvError::Closed) => return,
+        };
+        if handle.with(|gossip| gossip.raise_generation(next)).is_ok() {
+            handle.gossip_now();
+        }
+    }
+}

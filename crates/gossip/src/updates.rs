@@ -1,0 +1,106 @@
+//! Changes of the live peers, as a stream.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use tokio::sync::broadcast::{self, error::RecvError};
+
+use crate::{Event, GossipHandle, NodeId, NodeState};
+
+/// A change of the live peers. A restart is `Down`, then `Up`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Update {
+    /// A peer is live.
+    Up(Arc<NodeState>),
+    /// The state of a live peer changed.
+    Changed(Arc<NodeState>),
+    /// A peer is no longer live. The state is the last one that was reported.
+    Down(Arc<NodeState>),
+    /// [`Event::TableFull`], [`Event::Refused`] or [`Event::IdConflict`].
+    Problem(Event),
+}
+
+/// A stream of [`Update`]s. It reports the difference between the view and what it has reported
+/// before, so a slow reader skips intermediate states and always reaches the present one.
+#[derive(Debug)]
+pub struct Updates {
+    handle: GossipHandle,
+    events: broadcast::Receiver<Event>,
+    reported: BTreeMap<NodeId, Arc<NodeState>>,
+    pending: VecDeque<Update>,
+}
+
+impl GossipHandle {
+    /// Subscribes to the changes of the live peers, beginning with an [`Update::Up`] for each.
+    pub fn updates(&self) -> Updates {
+        Updates {
+            handle: self.clone(),
+            events: self.events(),
+            reported: BTreeMap::new(),
+            pending: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn live_peers(&self) -> BTreeMap<NodeId, Arc<NodeState>> {
+        let (own, view) = self.with(|gossip| (gossip.id(), gossip.snapshot()));
+        let members = view.members.into_iter();
+        let live = members.filter(|(id, seen)| seen.live && *id != own);
+        live.map(|(id, seen)| (id, seen.state)).collect()
+    }
+}
+
+impl Updates {
+    /// Waits for the next update. Returns `None` once the node stops. It is safe to cancel.
+    /// O(nodes) for each batch of events.
+    pub async fn next(&mut self) -> Option<Update> {
+        let mut stop = self.handle.stop_requested();
+        loop {
+            if self.pending.is_empty() && self.events.is_empty() {
+                self.compare();
+            }
+            if let Some(update) = self.pending.pop_front() {
+                return Some(update);
+            }
+            let event = tokio::select! {
+                event = self.events.recv() => event,
+                _ = stop.wait_for(|stop| *stop) => return None,
+            };
+            match event {
+                Ok(
+                    event @ (Event::TableFull { .. }
+                    | Event::Refused { .. }
+                    | Event::IdConflict { .. }),
+                ) => {
+                    // Otherwise a steady flow of problems would hide all changes.
+                    self.compare();
+                    self.pending.push_back(Update::Problem(event));
+                }
+                Ok(_) | Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return None,
+            }
+        }
+    }
+
+    fn compare(&mut self) {
+        let live = self.handle.live_peers();
+        self.reported.retain(|id, known| {
+            let stays = live.get(id).map(|now| now.generation) == Some(known.generation);
+            if !stays {
+                self.pending.push_back(Update::Down(known.clone()));
+            }
+            stays
+        });
+        for (id, now) in live {
+            match self.reported.insert(id, now.clone()) {
+                None => self.pending.push_back(Update::Up(now)),
+                Some(known)
+                    if known.profile != now.profile || known.entries().ne(now.entries()) =>
+                {
+                    self.pending.push_back(Update::Changed(now));
+                }
+                Some(_) => {}
+            }
+        }
+    }
+}
