@@ -5,7 +5,7 @@ mod support;
 
 use std::time::{Duration, Instant};
 
-use dynamokv_gossip_core::{Gossip, Message};
+use dynamokv_gossip_core::{Event, Gossip, Message};
 use dynamokv_ring::NodeId;
 use support::*;
 
@@ -83,4 +83,29 @@ fn a_live_node_takes_the_place_of_a_dead_one_in_a_full_table() {
         alone(&mut one, &mut now, 60 * SECOND);
     }
     assert!(one.member(NodeId(2)).is_none() && one.member(NodeId(3)).is_some());
+}
+
+#[test]
+fn a_table_full_of_live_nodes_is_an_event() {
+    let now = Instant::now();
+    let mut small = config();
+    small.max_nodes = 1;
+    let mut one = configured(&small, 1, &[], now);
+    for id in [2, 3] {
+        exchange(&mut machine(id, &[1], now), &mut one, now);
+    }
+    assert!(events(&mut one).contains(&Event::TableFull { ignored: NodeId(3) }));
+}
+
+#[test]
+fn a_stop_is_announced_under_the_word_that_earlier_releases_know() {
+    let now = Instant::now();
+    let (mut one, mut two) = (machine(1, &[], now), machine(2, &[1], now));
+    two.announce_stop();
+    let syn = syn_of(&mut two, address(1), now);
+    let syn_ack = one.handle(now, syn).unwrap().unwrap();
+    let ack = two.handle(now, syn_ack).unwrap().unwrap().encode();
+    assert!(ack.windows(9).any(|bytes| bytes == b"\x08stopping"));
+    one.handle(now, Message::decode(&ack).unwrap()).unwrap();
+    assert!(one.member(NodeId(2)).unwrap().is_stopping());
 }
