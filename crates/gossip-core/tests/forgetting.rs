@@ -51,7 +51,7 @@ fn churn_leaves_nothing(visitors: u64) {
     let (fresh, used) = (after_churn(0), after_churn(visitors));
     println!("bytes of heap and of traffic: fresh {fresh:?}, used {used:?}");
     // The collection stays, and heartbeats are greater numbers.
-    assert!(used.0 <= fresh.0 + 512 && used.1 <= fresh.1 + fresh.1 / 10);
+    assert!(used.0 <= fresh.0 + 128 && used.1 <= fresh.1 + fresh.1 / 10);
 }
 
 #[test]

@@ -162,13 +162,13 @@ impl Gossip {
         self.known_versions.retain(|id, _| is_known(id));
         self.accepted_by.retain(is_known);
         self.clocks.retain(is_known);
+        self.probing.retain(is_known);
         let addresses = peers.values().map(|peer| &peer.state.profile.address);
         let addresses: BTreeSet<&String> = addresses.chain(&self.seeds).collect();
         self.contacts
             .retain(|address, _| addresses.contains(address));
         self.nodes.shrink_to_fit();
         self.events.shrink_to_fit();
-        self.probing.shrink_to_fit();
     }
 
     fn margin(&self) -> Duration {

@@ -51,7 +51,12 @@ impl Probing {
         self.suspects.contains_key(&id)
     }
 
-    pub(super) fn shrink_to_fit(&mut self) {
+    /// Drops the ping requests for unknown nodes, and releases spare memory.
+    pub(super) fn retain(&mut self, is_known: impl Fn(&NodeId) -> bool) {
+        self.ping_requests
+            .retain(|requester| is_known(&requester.target));
+        // An emptied map keeps its last node.
+        self.suspects = std::mem::take(&mut self.suspects).into_iter().collect();
         self.ping_requests.shrink_to_fit();
         self.outgoing.shrink_to_fit();
     }
