@@ -11,12 +11,24 @@ mod hint_page;
 mod marker;
 mod message;
 mod position;
+mod rate;
 mod slice;
-mod timing;
 mod transfer;
 
-pub use delivery::{Delivered, Delivery, DeliveryConfig, DeliveryJob};
+pub use delivery::{Delivered, Delivery, DeliveryJob};
 pub use deprecated::*;
+pub use dynamokv_outbox as outbox;
+#[cfg(feature = "file")]
+pub use dynamokv_outbox::FileStore;
+pub use dynamokv_outbox::{
+    Backoff, DeliveryConfig, MemoryStore, Order, Outbox, RateLimiter, Store,
+};
+pub use dynamokv_outbox::{Config as OutboxConfig, Error as OutboxError};
+pub use dynamokv_ring::{
+    Error as RingError, NodeId, PartitionId, PartitionRing, Token, TokenRange,
+};
+pub use dynamokv_storage::{Batch, ObjectKey, ObjectStore, State, StateHash, WriteSeq};
+pub use dynamokv_storage::{Error as StorageError, Page as StoragePage, Result as StorageResult};
 pub use gained_partition::{GainedPartition, gained_partitions};
 pub use hint_cursor::HintCursor;
 pub use hint_log::{Held, HintBounds, HintLog, Released};
@@ -24,5 +36,4 @@ pub use hint_page::{HintPage, PageLimits, Pending};
 pub use message::{CollectRequest, CollectStep, Entry, HintRequest, Page, RangeRequest};
 pub use position::{Position, Positions};
 pub use slice::Slice;
-pub use timing::{Backoff, RateLimiter};
 pub use transfer::{PageFetch, Progress, StoredPage, Stream, Transfer, TransferConfig};

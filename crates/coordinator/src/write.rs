@@ -1,0 +1,298 @@
+//! Writes: forwards them to an owner, or issues their dot here.
+
+use std::time::Duration;
+
+use dynamokv_ring::{NodeId, Token};
+use dynamokv_storage::{Delta, Error as StorageError, Part, Value, WriteSeq};
+use dynamokv_vclock::CausalContext;
+use futures_util::{FutureExt, TryFutureExt};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use crate::idempotency;
+use crate::object::Object;
+use crate::{
+    Answer, AnswerKind, Coordinator, Error, ErrorKind, Fence, Forwarded, HintSink, LocalRole,
+    Membership, PutReply, PutRequest, Refusal, ReplicaError, ReplicaTransport, Retry, RunPeriod,
+    View,
+};
+
+/// A write that was admitted.
+struct AdmittedWrite {
+    permit: OwnedSemaphorePermit,
+    time: TimeLimits,
+}
+
+struct TimeLimits {
+    /// When it must be answered.
+    deadline: Instant,
+    /// The write must begin before this time, after which the client may have given up. Earlier
+    /// than `deadline` by the time for which the request may have waited unread while the process
+    /// was paused.
+    begin_before: Instant,
+    period: Option<RunPeriod>,
+}
+
+impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+    /// Writes or deletes a key. Answers when W replicas have a durable copy, and continues with the
+    /// rest in the background.
+    ///
+    /// # Errors
+    /// Each [`Error`] says whether the write was applied, was not applied, or may have been.
+    pub async fn put(&self, request: PutRequest) -> Result<PutReply, Error> {
+        let view = self.shared.membership.view();
+        if !view.has_member(view.me) {
+            return Err(Error::NotMember);
+        }
+        let admitted = self.admit_write(&view, &request)?;
+        let owners = forward_targets(&view, request.key.token());
+        if owners.is_empty() {
+            return self.coordinate(&request, admitted).await;
+        }
+        // Rare work is boxed, so that the future of a normal write stays small.
+        Box::pin(self.forward_to_owners(&request, admitted, &owners, view.fence)).await
+    }
+
+    /// Forwards the write to an owner that coordinates it. If an owner did nothing, the next one is
+    /// asked, and this node coordinates if none did. A write that may have been applied is repeated
+    /// only with an idempotency key.
+    async fn forward_to_owners(
+        &self,
+        request: &PutRequest,
+        admitted: AdmittedWrite,
+        owners: &[NodeId],
+        fence: Fence,
+    ) -> Result<PutReply, Error> {
+        let mut uncertain = None;
+        for owner in owners {
+            let error = match self.forward(*owner, fence, request, &admitted.time).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            match error.kind().retry() {
+                Retry::Safe => {}
+                Retry::IfIdempotent if request.idempotency_key.is_some() => uncertain = Some(error),
+                Retry::IfIdempotent | Retry::Never => return Err(uncertain.unwrap_or(error)),
+            }
+        }
+        let verdict = self.coordinate(request, admitted).await;
+        verdict.map_err(|error| uncertain.unwrap_or(error))
+    }
+
+    /// Forwards the write to `owner`.
+    async fn forward(
+        &self,
+        owner: NodeId,
+        fence: Fence,
+        request: &PutRequest,
+        time: &TimeLimits,
+    ) -> Result<PutReply, Error> {
+        if !self.client_may_wait(time) {
+            return Err(Error::TooLate);
+        }
+        let left = time.deadline.saturating_duration_since(Instant::now());
+        // Leaves time to ask another node if this one does not answer.
+        let timeout = match request.idempotency_key {
+            Some(_) => left / 2,
+            None => left,
+        };
+        let forwarded = Forwarded {
+            fence,
+            put: request.clone(),
+        };
+        let answer = self
+            .shared
+            .general
+            .transport()
+            .0
+            .forward(owner, forwarded, timeout);
+        let answer = answer.await;
+        self.report(owner, &answer);
+        answer.unwrap_or_else(|error| {
+            Err(match error {
+                ReplicaError::Refused(refusal) => refusal.into(),
+                ReplicaError::Unreachable(_) | ReplicaError::Failed(_) => Error::Relayed {
+                    node: owner,
+                    kind: ErrorKind::NotApplied,
+                    message: error.to_string(),
+                },
+                _ => self.unknown(request, owner, &error),
+            })
+        })
+    }
+
+    /// The error of a write that `node` may have begun.
+    fn unknown(&self, request: &PutRequest, node: NodeId, reason: &impl ToString) -> Error {
+        let kind = AnswerKind::Failed(reason.to_string());
+        let view = self.shared.membership.view();
+        Error::Unknown {
+            needed: self
+                .shared
+                .general
+                .write_quorum(&view, &(&request.options).into()),
+            answers: vec![Answer { node, kind }],
+        }
+    }
+
+    /// Coordinates a write that another node forwarded, because this node is a replica of the key.
+    ///
+    /// # Errors
+    /// As those of [`put`](Self::put). [`Error::Refused`] if this node is no replica; nothing was
+    /// done then.
+    pub async fn put_forwarded(&self, request: Forwarded) -> Result<PutReply, Error> {
+        // This check comes first: a node with a stale view cannot judge a request.
+        let view = self.shared.membership.view();
+        view.fence.admit(&request.fence, view.required)?;
+        let token = request.put.key.token();
+        if !view.takes_writes(view.me, token) {
+            return Err(Refusal::NotOwner.into());
+        }
+        let admitted = self.admit_write(&view, &request.put)?;
+        self.coordinate(&request.put, admitted).await
+    }
+
+    async fn coordinate(
+        &self,
+        request: &PutRequest,
+        admitted: AdmittedWrite,
+    ) -> Result<PutReply, Error> {
+        let AdmittedWrite { permit, time } = admitted;
+        let (key, replica) = (&request.key, &self.shared.replica);
+        let mut context = CausalContext::new();
+        let apply = |role| {
+            let (delta, seq) = self.apply_idempotently(request, role, &time)?;
+            context = delta.context().clone();
+            #[cfg(feature = "planted-bugs")]
+            let delta = dynamokv_storage::planted::sent(delta);
+            let durable = replica.objects().durable(Ok(seq), role).err_into();
+            Ok::<_, Error>((Object::Delta(delta), durable.boxed()))
+        };
+        let (options, reserved) = ((&request.options).into(), (time.deadline, permit));
+        let reply = self
+            .shared
+            .general
+            .apply(key, options, reserved, apply)
+            .await?;
+        // The write is applied, even if reading all values fails.
+        let state = if request.return_values && self.own_copy_counts(key.token()) {
+            let state = replica.store().get(key).ok().flatten();
+            // Larger states are read in parts.
+            state.filter(|state| Part::fits(state, Part::BYTES_MAX))
+        } else {
+            None
+        };
+        Ok(PutReply {
+            context: state
+                .as_ref()
+                .map_or(context, |state| state.context().clone()),
+            state,
+            answers: reply.answers,
+            coordinator: reply.coordinator,
+        })
+    }
+
+    /// Applies the write here. If its idempotency key shows that this was done before, the same
+    /// delta is stored again, which changes nothing, and is then sent to the replicas that lack it.
+    fn apply_idempotently(
+        &self,
+        request: &PutRequest,
+        role: LocalRole,
+        time: &TimeLimits,
+    ) -> Result<(Delta, WriteSeq), Error> {
+        let replica = &self.shared.replica;
+        let Some(id) = idempotency::id_of(request) else {
+            return self.apply(request, role, time);
+        };
+        let recent = &replica.objects().idempotency;
+        let _lock = recent.lock(id);
+        if let Some(first) = recent.find(id, Instant::now()) {
+            let delta = first.delta(request).ok_or(Error::IdempotencyKeyReused)?;
+            let held = replica.hold(&request.key, &delta, role);
+            // The first attempt was applied, so a failure here leaves the outcome unknown.
+            let seq = held.map_err(|error| self.unknown(request, replica.view().me, &error))?;
+            return Ok((delta.of_write(id.0), seq));
+        }
+        let (delta, seq) = self.apply(request, role, time)?;
+        let delta = delta.of_write(id.0);
+        let write = [&delta].into_iter();
+        recent.remember(write, Instant::now);
+        Ok((delta, seq))
+    }
+
+    fn apply(
+        &self,
+        request: &PutRequest,
+        role: LocalRole,
+        time: &TimeLimits,
+    ) -> Result<(Delta, WriteSeq), Error> {
+        let now_ms = (self.shared.wall_clock)();
+        let ttl = request.options.ttl;
+        let ttl = ttl.filter(|ttl| !ttl.is_zero() && request.value.is_some());
+        let value = Value {
+            time: self.shared.clock.lock().now(now_ms),
+            body: request.value.clone(),
+            content_type: request.content_type.clone(),
+            expires_ms: ttl.map(|ttl| now_ms.saturating_add(milliseconds(ttl))),
+        };
+        if !self.client_may_wait(time) {
+            return Err(Error::TooLate);
+        }
+        let replica = &self.shared.replica;
+        let applied = replica.apply(&request.key, value, &request.context, role);
+        let applied = applied.map_err(|error| match error {
+            // Nothing was written. For a write that waits for its sync, these errors mean that the
+            // outcome is unknown.
+            StorageError::Poisoned { .. } | StorageError::Closed => StorageError::NotWritten {
+                reason: error.to_string().into(),
+            },
+            error => error,
+        })?;
+        Ok((applied.delta, applied.seq))
+    }
+
+    /// Checks a write, and admits it if the limit allows it.
+    fn admit_write(&self, view: &View, request: &PutRequest) -> Result<AdmittedWrite, Error> {
+        if request.value.is_none() && request.context.is_empty() {
+            return Err(Error::ContextRequired);
+        }
+        self.check_write_quorum(view, &request.options)?;
+        let (deadline, permit) = self.reserve(request.options.timeout)?;
+        let pauses = self.shared.pauses.as_ref();
+        let waited = pauses.map_or(Duration::ZERO, |pauses| pauses.lag());
+        let time = TimeLimits {
+            deadline,
+            begin_before: deadline.checked_sub(waited).unwrap_or(deadline),
+            period: pauses.map(|pauses| pauses.period()),
+        };
+        Ok(AdmittedWrite { permit, time })
+    }
+
+    /// Returns whether the client still waits for its write, as far as this node can know.
+    fn client_may_wait(&self, time: &TimeLimits) -> bool {
+        let pauses = self.shared.pauses.as_ref().zip(time.period);
+        Instant::now() < time.begin_before
+            && pauses.is_none_or(|(pauses, period)| pauses.is_current(period))
+    }
+
+    /// Returns whether this node's copy counts in reads. The copy of a fallback or of an incomplete
+    /// new owner may lack acknowledged writes.
+    fn own_copy_counts(&self, token: Token) -> bool {
+        let view = self.shared.membership.view();
+        let owners = view.read_ring().owners(token);
+        owners.contains(&view.me) && self.shared.replica.is_complete(&view, token)
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The live owners that this node forwards a write to. Empty if it takes the write itself.
+fn forward_targets(view: &View, token: Token) -> Vec<NodeId> {
+    if view.takes_writes(view.me, token) {
+        return Vec::new();
+    }
+    let mut owners = view.write_sets(token).concat();
+    owners.retain(|owner| view.live.contains(owner));
+    owners
+}

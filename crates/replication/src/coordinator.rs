@@ -1,0 +1,234 @@
+//! Runs the operations on tokio: connects the state machines with the transport, the store and the
+//! clock.
+
+mod attempts;
+mod calls;
+mod delivery;
+mod detach;
+mod quorums;
+mod read;
+mod repairs;
+mod run;
+mod scan;
+mod write;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_ring::{NodeId, Token};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
+
+use self::repairs::Repairs;
+pub use self::scan::Scan;
+pub use self::write::Durable;
+use crate::config::Config;
+use crate::{
+    Answer, AnswerKind, Drain, DrainGuard, Fence, Hints, Membership, QuorumError, Replica,
+    ReplicaError, Transport, View, Write,
+};
+
+/// Waits, in milliseconds, before an operation is repeated because live owners failed. They may
+/// have just started or changed their address, or be down without the failure detector knowing yet.
+const RETRY_WAITS_MS: [u64; 4] = [25, 50, 100, 200];
+
+/// The answer to a read or write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reply<V> {
+    /// What was read.
+    pub value: V,
+    /// The answers of the nodes at that time.
+    pub answers: Vec<Answer>,
+    /// The node that coordinated.
+    pub coordinator: NodeId,
+}
+
+/// Coordinates reads and writes of the values of the store `S`, among the members `M`, over the
+/// transport `T`. Every node takes every request.
+///
+/// Cheap to clone.
+pub struct Coordinator<S, M, T> {
+    shared: Arc<Shared<S, M, T>>,
+    /// Ends the delivery of hints: by a message, or by the drop of its last clone.
+    stop: watch::Sender<()>,
+}
+
+struct Shared<S, M, T> {
+    config: Config,
+    membership: Arc<M>,
+    transport: T,
+    replica: Arc<Replica<S, M>>,
+    drain: Arc<Drain>,
+    repairs: Repairs,
+    background: Arc<Semaphore>,
+    foreground: Arc<Semaphore>,
+}
+
+impl<S, M, T> Clone for Coordinator<S, M, T> {
+    fn clone(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            stop: self.stop.clone(),
+        }
+    }
+}
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
+    fn begin(&self) -> (DrainGuard, Arc<View>) {
+        self.drain.enter(|| {
+            let view = self.membership.view();
+            (view.phase, view)
+        })
+    }
+
+    /// Sends a copy outside of an operation to a node, which may be this one.
+    async fn send(&self, to: NodeId, request: Write<S::Key, S::Value>) -> Result<(), ReplicaError> {
+        if to == self.membership.view().me {
+            return self.replica.write(request).await;
+        }
+        // A transport that ignores its timeout must not hold up repairs and hints for ever.
+        let limit = self.config.timeout;
+        let sent = tokio::time::timeout(limit, self.transport.write(to, request, limit)).await;
+        sent.unwrap_or_else(|late| Err(ReplicaError::Lost(late.to_string())))
+    }
+
+    /// Reports to the failure detector. A refusal is an answer too.
+    fn report<R>(&self, node: NodeId, result: &Result<R, ReplicaError>) {
+        let missed = matches!(
+            result,
+            Err(ReplicaError::Unreachable(_) | ReplicaError::Lost(_))
+        );
+        self.membership.report(node, !missed);
+    }
+}
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
+    /// Creates a coordinator on the node of `replica`. The caller delivers the hints that its store
+    /// holds; [`start`](Self::start) does that too.
+    pub fn new(
+        config: Config,
+        membership: Arc<M>,
+        transport: T,
+        replica: Arc<Replica<S, M>>,
+    ) -> Self {
+        Self {
+            shared: Arc::new(Shared {
+                background: Arc::new(Semaphore::new(config.background_max.get())),
+                foreground: Arc::new(Semaphore::new(config.in_flight_max.get())),
+                config,
+                membership,
+                transport,
+                replica,
+                drain: Arc::default(),
+                repairs: Repairs::default(),
+            }),
+            stop: watch::Sender::new(()),
+        }
+    }
+
+    /// The id of this node.
+    pub fn id(&self) -> NodeId {
+        self.shared.membership.view().me
+    }
+
+    /// The replica of this node, which serves the requests that a [`Transport`] brings.
+    pub fn replica(&self) -> &Arc<Replica<S, M>> {
+        &self.shared.replica
+    }
+
+    /// The transport to the other nodes.
+    pub fn transport(&self) -> &T {
+        &self.shared.transport
+    }
+
+    /// The operations in progress, which membership changes wait for.
+    pub fn drain(&self) -> Arc<Drain> {
+        Arc::clone(&self.shared.drain)
+    }
+
+    /// Begins an operation under the current view. The next stage of a membership change waits
+    /// until the guard is dropped.
+    pub fn begin(&self) -> (DrainGuard, Arc<View>) {
+        self.shared.begin()
+    }
+
+    /// Reports to the failure detector whether a request reached `node`, which a refusal proves.
+    pub fn report<R>(&self, node: NodeId, result: &Result<R, ReplicaError>) {
+        self.shared.report(node, result);
+    }
+
+    /// Admits a request that the caller coordinates itself, within the limits of all others. Returns
+    /// its deadline, and a guard to hold while it is in progress.
+    ///
+    /// # Errors
+    /// [`QuorumError::NotMember`], [`QuorumError::Timeout`] or [`QuorumError::Overloaded`].
+    pub fn reserve(
+        &self,
+        timeout: Option<Duration>,
+    ) -> Result<(Instant, OwnedSemaphorePermit), QuorumError> {
+        self.member_view()?;
+        self.check_timeout(timeout)?;
+        Ok((self.deadline(timeout), self.admit()?))
+    }
+
+    /// Gossips with a peer that has a newer view. Returns whether the view changed before the
+    /// deadline.
+    async fn catch_up_with(&self, peer: NodeId, fence: Fence, deadline: Instant) -> bool {
+        let caught_up = self.shared.membership.catch_up(peer, fence);
+        tokio::time::timeout_at(deadline, caught_up).await.is_ok()
+    }
+
+    /// Returns whether a failed owner counts as live. It may have just started or changed its
+    /// address, and answer the next attempt.
+    fn may_recover(&self, token: Token, answers: &[Answer]) -> bool {
+        let view = self.shared.membership.view();
+        let failed = |answer: &&Answer| matches!(answer.kind, AnswerKind::Failed(_));
+        let mut failed = answers.iter().filter(failed).map(|answer| answer.node);
+        failed.any(|node| node != view.me && view.live.contains(&node) && view.stores(node, token))
+    }
+
+    fn member_view(&self) -> Result<Arc<View>, QuorumError> {
+        let view = self.shared.membership.view();
+        if view.has_member(view.me) {
+            Ok(view)
+        } else {
+            Err(QuorumError::NotMember)
+        }
+    }
+
+    fn admit(&self) -> Result<OwnedSemaphorePermit, QuorumError> {
+        Arc::clone(&self.shared.foreground)
+            .try_acquire_owned()
+            .map_err(|_| QuorumError::Overloaded {
+                limit: self.shared.config.in_flight_max.get(),
+            })
+    }
+
+    fn check_timeout(&self, timeout: Option<Duration>) -> Result<(), QuorumError> {
+        let limit = self.shared.config.timeout_max;
+        match timeout {
+            Some(value) if value.is_zero() || value > limit => {
+                Err(QuorumError::Timeout { value, limit })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn deadline(&self, timeout: Option<Duration>) -> Instant {
+        Instant::now() + timeout.unwrap_or(self.shared.config.timeout)
+    }
+}
+
+/// Sleeps for the next wait of the list. Returns false if there is none, or if it would end after
+/// the deadline.
+async fn sleep_before_retry(wait_ms: Option<&u64>, deadline: Instant) -> bool {
+    let until = wait_ms.map(|ms| Instant::now() + Duration::from_millis(*ms));
+    match until.filter(|until| *until < deadline) {
+        Some(until) => {
+            tokio::time::sleep_until(until).await;
+            true
+        }
+        None => false,
+    }
+}

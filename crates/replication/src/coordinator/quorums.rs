@@ -1,0 +1,82 @@
+//! R and W of a request, under the view with which it is carried out. A membership change can alter
+//! the number of copies while a request is retried.
+
+use std::num::NonZeroUsize;
+
+use smallvec::SmallVec;
+
+use super::Coordinator;
+use crate::{Hints, Membership, Options, QuorumError, Transport, View};
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
+    /// Returns R. If the request does not name it, that of the ring that is read.
+    fn read_quorum(&self, view: &View, options: &Options) -> usize {
+        options.quorum.unwrap_or_else(|| {
+            let copies = view.read_ring().replicas_wanted();
+            let of_ring = self.shared.membership.read_quorum(copies);
+            or_majority(of_ring.or(self.shared.config.read_quorum), copies)
+        })
+    }
+
+    /// Returns R for one attempt. N may have fallen since the request was checked.
+    pub(super) fn attempt_quorum(&self, view: &View, options: &Options) -> usize {
+        let copies = view.read_ring().replicas_wanted();
+        self.read_quorum(view, options).min(copies)
+    }
+
+    /// Returns W for each ring to which writes go. If the request does not name it, that of the ring.
+    pub(super) fn write_quorums(&self, view: &View, options: &Options) -> SmallVec<[usize; 2]> {
+        let usual = self.shared.config.write_quorum;
+        let of_ring = |copies| match options.quorum {
+            Some(quorum) => quorum.min(copies),
+            None => {
+                let of_ring = self.shared.membership.write_quorum(copies);
+                or_majority(of_ring.or(usual), copies)
+            }
+        };
+        view.copies_kept().map(of_ring).collect()
+    }
+
+    /// Returns W of a request. While writes go to two rings, the greater one.
+    pub fn write_quorum(&self, view: &View, options: &Options) -> usize {
+        let quorums = self.write_quorums(view, options);
+        quorums.into_iter().max().unwrap_or_default()
+    }
+
+    /// Checks R, as a read does before it begins.
+    ///
+    /// # Errors
+    /// [`QuorumError::Quorum`] if the ring keeps fewer copies than R, or none is asked for.
+    pub fn check_read_quorum(&self, view: &View, options: &Options) -> Result<(), QuorumError> {
+        let limit = view.read_ring().replicas_wanted();
+        check("r", self.read_quorum(view, options), limit)
+    }
+
+    /// Checks W, as a write does before it begins.
+    ///
+    /// # Errors
+    /// As [`check_read_quorum`](Self::check_read_quorum), for W.
+    pub fn check_write_quorum(&self, view: &View, options: &Options) -> Result<(), QuorumError> {
+        let limit = view.copies_kept().max().unwrap_or_default();
+        let quorum = options
+            .quorum
+            .unwrap_or_else(|| self.write_quorum(view, options));
+        check("w", quorum, limit)
+    }
+}
+
+fn or_majority(quorum: Option<NonZeroUsize>, copies: usize) -> usize {
+    quorum.map_or(copies / 2 + 1, NonZeroUsize::get)
+}
+
+fn check(field: &'static str, value: usize, limit: usize) -> Result<(), QuorumError> {
+    if (1..=limit).contains(&value) {
+        Ok(())
+    } else {
+        Err(QuorumError::Quorum {
+            field,
+            value,
+            limit,
+        })
+    }
+}
