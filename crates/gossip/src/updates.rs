@@ -1,8 +1,13 @@
 //! Changes of the live peers, as a stream.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
+use futures_core::Stream;
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::{Event, GossipHandle, NodeId, NodeState};
@@ -21,10 +26,14 @@ pub enum Update {
     Problem(Event),
 }
 
-/// A stream of [`Update`]s. It reports the difference between the view and what it has reported
+/// A [`Stream`] of [`Update`]s. It reports the difference between the view and what it has reported
 /// before, so a slow reader skips intermediate states and always reaches the present one.
-#[derive(Debug)]
-pub struct Updates {
+pub struct Updates(Next);
+
+/// Owns the reader while it waits, and returns it with the update.
+type Next = Pin<Box<dyn Future<Output = (Option<Update>, Reader)> + Send + Sync>>;
+
+struct Reader {
     handle: GossipHandle,
     events: broadcast::Receiver<Event>,
     reported: BTreeMap<NodeId, Arc<NodeState>>,
@@ -34,12 +43,13 @@ pub struct Updates {
 impl GossipHandle {
     /// Subscribes to the changes of the live peers, beginning with an [`Update::Up`] for each.
     pub fn updates(&self) -> Updates {
-        Updates {
+        let reader = Reader {
             handle: self.clone(),
             events: self.events(),
             reported: BTreeMap::new(),
             pending: VecDeque::new(),
-        }
+        };
+        Updates(reader.into_next())
     }
 
     pub(crate) fn live_peers(&self) -> BTreeMap<NodeId, Arc<NodeState>> {
@@ -54,6 +64,32 @@ impl Updates {
     /// Waits for the next update. Returns `None` once the node stops. It is safe to cancel.
     /// O(nodes) for each batch of events.
     pub async fn next(&mut self) -> Option<Update> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+}
+
+impl Stream for Updates {
+    type Item = Update;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Update>> {
+        let (update, reader) = ready!(self.0.as_mut().poll(context));
+        self.0 = reader.into_next();
+        Poll::Ready(update)
+    }
+}
+
+impl fmt::Debug for Updates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Updates").finish_non_exhaustive()
+    }
+}
+
+impl Reader {
+    fn into_next(mut self) -> Next {
+        Box::pin(async move { (self.next().await, self) })
+    }
+
+    async fn next(&mut self) -> Option<Update> {
         let mut stop = self.handle.stop_requested();
         loop {
             if self.pending.is_empty() && self.events.is_empty() {

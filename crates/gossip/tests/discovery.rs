@@ -45,7 +45,8 @@ async fn a_node_restarts_under_its_name_at_the_same_address_and_at_another() {
     third.set("k", "3").unwrap();
     until(&mut updates, has("3")).await;
     drop(seed);
-    while updates.next().await.is_some() {}
+    // The stream ends with its node.
+    futures_util::StreamExt::count(updates).await;
 }
 
 #[tokio::test]

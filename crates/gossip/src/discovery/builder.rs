@@ -5,7 +5,6 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Discovery;
 use crate::{Config, Error, Event, Gossip, GossipHandle, LocalNode, NodeId, Refusal, UdpTransport};
@@ -82,7 +81,7 @@ impl DiscoveryBuilder {
             limit: "must be set for a socket on all interfaces",
         })?;
         let (generation, random) = time_and_randomness();
-        let mut local = LocalNode::new(NodeId(xxh3_64(self.name.as_bytes())), generation, address);
+        let mut local = LocalNode::new(NodeId::from_name(&self.name), generation, address);
         local.profile.name = self.name;
         let now = tokio::time::Instant::now().into_std();
         let mut gossip = Gossip::new(self.config, local, self.seeds, random, now)?;
