@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{
-    Change, ChangeProgress, ClusterFacts, Gossip, NodeState, PendingRequest, Stage, Status,
+    Change, ChangeProgress, ClusterFacts, Gossip, KEY_STOPPING, NodeState, PendingRequest, Stage,
+    Status,
 };
 use dynamokv_handoff::{Progress, Stream, TransferConfig};
 use dynamokv_ring::{Member, NodeId, Placement};
@@ -13,6 +14,7 @@ use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
 
 use crate::cluster_settings::names::TOKEN;
 use crate::health::KEY_PROBLEMS;
+use crate::membership::advice;
 use crate::problems::Problem;
 use crate::rebalance::stream_in::StreamInStatus;
 
@@ -55,7 +57,7 @@ pub(super) fn pending_requests(gossip: &Gossip) -> Vec<pb::PendingWish> {
         wish: pending.wish.to_string(),
         waits_for: pending
             .waits_for
-            .map_or_else(|| "a live member".to_owned(), |wait| wait.to_string()),
+            .map_or_else(|| "a live member".to_owned(), advice::on_wait),
     };
     gossip.pending().into_iter().map(show).collect()
 }
@@ -226,7 +228,10 @@ fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
             .iter()
             // Before the catalog, tokens travel in gossip. Only operators may list them.
             .filter(|(key, _)| !key.starts_with(TOKEN))
-            .map(|(key, entry)| (key.clone(), entry.value.clone()))
+            .map(|(key, entry)| {
+                let key = if key == KEY_STOPPING { "stopping" } else { key };
+                (key.to_owned(), entry.value.clone())
+            })
             .collect(),
         problems: state
             .value(KEY_PROBLEMS)
