@@ -43,7 +43,7 @@ for crate in ring vclock gossip storage coordinator handoff rpc; do
     cargo new --quiet --vcs none "$page"
     block "$crate" rust >"$page/src/main.rs"
     block "$crate" text >"$page/output.txt"
-    block "$crate" sh | sed 's/ --git [^ ]*//' | while read -r _ _ name options; do
+    block "$crate" sh | sed '/^#/d; s/ --git [^ ]*//' | while read -r _ _ name options; do
         read -ra options <<<"$options"
         cd "$page"
         case $name in
