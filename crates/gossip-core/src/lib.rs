@@ -45,6 +45,7 @@ pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};
 pub use status::Status;
 
+pub use dynamokv_ring as ring;
 pub use dynamokv_ring::{
     Error as RingError, Member, NodeId, PartitionRing, Placement, ReadRing, WriteRings, Zone,
 };

@@ -24,3 +24,5 @@ pub use dynamokv_gossip_core::{
     Status, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned, WaitReason, WriteRings, Zone,
     format_ids, parse_ids,
 };
+
+pub use dynamokv_ring as ring;

@@ -24,11 +24,8 @@ pub use dynamokv_outbox::{
     Backoff, DeliveryConfig, MemoryStore, Order, Outbox, RateLimiter, Store,
 };
 pub use dynamokv_outbox::{Config as OutboxConfig, Error as OutboxError};
-pub use dynamokv_ring::{
-    Error as RingError, NodeId, PartitionId, PartitionRing, Token, TokenRange,
-};
-pub use dynamokv_storage::{Batch, ObjectKey, ObjectStore, State, StateHash, WriteSeq};
-pub use dynamokv_storage::{Error as StorageError, Page as StoragePage, Result as StorageResult};
+pub use dynamokv_ring::{self as ring, NodeId};
+pub use dynamokv_storage::{self as storage, vclock};
 pub use gained_partition::{GainedPartition, gained_partitions};
 pub use hint_cursor::HintCursor;
 pub use hint_log::{Held, HintBounds, HintLog, Released};
