@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 
-use crate::{GossipHandle, NodeState, Result, Updates};
+use crate::updates::Diagnosis;
+use crate::{Error, Gossip, GossipHandle, KEY_STOPPING, NodeState, Result, Updates};
 
 pub use builder::DiscoveryBuilder;
 
@@ -15,6 +16,8 @@ pub use builder::DiscoveryBuilder;
 #[derive(Debug)]
 pub struct Discovery {
     handle: GossipHandle,
+    /// The seeds, without this node.
+    seeds: Vec<String>,
     gossiping: JoinHandle<()>,
     renewing: JoinHandle<()>,
 }
@@ -34,9 +37,22 @@ impl Discovery {
     /// Sets a key of this node, and tells the peers at once. An empty value deletes it.
     ///
     /// # Errors
-    /// As for [`Gossip::set_kv`](crate::Gossip::set_kv).
+    /// [`Error::TooLong`] for more than 254 keys; otherwise as for [`Gossip::set_kv`].
     pub fn set(&self, key: impl Into<String>, value: impl Into<String>) -> Result<()> {
-        if self.handle.with(|gossip| gossip.set_kv(key, value))? {
+        let (key, value) = (key.into(), value.into());
+        let changed = self.handle.with(|gossip| {
+            let own = gossip.local();
+            let given = own.entries().count() + 1;
+            if given > KEYS_MAX && !value.is_empty() && own.value(&key).is_none() {
+                return Err(Error::TooLong {
+                    field: "keys",
+                    given,
+                    limit: KEYS_MAX,
+                });
+            }
+            gossip.set_kv(key, value)
+        })?;
+        if changed {
             self.handle.gossip_now();
         }
         Ok(())
@@ -49,7 +65,8 @@ impl Discovery {
 
     /// Subscribes to the changes of the live peers: see [`GossipHandle::updates`].
     pub fn updates(&self) -> Updates {
-        self.handle.updates()
+        self.handle
+            .updates_with(Diagnosis::of_discovery(self.seeds.clone()))
     }
 
     /// Returns the handle, for events, metrics and membership changes.
@@ -59,6 +76,7 @@ impl Discovery {
 
     /// Tells the peers that this node stops, and releases its port. Takes at most two seconds.
     pub async fn stop(mut self) {
+        self.handle.with(set_stopping);
         self.handle.stop().await;
         // A panic of the task was reported when it happened.
         let _ = (&mut self.gossiping).await;
@@ -72,3 +90,18 @@ impl Drop for Discovery {
         self.handle.request_stop();
     }
 }
+
+/// Sets the key that announces a stop. Keys that were set through the handle may have taken its
+/// room; the node ends, so they can go.
+fn set_stopping(gossip: &mut Gossip) {
+    while gossip.set_kv(KEY_STOPPING, "1").is_err() {
+        let last = gossip.local().entries().last();
+        let last = last.map(|(key, _)| key.to_owned());
+        if last.is_none_or(|key| gossip.set_kv(key, "").is_err()) {
+            return;
+        }
+    }
+}
+
+/// Gossip itself needs two of a node's 256 keys: for the stop, and for collecting deleted keys.
+const KEYS_MAX: usize = 254;

@@ -4,12 +4,14 @@
 mod deprecated;
 mod discovery;
 mod driver;
+mod problem;
 mod udp;
 mod updates;
 
 pub use deprecated::*;
 pub use discovery::{Discovery, DiscoveryBuilder};
 pub use driver::{GossipHandle, GossipTransport, Metrics, TransportError, run, spawn};
+pub use problem::Problem;
 pub use udp::UdpTransport;
 pub use updates::{Update, Updates};
 

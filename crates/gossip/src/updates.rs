@@ -1,5 +1,7 @@
 //! Changes of the live peers, as a stream.
 
+mod diagnosis;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::poll_fn;
@@ -9,8 +11,11 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::time::{Instant, sleep_until};
 
-use crate::{Event, GossipHandle, NodeId, NodeState};
+use crate::{Event, GossipHandle, NodeId, NodeState, Problem};
+
+pub(crate) use diagnosis::Diagnosis;
 
 /// A change of the live peers. A restart is `Down`, then `Up`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,8 +27,8 @@ pub enum Update {
     Changed(Arc<NodeState>),
     /// A peer is no longer live. The state is the last one that was reported.
     Down(Arc<NodeState>),
-    /// [`Event::TableFull`], [`Event::Refused`] or [`Event::IdConflict`].
-    Problem(Event),
+    /// A fault keeps nodes from meeting. The node keeps trying.
+    Problem(Problem),
 }
 
 /// A [`Stream`] of [`Update`]s. It reports the difference between the view and what it has reported
@@ -38,16 +43,25 @@ struct Reader {
     events: broadcast::Receiver<Event>,
     reported: BTreeMap<NodeId, Arc<NodeState>>,
     pending: VecDeque<Update>,
+    diagnosis: Diagnosis,
+    /// When to look for problems that no event announces.
+    next_check: Instant,
 }
 
 impl GossipHandle {
     /// Subscribes to the changes of the live peers, beginning with an [`Update::Up`] for each.
     pub fn updates(&self) -> Updates {
+        self.updates_with(Diagnosis::default())
+    }
+
+    pub(crate) fn updates_with(&self, diagnosis: Diagnosis) -> Updates {
         let reader = Reader {
             handle: self.clone(),
             events: self.events(),
             reported: BTreeMap::new(),
             pending: VecDeque::new(),
+            diagnosis,
+            next_check: Instant::now(),
         };
         Updates(reader.into_next())
     }
@@ -62,7 +76,7 @@ impl GossipHandle {
 
 impl Updates {
     /// Waits for the next update. Returns `None` once the node stops. It is safe to cancel.
-    /// O(nodes) for each batch of events.
+    /// O(nodes) for each batch of events, and once an interval.
     pub async fn next(&mut self) -> Option<Update> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
@@ -99,23 +113,39 @@ impl Reader {
                 return Some(update);
             }
             let event = tokio::select! {
+                // A waiting event may show that a problem has passed.
+                biased;
                 event = self.events.recv() => event,
                 _ = stop.wait_for(|stop| *stop) => return None,
+                () = sleep_until(self.next_check) => {
+                    self.check();
+                    continue;
+                }
             };
             match event {
-                Ok(
-                    event @ (Event::TableFull { .. }
-                    | Event::Refused { .. }
-                    | Event::IdConflict { .. }),
-                ) => {
+                Ok(event @ (Event::TableFull { .. } | Event::Refused { .. })) => {
                     // Otherwise a steady flow of problems would hide all changes.
                     self.compare();
-                    self.pending.push_back(Update::Problem(event));
+                    let (diagnosis, now) = (&mut self.diagnosis, Instant::now());
+                    let problem = self
+                        .handle
+                        .with(|gossip| diagnosis.judge(gossip, event, now));
+                    self.pending.extend(problem.map(Update::Problem));
                 }
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return None,
             }
         }
+    }
+
+    fn check(&mut self) {
+        let now = Instant::now();
+        let problems = self.handle.with(|gossip| {
+            self.next_check = now + gossip.config().interval;
+            self.diagnosis.due(gossip, now)
+        });
+        self.pending
+            .extend(problems.into_iter().map(Update::Problem));
     }
 
     fn compare(&mut self) {
@@ -129,7 +159,10 @@ impl Reader {
         });
         for (id, now) in live {
             match self.reported.insert(id, now.clone()) {
-                None => self.pending.push_back(Update::Up(now)),
+                None => {
+                    self.diagnosis.peer_came_up();
+                    self.pending.push_back(Update::Up(now));
+                }
                 Some(known)
                     if known.profile != now.profile || known.entries().ne(now.entries()) =>
                 {

@@ -2,6 +2,7 @@
 
 use std::hash::BuildHasher;
 use std::io;
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
@@ -47,7 +48,8 @@ impl DiscoveryBuilder {
         self
     }
 
-    /// Sets how long dead nodes stay known: see [`Gossip::set_forget_after`].
+    /// Sets how long dead nodes stay known, at least 64 intervals: see
+    /// [`Gossip::set_forget_after`].
     pub fn forget_after(mut self, time: Duration) -> Self {
         self.forget_after = Some(time);
         self
@@ -72,14 +74,23 @@ impl DiscoveryBuilder {
     ///
     /// # Errors
     /// As for [`Gossip::new`]; [`Error::Config`] for a socket on all interfaces without an
-    /// [advertised](Self::advertise) address.
+    /// [advertised](Self::advertise) address; [`Error::Malformed`] for a seed or an advertised
+    /// address that is not `host:port`.
     pub fn start(self, udp: UdpTransport) -> crate::Result<Discovery> {
+        for seed in &self.seeds {
+            check_address("seed (write it as host:port)", seed)?;
+        }
+        if let Some(address) = &self.advertised {
+            check_address("advertised address (write it as host:port)", address)?;
+        }
         let bound = Some(udp.address()).filter(|bound| !bound.ip().is_unspecified());
         let address = self.advertised.or(bound.map(|bound| bound.to_string()));
         let address = address.ok_or(Error::Config {
             field: "advertise",
             limit: "must be set for a socket on all interfaces",
         })?;
+        let mut seeds = self.seeds.clone();
+        seeds.retain(|seed| *seed != address && !is_socket(seed, udp.address()));
         let (generation, random) = time_and_randomness();
         let mut local = LocalNode::new(NodeId::from_name(&self.name), generation, address);
         local.profile.name = self.name;
@@ -92,10 +103,34 @@ impl DiscoveryBuilder {
         let renewing = tokio::spawn(renew_generation(handle.clone(), handle.events()));
         Ok(Discovery {
             handle,
+            seeds,
             gossiping,
             renewing,
         })
     }
+}
+
+/// Checks the form only, since a host name may begin to resolve later.
+fn check_address(what: &'static str, address: &str) -> crate::Result<()> {
+    let is_valid = address.rsplit_once(':').is_some_and(|(host, port)| {
+        let is_name = !host.is_empty() && !host.contains([':', '/', ' ']);
+        (is_name || address.parse::<SocketAddr>().is_ok())
+            && port.parse::<u16>().is_ok_and(|port| port != 0)
+    });
+    if is_valid {
+        return Ok(());
+    }
+    let given = address.to_owned();
+    Err(Error::Malformed { what, given })
+}
+
+/// Returns whether a seed is this socket, as far as that shows without resolving a name.
+fn is_socket(seed: &str, socket: SocketAddr) -> bool {
+    let (ip, port) = (socket.ip(), socket.port());
+    let is_loopback = |seed: SocketAddr| seed.ip().is_loopback() && seed.port() == port;
+    seed.parse() == Ok(socket)
+        || (ip.is_unspecified() && seed.parse().is_ok_and(is_loopback))
+        || ((ip.is_unspecified() || ip.is_loopback()) && seed == format!("localhost:{port}"))
 }
 
 /// Returns the microseconds since the Unix epoch, which order the starts of a node, and a random
