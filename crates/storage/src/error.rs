@@ -191,7 +191,7 @@ pub enum Error {
     Closed,
 
     /// Another process, or another handle of this one, has the folder open.
-    #[error("{} is in use by another process ({reason}): stop it, or choose another folder", path.display())]
+    #[error("{} is in use ({reason}): close the store or stop the process that has it open, or choose another folder", path.display())]
     InUse {
         /// The folder.
         path: Arc<Path>,
