@@ -16,7 +16,15 @@ Key = tuple[str, str]
 # Crates that other systems take alone. They export the types of our other crates.
 REUSABLE = {
     f"dynamokv_{name}"
-    for name in ("coordinator", "gossip", "gossip_core", "handoff", "outbox", "quorum", "replication")
+    for name in (
+        "coordinator",
+        "gossip",
+        "gossip_core",
+        "handoff",
+        "outbox",
+        "quorum",
+        "replication",
+    )
 }
 # These export the types of third crates too.
 SELF_CONTAINED = {f"dynamokv_{name}" for name in ("ring", "rpc", "storage", "vclock")}
