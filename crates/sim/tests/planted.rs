@@ -29,7 +29,7 @@ const CATCHING: [(Bug, [u64; 3]); 31] = [
     (Bug::LearnerCounted, [63, 186, 194]),
     (Bug::CatchUpSkipped, [13, 15, 19]),
     (Bug::NextRingIgnored, [1, 2, 3]),
-    (Bug::UndecidedValueRead, [9, 18, 20]),
+    (Bug::UndecidedValueRead, [17, 35, 42]),
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [152, 225, 71]),
     (Bug::RegisterCopied, [1, 3, 4]),
