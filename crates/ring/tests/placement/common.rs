@@ -5,21 +5,17 @@ use std::num::NonZeroU32;
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, TokenRing};
 use proptest::prelude::*;
 
-/// Members with random ids, several zones, and uneven weights that both rings take.
+/// Members with random ids, uneven weights and several zones.
 pub(crate) fn mixed_members(
     count: impl Into<prop::collection::SizeRange>,
 ) -> impl Strategy<Value = Vec<Member>> {
-    let nodes = prop::collection::btree_map(any::<u64>(), (1u32..=400, 0u8..5), count);
-    let members = nodes.prop_map(|nodes| {
+    prop::collection::btree_map(any::<u64>(), (1u32..=400, 0u8..5), count).prop_map(|nodes| {
         let member = |(id, (weight, zone)): (u64, (u32, u8))| {
             Member::new(NodeId(id))
                 .with_weight(NonZeroU32::new(weight).unwrap())
                 .with_zone(zone.to_string())
         };
-        nodes.into_iter().map(member).collect::<Vec<_>>()
-    });
-    members.prop_filter("weights are too small", |members| {
-        TokenRing::new(1, 1, members.clone()).is_ok()
+        nodes.into_iter().map(member).collect()
     })
 }
 
@@ -43,7 +39,7 @@ pub(crate) fn placements(
     [
         Box::new(PartitionRing::new(1 << bits, replicas, members.to_vec()).unwrap()),
         Box::new(before.next(replicas, members.to_vec()).unwrap()),
-        Box::new(TokenRing::new(4, replicas, members.to_vec()).unwrap()),
+        Box::new(token_ring(4, replicas, members.to_vec())),
     ]
 }
 
@@ -52,4 +48,13 @@ pub(crate) fn owned(ring: &PartitionRing, id: NodeId) -> usize {
     ring.partition_ids()
         .filter(|&partition| ring.owns(id, partition))
         .count()
+}
+
+/// A token ring of any members. Each weight is raised by 9, since it refuses some below 10.
+pub(crate) fn token_ring(vnodes: u32, replicas: usize, members: Vec<Member>) -> TokenRing {
+    let raised = members.into_iter().map(|member| {
+        let weight = member.weight.saturating_add(9);
+        member.with_weight(weight)
+    });
+    TokenRing::new(vnodes, replicas, raised).unwrap()
 }

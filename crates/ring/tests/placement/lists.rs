@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_ring::{Error, Member, NodeId, PartitionRing, Token, TokenRing, Zone};
 use proptest::prelude::*;
 
-use crate::common::{mixed_members, placements};
+use crate::common::{mixed_members, placements, token_ring};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
@@ -18,7 +18,7 @@ proptest! {
     ) {
         let ring = |members| PartitionRing::new(1 << bits, replicas, members).unwrap();
         prop_assert_eq!(ring(members.clone()), ring(shuffled.clone()));
-        let ring = |members| TokenRing::new(8, replicas, members).unwrap();
+        let ring = |members| token_ring(8, replicas, members);
         prop_assert_eq!(ring(members), ring(shuffled));
     }
 
@@ -112,9 +112,6 @@ proptest! {
         replicas in 1usize..=4,
         at: prop::sample::Index,
     ) {
-        // A token ring takes any part of these members.
-        let raised = |m: Member| { let weight = m.weight.saturating_add(9); m.with_weight(weight) };
-        let members: Vec<Member> = members.into_iter().map(raised).collect();
         let variants = |bits, replicas, members: &[Member]| {
             placements(bits, replicas, members).map(|placement| placement.fingerprint())
         };
