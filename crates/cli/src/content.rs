@@ -35,10 +35,25 @@ impl Content {
                 }
                 line
             }),
-            Self::Base64(text) => format!("base64:{text}"),
+            Self::Base64(text) => format!("{BASE64_MARK}{text}"),
+        }
+    }
+
+    /// Returns one line from which `--encoded` restores the bytes.
+    pub(crate) fn as_key(&self) -> String {
+        match self {
+            Self::Text(text)
+                if text.contains(char::is_control) || text.starts_with(BASE64_MARK) =>
+            {
+                Self::Base64(to_base64(text.as_bytes())).on_one_line()
+            }
+            _ => self.on_one_line(),
         }
     }
 }
+
+/// Precedes base64 where text is expected.
+pub(crate) const BASE64_MARK: &str = "base64:";
 
 pub(crate) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)

@@ -23,6 +23,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::args::SecurityArgs;
 use crate::error::{Error, Result};
+use crate::output::note;
 
 /// The generated client.
 pub(crate) type Client = AdminClient<Channel>;
@@ -69,6 +70,9 @@ fn addresses(text: &str) -> Result<Addresses, String> {
     }
 }
 
+/// The advice if no node can be reached.
+pub(crate) const NO_NODE: &str =
+    "name a running node with --node, or start one with `dynamokv serve --single`";
 /// Default of `--wait-ms`.
 const WAIT_MS: u32 = 5_000;
 /// Time for the answer to an order that has waited for all of `--wait-ms`.
@@ -116,7 +120,31 @@ impl Connect {
                 Err(reason) => failures.push(format!("cannot connect to {address}: {reason}")),
             }
         }
-        Err(Error::NotDone(failures.join("; ")))
+        Err(Error::NotDone(failures.join("; ")).with_hint(NO_NODE))
+    }
+
+    /// Connects to the member that `target` [names](find), or else to the first node that answers.
+    pub(crate) async fn admin_named(&self, target: Option<&str>) -> Result<Admin> {
+        let asked = self.admin().await?;
+        let Some(target) = target else {
+            return Ok(asked);
+        };
+        let members = asked.members().await?;
+        let Member { node, address, .. } = find(&members, target)?;
+        if asked.status().await?.node == *node {
+            return Ok(asked);
+        }
+        let unreached = |reason| {
+            Error::NotDone(format!("cannot connect to {target} at {address}: {reason}"))
+                .with_hint("start it, or `dynamokv remove` it if it is gone for good")
+        };
+        let admin = self.admin_of(address).await.map_err(unreached)?;
+        // Another node may have taken over the address.
+        let found = admin.status().await?;
+        if found.node != *node {
+            return Err(unreached(format!("{} runs there", found.name)));
+        }
+        Ok(admin)
     }
 
     /// Connects to the admin service of one node.
@@ -151,7 +179,9 @@ pub(crate) fn warn_if_exposed<'a>(
     if let Some(address) = addresses.find(|address| security.exposes_token_to(address)) {
         let advice = "use --tls-ca, and require TLS";
         WARNED.call_once(|| {
-            eprintln!("warning: the token may travel to {address} in plain text; {advice}");
+            note(&format!(
+                "warning: the token may travel to {address} in plain text; {advice}"
+            ));
         });
     }
 }
@@ -330,27 +360,32 @@ pub(crate) async fn query_each<A>(
     join_all(queries).await
 }
 
-/// Finds a node by its name, its id, or the first digits of the id.
+/// Finds a node by its id, its name, or the first digits of the id. A name means a node that has
+/// left only if no other has it.
 pub(crate) fn find<'a>(members: &'a [Member], text: &str) -> Result<&'a Member> {
-    let exact = members
-        .iter()
-        .find(|member| member.node == text || member.name == text);
-    if let Some(member) = exact {
-        return Ok(member);
+    let rules: [&dyn Fn(&Member) -> bool; 4] = [
+        &|member| member.node == text,
+        &|member| member.name == text && member.status() != NodeStatus::Left,
+        &|member| member.name == text,
+        &|member| member.node.starts_with(text) && !text.is_empty(),
+    ];
+    for fits in rules {
+        let found: Vec<&Member> = members.iter().filter(|member| fits(member)).collect();
+        match found.as_slice() {
+            [] => {}
+            [member] => return Ok(member),
+            several => {
+                let ids: Vec<&str> = several.iter().map(|member| member.node.as_str()).collect();
+                return Err(Error::Usage(format!(
+                    "{text:?} fits several nodes: use one of the ids {}",
+                    ids.join(", ")
+                )));
+            }
+        }
     }
-    let by_prefix = members
-        .iter()
-        .filter(|member| member.node.starts_with(text));
-    match by_prefix.collect::<Vec<_>>().as_slice() {
-        [member] => Ok(member),
-        [] => Err(Error::NotFound(format!(
-            "no node has the name or id {text:?}"
-        ))),
-        several => Err(Error::Usage(format!(
-            "{} node ids start with {text:?}: use more digits",
-            several.len()
-        ))),
-    }
+    Err(Error::NotFound(format!(
+        "no node has the name or id {text:?}"
+    )))
 }
 
 /// Returns the innermost cause, which is the error of the operating system.
@@ -392,5 +427,17 @@ mod tests {
         }
         assert!(matches!(find(&members, "00"), Err(Error::Usage(_))));
         assert!(matches!(find(&members, "n9"), Err(Error::NotFound(_))));
+        assert!(matches!(find(&members[..1], ""), Err(Error::NotFound(_))));
+    }
+
+    #[test]
+    fn a_shared_name_is_refused_until_the_other_node_has_left() {
+        let mut members = members();
+        members[1].name = "n1".to_owned();
+        let refused = find(&members, "n1").unwrap_err().to_string();
+        assert!(refused.contains("00a1, 00a2"), "{refused}");
+        members[0].set_status(NodeStatus::Left);
+        assert_eq!(find(&members, "n1").unwrap().node, "00a2");
+        assert_eq!(find(&members, "00a1").unwrap().node, "00a1");
     }
 }

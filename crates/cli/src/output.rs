@@ -143,6 +143,12 @@ pub(crate) struct Screen {
     pub(crate) interactive: bool,
 }
 
+impl Default for Screen {
+    fn default() -> Self {
+        Self::new(Format::default(), Colours::default())
+    }
+}
+
 impl Screen {
     pub(crate) fn new(format: Format, colours: Colours) -> Self {
         let ink = |automatic: anstream::ColorChoice| Ink {
@@ -166,6 +172,11 @@ impl Screen {
         self.write(text.as_bytes())
     }
 
+    /// Prints a line of less importance that is no part of the result.
+    pub(crate) fn remark(&self, line: &str) {
+        note(&self.error_ink.paint(Tone::Dim, line));
+    }
+
     /// Writes bytes unchanged.
     pub(crate) fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let mut out = io::stdout().lock();
@@ -179,6 +190,32 @@ impl Screen {
             Format::Table => view.human(self.ink),
             Format::Json => json(view)?,
         })
+    }
+}
+
+/// Prints a line that is no part of the result. No command fails for the lack of its reader.
+pub(crate) fn note(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Where standard output goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Destination {
+    Terminal,
+    File,
+    /// A pipe, a socket or a device.
+    Stream,
+}
+
+impl Destination {
+    pub(crate) fn of_output() -> Self {
+        if io::stdout().is_terminal() {
+            Self::Terminal
+        } else if std::fs::metadata("/dev/stdout").is_ok_and(|output| output.is_file()) {
+            Self::File
+        } else {
+            Self::Stream
+        }
     }
 }
 

@@ -33,6 +33,9 @@ pub fn host_port(address: &str) -> Result<String, AddressError> {
     if text.contains(char::is_whitespace) {
         return Err(invalid("it contains a space; separate addresses by commas"));
     }
+    if text.parse::<u16>().is_ok() {
+        return Err(invalid("the host is missing"));
+    }
     let (host, port) = text
         .rsplit_once(':')
         .filter(|(_, port)| port.parse::<u16>().is_ok())
@@ -89,6 +92,7 @@ mod tests {
             ("http://n1", "the port is missing"),
             ("[::1]", "the port is missing"),
             ("n1:70700", "65535"),
+            ("7070", "the host is missing"),
             (":7070", "the host is missing"),
             ("2001:db8::1", "brackets"),
             ("https://n1:7070", "TLS"),

@@ -1,6 +1,6 @@
 //! Command-line flags with clap, and loading of settings from files and the environment.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -55,16 +55,8 @@ pub fn bare_variable(arg: Arg) -> Arg {
 /// The first value that cannot be read or is invalid, with its origin.
 pub fn load<T: Settings>(matches: &ArgMatches) -> Result<Loaded<T>, Error> {
     let mut layers = Layers::of::<T>();
-    if let Some(path) = matches.get_one::<PathBuf>(CONFIG).cloned() {
-        let bytes = match std::fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(reason) => return Err(Error::Unreadable { path, reason }),
-        };
-        let text = match decode(bytes) {
-            Ok(text) => text,
-            Err(reason) => return Err(Error::Syntax { path, reason }),
-        };
-        layers = layers.file(&path, &text)?;
+    if let Some(path) = matches.get_one::<PathBuf>(CONFIG) {
+        layers = layers.file(path, &read_file(path)?)?;
     }
     layers
         .environment(|variable| std::env::var(variable).ok())?
@@ -73,6 +65,18 @@ pub fn load<T: Settings>(matches: &ArgMatches) -> Result<Loaded<T>, Error> {
             Some(texts.cloned().collect::<Vec<_>>().join(","))
         })?
         .resolve()
+}
+
+/// Reads the text of a file with settings.
+///
+/// # Errors
+/// The file cannot be read, or is not UTF-8.
+pub fn read_file(path: &Path) -> Result<String, Error> {
+    let path = path.to_owned();
+    match std::fs::read(&path) {
+        Ok(bytes) => decode(bytes).map_err(|reason| Error::Syntax { path, reason }),
+        Err(reason) => Err(Error::Unreadable { path, reason }),
+    }
 }
 
 /// Returns whether `--print-config` was given.

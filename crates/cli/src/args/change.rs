@@ -9,7 +9,7 @@ use dynamokv_settings::{Settings, cli};
 
 use crate::error::{Error, Result};
 use crate::node::Connect;
-use crate::output::{Screen, Tone};
+use crate::output::Screen;
 
 /// Confirmation and progress of a change.
 #[derive(Debug, Args)]
@@ -29,6 +29,9 @@ pub(crate) struct ConfirmArgs {
 pub(crate) struct LeaveArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
+    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    #[arg(value_name = "NODE")]
+    pub(crate) target: Option<String>,
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
 }
@@ -52,6 +55,9 @@ pub(crate) struct RemoveArgs {
 pub(crate) struct SetPlaceArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
+    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    #[arg(value_name = "NODE")]
+    pub(crate) target: Option<String>,
     /// Relative capacity; 100 is an ordinary node
     #[arg(long, group = "place", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) weight: Option<u32>,
@@ -107,8 +113,7 @@ impl<T: Settings> Flags<T> {
             return Ok(None);
         }
         for origin in loaded.quoted() {
-            let note = format!("{origin}: quotes around the value ignored");
-            eprintln!("{}", screen.error_ink.paint(Tone::Dim, &note));
+            screen.remark(&format!("{origin}: quotes around the value ignored"));
         }
         Ok(Some(loaded.settings))
     }

@@ -1,10 +1,12 @@
 //! Options of commands that read and write keys.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 
+use super::KeyBytes;
 use super::certs::time;
 use crate::node::Connect;
 
@@ -45,10 +47,10 @@ pub(crate) struct Quorum {
 #[derive(Debug, Args)]
 pub(crate) struct Key {
     /// The key
-    pub(crate) key: String,
+    pub(crate) key: KeyBytes,
     /// Sort key: use this item of the key
     #[arg(long, value_name = "TEXT")]
-    pub(crate) sort: Option<String>,
+    pub(crate) sort: Option<KeyBytes>,
 }
 
 #[derive(Debug, Args)]
@@ -78,7 +80,7 @@ pub(crate) struct PutArgs {
     pub(crate) key: Key,
     /// The value; read from --file or standard input if omitted
     #[arg(conflicts_with = "file")]
-    pub(crate) value: Option<String>,
+    pub(crate) value: Option<OsString>,
     /// Read the value from this file; `-` is standard input
     #[arg(short, long)]
     pub(crate) file: Option<PathBuf>,
@@ -126,13 +128,13 @@ pub(crate) struct RangeArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
     /// The key
-    pub(crate) key: String,
+    pub(crate) key: KeyBytes,
     /// Only items with this sort key or a greater one
     #[arg(long, value_name = "TEXT", default_value = "")]
-    pub(crate) from: String,
+    pub(crate) from: KeyBytes,
     /// Only items with a lesser sort key
     #[arg(long, value_name = "TEXT", default_value = "")]
-    pub(crate) to: String,
+    pub(crate) to: KeyBytes,
     /// Stop after this number of items
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,
@@ -151,7 +153,7 @@ pub(crate) struct KeysArgs {
     pub(crate) keyspace: Keyspace,
     /// List only keys that start with this text
     #[arg(long, value_name = "TEXT")]
-    pub(crate) prefix: Option<String>,
+    pub(crate) prefix: Option<KeyBytes>,
     /// Stop after this number of keys
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,

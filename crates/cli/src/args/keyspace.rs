@@ -25,7 +25,7 @@ pub(crate) enum KeyspaceCommand {
     Drop(DropKeyspaceArgs),
     /// Shows the settings and the size of one keyspace
     Show(ShowKeyspaceArgs),
-    /// Lists the keyspaces that were created
+    /// Lists the keyspaces that were created, and others with data if they are found quickly
     List(ListKeyspacesArgs),
 }
 
@@ -33,7 +33,7 @@ pub(crate) enum KeyspaceCommand {
 pub(crate) struct ListKeyspacesArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Also list those that only have data, and count keys and bytes; reads all data
+    /// List all that have data, with their keys and bytes, however long it takes to read all data
     #[arg(long)]
     pub(crate) all: bool,
 }

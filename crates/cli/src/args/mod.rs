@@ -5,8 +5,12 @@ mod certs;
 mod change;
 mod data;
 mod folder;
+mod key;
 mod keyspace;
+mod parse;
+mod profile;
 mod security;
+mod suggest;
 mod token;
 
 pub(crate) use bench::{BenchArgs, Mode};
@@ -17,11 +21,13 @@ pub(crate) use change::{
 };
 pub(crate) use data::{DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs};
 pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
+pub(crate) use key::KeyBytes;
 pub(crate) use keyspace::{
     DropKeyspaceArgs, KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs,
     UpdateKeyspaceArgs,
 };
-pub(crate) use security::{SecurityArgs, refuse_visible_token, with_profile};
+pub(crate) use parse::{NoCommand, command_line, parse};
+pub(crate) use security::SecurityArgs;
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 
 use std::path::PathBuf;
@@ -144,6 +150,9 @@ pub(crate) enum Command {
 pub(crate) struct NodeOrAll {
     #[command(flatten)]
     pub(crate) connect: Connect,
+    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    #[arg(value_name = "NODE", conflicts_with = "all")]
+    pub(crate) target: Option<String>,
     /// Query each node of the cluster
     #[arg(short, long)]
     pub(crate) all: bool,
@@ -163,7 +172,7 @@ pub(crate) struct LocateArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
     /// The key
-    pub(crate) key: String,
+    pub(crate) key: KeyBytes,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
     /// Query every node, not only those that should have a copy
@@ -186,4 +195,7 @@ pub(crate) struct SnapshotArgs {
     pub(crate) connect: Connect,
     /// Name of the folder to create: 1 to 64 characters of a-z, 0-9, `_` and `-`
     pub(crate) name: String,
+    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
+    #[arg(value_name = "NODE")]
+    pub(crate) target: Option<String>,
 }

@@ -15,11 +15,11 @@ use crate::args::{
 };
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect, find};
-use crate::output::{Format, Ink, Screen, View};
+use crate::output::{Format, Ink, Screen, View, note};
 use crate::view::{ClusterSettings, Ordered, Preview};
 
 pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin().await?;
+    let admin = args.connect.admin_named(args.target.as_deref()).await?;
     let members = admin.members().await?;
     let me = admin.own_member(&members).await?;
     let request = PreviewChangeRequest {
@@ -51,8 +51,10 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     let members = admin.members().await?;
     let subject = find(&members, &args.target)?.clone();
     if subject.live {
-        let advice = "use `dynamokv leave` on it, so that it transfers its data first";
-        eprintln!("warning: {} is live; {advice}", subject.name);
+        let name = &subject.name;
+        note(&format!(
+            "warning: {name} is live; use `dynamokv leave {name}`, so that it transfers its data first"
+        ));
     }
     let node = subject.node.clone();
     let request = PreviewChangeRequest {
@@ -80,7 +82,7 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin().await?;
+    let admin = args.connect.admin_named(args.target.as_deref()).await?;
     let members = admin.members().await?;
     let subject = admin.own_member(&members).await?;
     let altered = PlannedNode {
@@ -181,7 +183,7 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
 }
 
 pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin().await?;
+    let admin = args.connect.admin_named(args.target.as_deref()).await?;
     // A copy to another disk may take long, depending on the amount of data.
     let admin = admin.without_timeout();
     let request = SnapshotRequest {
@@ -274,10 +276,7 @@ pub(super) async fn ask(question: &str, screen: &Screen) -> Result<()> {
     if screen.format == Format::Json || !screen.interactive {
         return Err(Error::Unconfirmed);
     }
-    eprint!("{question} [y/N] ");
-    std::io::stderr()
-        .flush()
-        .map_err(Error::io("standard error"))?;
+    write!(std::io::stderr(), "{question} [y/N] ").map_err(Error::io("standard error"))?;
     let mut line = String::new();
     let mut input = tokio::io::BufReader::new(tokio::io::stdin());
     let read = input.read_line(&mut line).await;

@@ -10,11 +10,11 @@ use dynamokv_client::{
 use futures_util::StreamExt;
 
 use super::printed;
-use crate::args::{DeleteArgs, GetArgs, Key, KeysArgs, PutArgs, Quorum, RangeArgs};
+use crate::args::{DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs};
 use crate::content::{Content, from_base64};
 use crate::error::{Error, Result};
-use crate::node::{Connect, warn_if_exposed};
-use crate::output::{Format, Screen, Tone};
+use crate::node::{Connect, NO_NODE, warn_if_exposed};
+use crate::output::{Destination, Format, Screen};
 use crate::view::{Item, Items, Keys, Read, Wrote, counted};
 
 pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
@@ -26,7 +26,7 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let versions = client.get_after(key.to_owned(), &after).await;
     let versions = versions.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     if versions.is_empty() {
-        return Err(not_found(&args.key));
+        return Err(not_found(&args.key, &args.quorum));
     }
     if args.raw || args.sibling.is_some() {
         return printed(screen.write(&selected(args, &versions)?));
@@ -34,8 +34,8 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let read = Read::new(&args.quorum.keyspace.name, &args.key, versions);
     // Standard output has only the value, for scripts.
     if let Format::Table = screen.format {
-        for note in read.notes() {
-            eprintln!("{}", screen.error_ink.paint(Tone::Dim, &note));
+        for note in read.notes(Destination::of_output()) {
+            screen.remark(&note);
         }
     }
     printed(screen.show(&read))
@@ -75,7 +75,7 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         None => {
             let seen = seen(&client, &args.quorum, key).await?;
             if seen.values == 0 {
-                return Err(not_found(&args.key));
+                return Err(not_found(&args.key, &args.quorum));
             }
             (seen.context, Some(seen.values))
         }
@@ -103,7 +103,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         match screen.format {
             // Printed as they arrive: they may not fit into memory.
             Format::Table => {
-                let line = key.on_one_line() + "\n";
+                let line = key.as_key() + "\n";
                 printed(screen.write(line.as_bytes()))?;
             }
             Format::Json => keys.push(key),
@@ -145,13 +145,17 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
         Format::Table => Ok(()),
         Format::Json => {
             let keyspace = &args.quorum.keyspace.name;
-            printed(screen.show(&Items::new(keyspace, &args.key, items)))
+            printed(screen.show(&Items::new(keyspace, args.key.as_bytes(), items)))
         }
     }
 }
 
 /// Returns a client for the object, and its key there.
-async fn object<'a>(connect: &Connect, quorum: &Quorum, key: &'a Key) -> Result<(Client, &'a str)> {
+async fn object<'a>(
+    connect: &Connect,
+    quorum: &Quorum,
+    key: &'a Key,
+) -> Result<(Client, &'a KeyBytes)> {
     let client = client(connect, quorum).await?;
     Ok(match &key.sort {
         Some(sort) => (client.items_of(key.key.clone()), sort),
@@ -194,10 +198,12 @@ async fn connected(connect: &Connect) -> Result<Client> {
 
 /// Explains why no node returned a topology: a node outside any cluster reports what it waits for.
 async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> Error {
+    let mut is_reached = false;
     for address in connect.nodes() {
         let Ok(admin) = connect.admin_of(address).await else {
             continue;
         };
+        is_reached = true;
         match admin.status().await {
             Ok(status) if !status.ready => {
                 let problems = status.problems.into_iter();
@@ -209,17 +215,25 @@ async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> 
             _ => {}
         }
     }
-    failure("connecting", error)
+    match failure("connecting", error) {
+        error @ Error::NotDone(_) if !is_reached => error.with_hint(NO_NODE),
+        error => error,
+    }
 }
 
-async fn seen(client: &Client, quorum: &Quorum, key: &str) -> Result<Seen> {
+async fn seen(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Seen> {
     let seen = client.seen(key.to_owned()).await;
     seen.map_err(|error| failed(client, quorum, key, &error))
 }
 
 /// Like [`failure`], but explains a cluster with too few nodes.
-fn failed(client: &Client, quorum: &Quorum, key: &str, error: &dynamokv_client::Error) -> Error {
-    let (error, topology) = (failure(key, error), client.topology());
+fn failed(
+    client: &Client,
+    quorum: &Quorum,
+    key: &KeyBytes,
+    error: &dynamokv_client::Error,
+) -> Error {
+    let (error, topology) = (failure(&key.to_string(), error), client.topology());
     let members = topology.nodes().len();
     let Some(ring) = topology.ring() else {
         return error;
@@ -257,10 +271,16 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     }
 }
 
-fn not_found(Key { key, sort }: &Key) -> Error {
-    Error::NotFound(match sort {
-        Some(sort) => format!("key {key:?} has no item {sort:?}"),
-        None => format!("key {key:?} does not exist"),
+fn not_found(Key { key, sort }: &Key, quorum: &Quorum) -> Error {
+    let keyspace = &quorum.keyspace.name;
+    let error = Error::NotFound(match sort {
+        Some(sort) => format!("key {key:?} has no item {sort:?} in keyspace {keyspace:?}"),
+        None => format!("key {key:?} does not exist in keyspace {keyspace:?}"),
+    });
+    error.with_hint(if sort.iter().chain([key]).any(KeyBytes::looks_encoded) {
+        "add --encoded if the key is one that `dynamokv keys` or `dynamokv range` has printed"
+    } else {
+        "`dynamokv keys` lists the keys of a keyspace, `dynamokv keyspace list` the keyspaces"
     })
 }
 
@@ -274,10 +294,8 @@ fn selected(args: &GetArgs, versions: &Versions) -> Result<bytes::Bytes> {
     let value = match args.sibling {
         Some(number) => {
             let invalid = || Error::Usage(format!("--sibling: {number}, but must be 1 to {count}"));
-            versions
-                .values
-                .get(number.saturating_sub(1))
-                .ok_or_else(invalid)?
+            let index = number.checked_sub(1).ok_or_else(invalid)?;
+            versions.values.get(index).ok_or_else(invalid)?
         }
         None => versions.one().ok_or_else(|| {
             Error::Refused(format!(
@@ -292,7 +310,7 @@ fn selected(args: &GetArgs, versions: &Versions) -> Result<bytes::Bytes> {
 /// Reads the value from the argument, the file, or standard input.
 fn value(args: &PutArgs) -> Result<NewValue> {
     let bytes = match (&args.value, &args.file) {
-        (Some(text), _) => text.clone().into_bytes(),
+        (Some(text), _) => text.clone().into_encoded_bytes(),
         (None, Some(path)) if path != Path::new("-") => {
             std::fs::read(path).map_err(Error::io(path.display()))?
         }

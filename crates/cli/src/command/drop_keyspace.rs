@@ -12,7 +12,7 @@ use super::{order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
 use crate::node::Admin;
-use crate::output::Screen;
+use crate::output::{Screen, note};
 use crate::view::DroppedKeyspace;
 
 pub(super) async fn drop_keyspace(
@@ -29,7 +29,7 @@ pub(super) async fn drop_keyspace(
         && !size.estimated
         && settings_of(&admin.settings(true).await?, &args.name).is_none()
     {
-        order::note(&format!(
+        note(&format!(
             "warning: keyspace {:?} was not created, and has no keys",
             args.name
         ));
@@ -56,7 +56,7 @@ pub(super) async fn drop_keyspace(
     };
     let answer = order::change_setting(&admin, name, Some(value.to_owned()), hint).await?;
     if !answer.lacking.is_empty() {
-        order::note("warning: what such a member takes for this keyspace until then is discarded");
+        note("warning: what such a member takes for this keyspace until then is discarded");
     }
     dropped.ordered = true;
     // With the catalog the name is free at once.

@@ -63,9 +63,9 @@ pub(super) fn verify(args: &VerifyArgs, screen: &Screen) -> Result<()> {
     let engine = open_folder_read_only(&args.folder);
     let report =
         ObjectStore::verify(engine.map_err(storage_error)?.as_ref()).map_err(storage_error)?;
-    printed(screen.show(&Verified::new(&args.folder, &report)))?;
+    let shown = printed(screen.show(&Verified::new(&args.folder, &report)));
     if report.is_intact() {
-        Ok(())
+        shown
     } else {
         Err(Error::Damaged(args.folder.clone()))
     }

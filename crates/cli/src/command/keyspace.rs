@@ -1,12 +1,13 @@
 //! Shows and changes the settings of keyspaces.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::storage::Keyspace;
 use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsResponse};
 
-use super::order::{self, note};
+use super::order;
 use super::watch::POLL;
 use super::{drop_keyspace, printed};
 use crate::args::{
@@ -14,7 +15,7 @@ use crate::args::{
 };
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client};
-use crate::output::Screen;
+use crate::output::{Format, Screen, note};
 use crate::view::{Keyspaces, names_of};
 
 pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Result<()> {
@@ -29,16 +30,22 @@ pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Resu
             return drop_keyspace::drop_keyspace(args, true, screen).await;
         }
         KeyspaceCommand::Show(args) => show(args).await,
-        KeyspaceCommand::List(args) => list(args).await,
+        KeyspaceCommand::List(args) => list(args, screen).await,
     };
     printed(screen.show(&shown?))
 }
 
-async fn list(args: &ListKeyspacesArgs) -> Result<Keyspaces> {
+async fn list(args: &ListKeyspacesArgs, screen: &Screen) -> Result<Keyspaces> {
     let admin = args.connect.admin().await?;
     let mut shown = Keyspaces::new(admin.settings(true).await?, &admin.members().await?);
     if args.all {
         shown.add_sizes(admin.count_keyspaces().await?, false);
+    } else if screen.format == Format::Table {
+        // Programs get a list that does not depend on the time.
+        match count_quickly(&admin).await {
+            Some(sizes) => shown.add_sizes(sizes, false),
+            None => screen.remark("keyspaces that were not created are left out; --all lists them"),
+        }
     }
     Ok(shown)
 }
@@ -70,7 +77,7 @@ pub(super) async fn size(admin: &Admin, keyspace: &str) -> Result<KeyspaceSizeRe
     sampled.bytes = sampled.used_bytes.unwrap_or(sampled.bytes);
     if sampled.estimated
         && sampled.keys == 0
-        && let Ok(Ok(mut counted)) = tokio::time::timeout(COUNT_MAX, admin.count_keyspaces()).await
+        && let Some(mut counted) = count_quickly(admin).await
     {
         let (keys, bytes) = counted.remove(keyspace).unwrap_or_default();
         return Ok(KeyspaceSizeResponse {
@@ -80,6 +87,12 @@ pub(super) async fn size(admin: &Admin, keyspace: &str) -> Result<KeyspaceSizeRe
         });
     }
     Ok(sampled)
+}
+
+/// Counts the keys and bytes of all keyspaces; `None` if that is refused or takes long.
+async fn count_quickly(admin: &Admin) -> Option<BTreeMap<String, (u64, u64)>> {
+    let counted = tokio::time::timeout(COUNT_MAX, admin.count_keyspaces());
+    counted.await.ok()?.ok()
 }
 
 enum Change {

@@ -11,7 +11,7 @@ use crate::view::{Copies, Exchanges, Hints, Located, Members, Ring, Statuses, Wo
 
 pub(super) async fn status(args: &NodeOrAll, screen: &Screen) -> Result<()> {
     let query = async |admin: Admin| admin.status().await;
-    let admin = args.connect.admin().await?;
+    let admin = args.connect.admin_named(args.target.as_deref()).await?;
     let statuses = if args.all {
         let members = admin.members().await?;
         Statuses::all(query_each(&args.connect, &members, query).await)
@@ -88,7 +88,7 @@ async fn one_or_each<A>(
     args: &NodeOrAll,
     query: impl AsyncFn(Admin) -> Result<A>,
 ) -> Result<(Vec<Member>, Vec<(Member, Result<A, String>)>)> {
-    let admin = args.connect.admin().await?;
+    let admin = args.connect.admin_named(args.target.as_deref()).await?;
     let members = admin.members().await?;
     if args.all {
         let answers = query_each(&args.connect, &members, query).await;

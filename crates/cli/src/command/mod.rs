@@ -56,6 +56,6 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
 }
 
 /// Converts an error of writing to standard output.
-fn printed(result: std::io::Result<()>) -> Result<()> {
+pub(crate) fn printed(result: std::io::Result<()>) -> Result<()> {
     result.map_err(crate::error::Error::io("standard output"))
 }

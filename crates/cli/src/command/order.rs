@@ -1,6 +1,5 @@
 //! Gives orders that the members confirm, and tells for which ones they wait.
 
-use std::io::Write;
 use std::time::Duration;
 
 use dynamokv::gossip::Feature;
@@ -8,6 +7,7 @@ use dynamokv_rpc::pb::{ChangeSettingsRequest, SettingChange, SettingsResponse};
 
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client};
+use crate::output::note;
 use crate::view::names_of;
 
 /// Interval at which an order without an answer is looked at.
@@ -93,12 +93,6 @@ pub(super) async fn require_catalog(admin: &Admin) -> Result<()> {
     let message = format!("the release of {} does not know this order", admin.address);
     Err(Error::Refused(message)
         .with_hint("upgrade all nodes, then run `dynamokv settings catalog=on`"))
-}
-
-/// Prints a line that is no part of the result.
-pub(super) fn note(line: &str) {
-    // The order does not depend on a reader.
-    let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 async fn names(admin: &Admin, nodes: &[String]) -> String {

@@ -41,7 +41,7 @@ impl From<dynamokv_client::Item> for Item {
 impl Item {
     /// Returns one line for each value.
     pub(crate) fn lines(&self) -> String {
-        let sort = self.sort.on_one_line();
+        let sort = self.sort.as_key();
         self.values.iter().fold(String::new(), |mut text, shown| {
             let _ = writeln!(text, "{sort}  {}", shown.value.on_one_line());
             text
@@ -50,10 +50,10 @@ impl Item {
 }
 
 impl Items {
-    pub(crate) fn new(keyspace: &str, key: &str, items: Vec<Item>) -> Self {
+    pub(crate) fn new(keyspace: &str, key: &[u8], items: Vec<Item>) -> Self {
         Self {
             keyspace: keyspace.to_owned(),
-            key: Content::of(key.as_bytes()),
+            key: Content::of(key),
             items,
         }
     }
@@ -79,6 +79,6 @@ impl Items {
             item(b"2026-12-18T10:00", &[b"hello"]),
             item(b"2026-12-18T10:01", &[b"yes", b"no"]),
         ];
-        Self::new("default", "room:42", items)
+        Self::new("default", b"room:42", items)
     }
 }

@@ -74,6 +74,10 @@ impl View for Members {
                 (_, true) => ("live", Tone::Good),
                 (_, false) => ("down", Tone::Bad),
             };
+            let (status, tone) = match (member.status, member.live) {
+                ("up", false) => (live, live_mood),
+                (status, _) => (status, member.tone),
+            };
             let ring = match (member.in_ring, member.in_next_ring) {
                 (true, _) => "member",
                 (false, true) => "next",
@@ -85,7 +89,7 @@ impl View for Members {
                 ink.cell(Tone::Plain, &member.address),
                 ink.cell(Tone::Plain, &member.zone),
                 ink.cell(Tone::Plain, member.weight),
-                ink.cell(member.tone, member.status),
+                ink.cell(tone, status),
                 ink.cell(live_mood, live),
                 ink.cell(Tone::Plain, ring),
                 match member.problems.as_slice() {

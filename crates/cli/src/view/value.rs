@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{counted, span};
 use crate::args::Key;
 use crate::content::{Content, to_base64};
-use crate::output::{Ink, Tone, View};
+use crate::output::{Destination, Ink, Tone, View};
 
 /// The values of a key.
 #[derive(Debug, Serialize)]
@@ -67,10 +67,35 @@ impl Read {
         }
     }
 
-    /// Says which version the value has and when it expires, as far as it does.
-    pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
+    /// Says which version the value has and when it expires, as far as it does, and how its text
+    /// differs from its bytes.
+    pub(crate) fn notes(&self, destination: Destination) -> impl Iterator<Item = String> {
         let version = self.version.map(|version| format!("version {version}"));
-        version.into_iter().chain(self.expires_in())
+        let difference = self.difference(destination).map(str::to_owned);
+        version
+            .into_iter()
+            .chain(self.expires_in())
+            .chain(difference)
+    }
+
+    /// Says how the text differs from the value, if that can matter to its reader. A line for a
+    /// script is expected to end with a line break.
+    fn difference(&self, destination: Destination) -> Option<&'static str> {
+        let only = match self.values.as_slice() {
+            [only] if !self.more => Some(&only.value),
+            _ => None,
+        };
+        match (only, destination) {
+            (Some(Content::Base64(_)), _) => {
+                Some("shown as base64, since it is not UTF-8; --raw writes the bytes")
+            }
+            (_, Destination::Terminal) => None,
+            (Some(Content::Text(text)), Destination::Stream) if !text.contains('\n') => None,
+            (Some(_), _) => Some("a line break was added; --raw writes only the value"),
+            (None, _) => Some(
+                "the output lists concurrent values; --sibling writes one of them, and --raw fails if there are several",
+            ),
+        }
     }
 
     /// Says when the only value expires; `None` if it does not.
@@ -91,13 +116,8 @@ impl Read {
 impl View for Read {
     fn human(&self, ink: Ink) -> String {
         if let ([only], false) = (self.values.as_slice(), self.more) {
-            return match &only.value {
-                Content::Text(text) => format!("{text}\n"),
-                Content::Base64(text) => {
-                    let advice = "shown as base64, since it is not UTF-8; --raw writes the bytes";
-                    format!("{text}\n{}\n", ink.paint(Tone::Dim, advice))
-                }
-            };
+            let (Content::Text(text) | Content::Base64(text)) = &only.value;
+            return format!("{text}\n");
         }
         let many = counted(self.values.len() as u64, "value", "values");
         let line = format!("{many}, written concurrently; the next put replaces all of them");
@@ -139,10 +159,7 @@ impl Keys {
 
 impl View for Keys {
     fn human(&self, _: Ink) -> String {
-        self.keys
-            .iter()
-            .map(|key| key.on_one_line() + "\n")
-            .collect()
+        self.keys.iter().map(|key| key.as_key() + "\n").collect()
     }
 }
 

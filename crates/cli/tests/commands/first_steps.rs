@@ -1,14 +1,8 @@
 //! The first steps of a new user: common forms of addresses and variables, and nodes that cannot
 //! serve yet.
 
-use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, config, eventually, reserved_address};
-
-async fn single() -> TestNode {
-    let mut config = config("n1");
-    config.single = true;
-    TestNode::start(config).await
-}
+use crate::program::{Dynamokv, exit, single};
+use crate::support::{TestNode, cluster, config, eventually, reserved_address};
 
 /// Runs a command that must fail. Returns its exit code and its error output.
 async fn failure(shell: &Dynamokv, args: &[&str]) -> (i32, String) {
@@ -95,4 +89,64 @@ async fn a_node_that_cannot_serve_returns_the_reason() {
         message.contains("stop the process that uses the port"),
         "{message}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn common_mistakes_get_the_command_that_helps() {
+    let dead = reserved_address();
+    let shell = Dynamokv::through([dead.as_str()]);
+    for (args, help) in [
+        (&["get", "k"][..], "serve --single"),
+        (&["status"], "serve --single"),
+        (&["set", "k", "v"], "'put'"),
+        (&["keyspace", "rm", "shop"], "'drop'"),
+        (&["serve", "--port", "7074"], "--listen HOST:PORT"),
+        (&["gateway", "--listen=:8080"], "--http-listen HOST:PORT"),
+        (&["get", "k", "--host", "n1"], "--node HOST:PORT"),
+        (&["serve", "--listen", "7074"], "the host is missing"),
+    ] {
+        let (_, message) = failure(&shell, args).await;
+        assert!(message.contains(help), "{args:?}: {message}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistyped_keyspace_can_be_found() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    shell.text(&["put", "-k", "sesions", "a", "b"]).await;
+    let missing = shell.run(&["get", "-k", "sessions", "a"]).await;
+    let message = String::from_utf8(missing.stderr).unwrap();
+    assert!(message.contains("in keyspace \"sessions\""), "{message}");
+    eventually("the list has it", async || {
+        shell.text(&["keyspace", "list"]).await.contains("sesions")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_take_the_name_of_a_node() {
+    let mut nodes = cluster(3).await;
+    let shell = Dynamokv::through([nodes[0].address()]);
+    for command in ["status", "hints", "exchanges", "workers"] {
+        assert_eq!(shell.json(&[command, "n2"]).await["nodes"][0]["name"], "n2");
+    }
+    for args in [&["leave", "n2"][..], &["set-place", "n2", "--weight", "50"]] {
+        assert_eq!(
+            shell.json(&[args, &["--dry-run"]].concat()).await["name"],
+            "n2"
+        );
+    }
+    assert_eq!(exit(&shell.run(&["leave", "n9", "--yes"]).await), 3);
+
+    nodes[2].kill().await;
+    let (code, message) = failure(&shell, &["leave", "n3", "--yes"]).await;
+    assert_eq!(code, 4, "{message}");
+    eventually("n3 is down, and not up", async || {
+        let members = shell.text(&["members"]).await;
+        members
+            .lines()
+            .any(|line| line.starts_with("n3") && !line.contains(" up "))
+    })
+    .await;
 }

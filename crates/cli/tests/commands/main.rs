@@ -8,6 +8,7 @@ mod operators;
 mod orders;
 #[path = "../program/mod.rs"]
 mod program;
+mod scripts;
 mod security;
 mod users;
 

@@ -4,6 +4,7 @@
 
 use std::process::{Output, Stdio};
 
+use dynamokv_testkit::{TestNode, config};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
@@ -57,6 +58,13 @@ impl Dynamokv {
         let args = [&["--output", "json"], args].concat();
         serde_json::from_str(&self.text(&args).await).unwrap()
     }
+}
+
+/// Starts a cluster of one node, `n1`.
+pub async fn single() -> TestNode {
+    let mut config = config("n1");
+    config.single = true;
+    TestNode::start(config).await
 }
 
 pub fn exit(output: &Output) -> i32 {
