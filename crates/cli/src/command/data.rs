@@ -32,13 +32,14 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
         return printed(screen.write(&selected(args, &versions)?));
     }
     let read = Read::new(&args.quorum.keyspace.name, &args.key, versions);
+    printed(screen.show(&read))?;
     // Standard output has only the value, for scripts.
     if let Format::Table = screen.format {
         for note in read.notes(Destination::of_output()) {
             screen.remark(&note);
         }
     }
-    printed(screen.show(&read))
+    Ok(())
 }
 
 pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {

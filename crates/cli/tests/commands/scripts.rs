@@ -36,6 +36,8 @@ async fn a_closed_pipe_keeps_the_exit_code_and_a_full_disk_fails() {
         let output = ended(shell.command(args).stdout(closed()).stderr(closed())).await;
         assert_eq!(exit(&output), code, "{args:?}");
         if code == 0 {
+            let output = ended(shell.command(args).stdout(closed())).await;
+            assert_eq!(said(&output), "", "{args:?}");
             let full = File::create("/dev/full").unwrap();
             let output = ended(shell.command(args).stdout(full)).await;
             assert_eq!(exit(&output), 1, "{args:?}: {output:?}");
