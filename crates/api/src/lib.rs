@@ -2,12 +2,14 @@
 
 mod caller;
 mod failure;
+mod names;
 mod request;
 mod response;
 mod store;
 
 pub use caller::{Caller, Credential, Trusted};
 pub use failure::{Failure, Reason};
+pub use names::NodeNames;
 pub use request::{Get, ListKeys, Method, Operation, Range, Request, Write};
 pub use response::{Item, Items, Keys, Response, Value, Values};
 pub use store::{Outcome, Outcomes, Store, concurrently};

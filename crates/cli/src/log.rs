@@ -5,11 +5,12 @@
 //! the end, it prints to standard output, which blocks if that is the same pipe.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use dynamokv::api::NodeNames;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -24,7 +25,10 @@ const FLUSH_POLL: Duration = Duration::from_millis(2);
 /// The log of this process, on standard error. Dropping it writes the lines that still wait.
 pub(crate) struct Log {
     count: Arc<LineCounts>,
+    names: SharedNames,
 }
+
+type SharedNames = Arc<Mutex<NodeNames>>;
 
 #[derive(Default)]
 struct LineCounts {
@@ -48,10 +52,14 @@ impl Log {
         let count = Arc::clone(&lines.count);
         let log = Self {
             count: Arc::clone(&count),
+            names: SharedNames::default(),
         };
         let writer = std::thread::Builder::new().name("dynamokv-log".to_owned());
         let report = |lines: u64| tracing::warn!(lines, "log lines dropped: slow reader");
-        let writer = writer.spawn(move || write_out(&queue, &count, io::stderr(), report));
+        // Programs that read JSON get the ids.
+        let names = (!as_json).then(|| Arc::clone(&log.names));
+        let output = Named(names.unwrap_or_default());
+        let writer = writer.spawn(move || write_out(&queue, &count, output, report));
         writer.map_err(Error::io("starting the log thread"))?;
         let format = tracing_subscriber::fmt()
             .with_env_filter(filter)
@@ -63,6 +71,33 @@ impl Log {
             format.init();
         }
         Ok(log)
+    }
+
+    /// Makes lines of text call nodes by these names.
+    pub(crate) fn set_names(&self, names: NodeNames) {
+        if let Ok(mut known) = self.names.lock() {
+            *known = names;
+        }
+    }
+}
+
+/// Standard error, with the names of nodes in place of their ids. Each call writes one line.
+struct Named(SharedNames);
+
+impl Write for Named {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line);
+        let text = match self.0.lock() {
+            // A name may pass to another node, and the audit log must stay exact.
+            Ok(names) if !text.contains("dynamokv::audit") => names.in_text(&text).into(),
+            _ => text,
+        };
+        io::stderr().write_all(text.as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -140,8 +175,6 @@ fn write_out(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
-
     use super::*;
 
     /// An output that blocks while it is locked.
@@ -164,6 +197,7 @@ mod tests {
         let (count, pipe) = (Arc::clone(&lines.count), Pipe::default());
         let log = Log {
             count: Arc::clone(&count),
+            names: SharedNames::default(),
         };
         let held = pipe.0.lock().unwrap();
         let output = pipe.clone();

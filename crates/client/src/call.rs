@@ -215,6 +215,7 @@ impl<T: Transport> Shared<T> {
             Cause::Said(_) => self.state.lock().health.answered(node),
             Cause::NotSent | Cause::Lost => self.note_unreachable(node, now),
         }
+        let failed = failed.at(&self.topology().names().of(node));
         let retries = &mut self.state.lock().retries;
         started.operation.failed(node, failed, now, retries);
     }

@@ -179,7 +179,7 @@ impl RetryState {
         // What a node has said tells more than that another one was not reached.
         let has_answer = |last: &AttemptError| matches!(last.cause, Cause::Said(_));
         if cause != Cause::NotSent || !self.last.as_ref().is_some_and(has_answer) {
-            self.last = Some(failed.at(node));
+            self.last = Some(failed);
         }
         let next = after(self.kind, cause);
         if next == Next::Fail {

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 
+use dynamokv_api::NodeNames;
 use dynamokv_proto::pb;
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, Zone};
 
@@ -14,6 +15,7 @@ pub struct Topology {
     change: u64,
     /// Ascending by id.
     nodes: Vec<Node>,
+    names: NodeNames,
     ring: Option<PartitionRing>,
 }
 
@@ -55,6 +57,11 @@ impl Topology {
             cluster_id: message.cluster_id,
             change: message.change,
             nodes: (1..).zip(seeds).map(front).collect(),
+            names: NodeNames::new(
+                (1..)
+                    .zip(seeds)
+                    .map(|(id, seed)| (NodeId(id), &**seed, false)),
+            ),
             ring: None,
         }
     }
@@ -83,6 +90,7 @@ impl Topology {
             version,
             cluster_id: message.cluster_id,
             change: message.change,
+            names: NodeNames::new(nodes.iter().map(|node| (node.id, &*node.name, false))),
             nodes,
             ring,
         }
@@ -112,6 +120,11 @@ impl Topology {
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         let at = self.nodes.binary_search_by_key(&id, |node| node.id).ok()?;
         self.nodes.get(at)
+    }
+
+    /// The names of the members, for messages.
+    pub fn names(&self) -> &NodeNames {
+        &self.names
     }
 
     /// The ring of owners; `None` behind a gateway, or if this release computes another ring than

@@ -9,7 +9,6 @@ use dynamokv_proto::pb;
 use dynamokv_proto::pb::operation::Operation as Asked;
 use dynamokv_proto::pb::operation_result::Result as Told;
 use dynamokv_quorum::ErrorKind;
-use dynamokv_ring::NodeId;
 use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
@@ -220,7 +219,7 @@ impl AttemptError {
         }
     }
 
-    pub(crate) fn at(mut self, node: NodeId) -> Self {
+    pub(crate) fn at(mut self, node: &str) -> Self {
         self.failure.message = format!("{node}: {}", self.failure.message);
         self
     }

@@ -73,7 +73,7 @@ pub use dynamokv_settings::Invalid as ConfigError;
 pub use error::Error;
 pub use node::open_files::raise_open_files_limit;
 pub use node::parts::{Addresses, Parts, Surroundings};
-pub use node::process::serve;
+pub use node::process::{serve, serve_with_names};
 pub use node::standalone::Standalone;
 pub use node::stop_signal::StopSignal;
 pub use node::{Node, NodeBuilder};

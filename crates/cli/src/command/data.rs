@@ -3,6 +3,7 @@
 use std::io::Read as _;
 use std::path::Path;
 
+use dynamokv::api::NodeNames;
 use dynamokv::ring::Placement;
 use dynamokv_client::{
     Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Seen, Versions,
@@ -31,7 +32,12 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     if args.raw || args.sibling.is_some() {
         return printed(screen.write(&selected(args, &versions)?));
     }
-    let read = Read::new(&args.quorum.keyspace.name, &args.key, versions);
+    let read = Read::new(
+        &args.quorum.keyspace.name,
+        &args.key,
+        versions,
+        names(&client),
+    );
     printed(screen.show(&read))?;
     // Standard output has only the value, for scripts.
     if let Format::Table = screen.format {
@@ -64,7 +70,12 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
-        "written", keyspace, &args.key, replaced, &written,
+        "written",
+        keyspace,
+        &args.key,
+        replaced,
+        &written,
+        names(&client),
     )))
 }
 
@@ -88,7 +99,12 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
-        "deleted", keyspace, &args.key, replaced, &written,
+        "deleted",
+        keyspace,
+        &args.key,
+        replaced,
+        &written,
+        names(&client),
     )))
 }
 
@@ -220,6 +236,10 @@ async fn connection_error(connect: &Connect, error: &dynamokv_client::Error) -> 
         error @ Error::NotDone(_) if !is_reached => error.with_hint(NO_NODE),
         error => error,
     }
+}
+
+fn names(client: &Client) -> NodeNames {
+    client.topology().names().clone()
 }
 
 async fn seen(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Seen> {

@@ -117,8 +117,8 @@ async fn confirm_and_run(
 
 async fn run(config: NodeConfig) -> Result<()> {
     let filter = with_audit(&config.log, config.tls_cert.is_some());
-    let _log = Log::start(&filter, config.log_json)?;
-    let ended = dynamokv::serve(config, print_line).await;
+    let log = Log::start(&filter, config.log_json)?;
+    let ended = dynamokv::serve_with_names(config, print_line, |names| log.set_names(names)).await;
     ended.map_err(|error| with_hint(&error))
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dynamokv_rpc::pb::{KeyLocation, Member, ReadLocalResponse};
+use dynamokv::api::NodeNames;
+use dynamokv_rpc::pb::{KeyLocation, Member, NodeStatus, ReadLocalResponse};
 use serde::Serialize;
 
 use super::name_of;
@@ -19,6 +20,8 @@ pub(crate) struct Located {
     /// Whether all owners answered and have equal copies.
     agreed: bool,
     copies: Vec<Copy>,
+    #[serde(skip)]
+    names: NodeNames,
 }
 
 /// The role of a node for the key, and its copy.
@@ -149,6 +152,10 @@ impl Located {
             token: location.token.clone(),
             partition: location.partition,
             agreed: agreed(&copies),
+            names: NodeNames::new(members.iter().filter_map(|member| {
+                let has_left = member.status() == NodeStatus::Left;
+                Some((member.node.parse().ok()?, &*member.name, has_left))
+            })),
             copies,
         }
     }
@@ -204,7 +211,7 @@ impl View for Located {
                 ink.cell(live_mood, live),
                 ink.cell(tone, state),
                 ink.cell(Tone::Plain, values),
-                ink.cell(Tone::Plain, versions),
+                ink.cell(Tone::Plain, self.names.in_text(&versions)),
             ]);
         }
         text.push_str(&lines(table));

@@ -74,8 +74,8 @@ fn problems(at: usize) -> impl Iterator<Item = Problem> {
     let down = Problem {
         kind: "down".to_owned(),
         subject: C.to_owned(),
-        what: format!("{C} is down"),
-        help: format!("start it again, or `dynamokv remove {C}` if it is gone for good"),
+        what: "n3 is down".to_owned(),
+        help: "start it again, or `dynamokv remove n3` if it is gone for good".to_owned(),
         lasts_ms: 260_000,
         ..Problem::default()
     };
@@ -238,7 +238,7 @@ fn workers() -> Workers {
         WorkerStatus {
             done: 17,
             errors: 2,
-            last_error: Some("c47d1180aa92e3f6: connection refused".to_owned()),
+            last_error: Some("n3: connection refused".to_owned()),
             last_error_ms_ago: Some(4_000),
             ..worker("hint delivery", "idle", 52, "objects")
         },
@@ -295,7 +295,7 @@ fn ordered() -> Ordered {
         excess: 1.0,
         partitions_short: 0,
         crowded: Vec::new(),
-        warnings: vec![format!("{C} is down and would block the change")],
+        warnings: vec!["n3 is down and would block the change".to_owned()],
     };
     Ordered {
         order: "leave",

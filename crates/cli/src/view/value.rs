@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use dynamokv::api::NodeNames;
 use dynamokv_client::{Context, Value, Versions, Written};
 use serde::Serialize;
 
@@ -28,6 +29,8 @@ pub(crate) struct Read {
     coordinator: String,
     /// `None` unless the keyspace is linearizable.
     version: Option<u64>,
+    #[serde(skip)]
+    names: NodeNames,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,7 +56,7 @@ impl From<Value> for Shown {
 }
 
 impl Read {
-    pub(crate) fn new(keyspace: &str, key: &Key, versions: Versions) -> Self {
+    pub(crate) fn new(keyspace: &str, key: &Key, versions: Versions, names: NodeNames) -> Self {
         Self {
             keyspace: keyspace.to_owned(),
             key: Content::of(key.key.as_bytes()),
@@ -64,6 +67,7 @@ impl Read {
             more: versions.more,
             coordinator: versions.coordinator.to_string(),
             version: versions.version,
+            names,
         }
     }
 
@@ -129,7 +133,11 @@ impl View for Read {
                 shown.value.on_one_line(),
                 ink.paint(
                     Tone::Dim,
-                    &format!("({}, at {} ms)", shown.clock, shown.time_ms)
+                    &format!(
+                        "({}, at {} ms)",
+                        self.names.in_text(&shown.clock),
+                        shown.time_ms
+                    )
                 )
             );
         }
@@ -178,6 +186,8 @@ pub(crate) struct Wrote {
     /// `None` unless the keyspace is linearizable.
     version: Option<u64>,
     copies: usize,
+    #[serde(skip)]
+    names: NodeNames,
 }
 
 impl Wrote {
@@ -187,6 +197,7 @@ impl Wrote {
         key: &Key,
         replaced: Option<usize>,
         written: &Written,
+        names: NodeNames,
     ) -> Self {
         use dynamokv_client::AnswerKind::{Holder, Replica};
         let copies = written
@@ -203,6 +214,7 @@ impl Wrote {
             coordinator: written.coordinator.to_string(),
             version: written.version,
             copies: copies.count(),
+            names,
         }
     }
 }
@@ -225,7 +237,8 @@ impl View for Wrote {
             .unwrap_or_default();
         let mut text = format!(
             "{}{version}, {copies}, coordinated by {}\n",
-            self.what, self.coordinator
+            self.what,
+            self.names.in_text(&self.coordinator)
         );
         if let Some(replaced @ 2..) = self.replaced {
             let line = format!("{replaced} concurrent values replaced\n");
@@ -233,6 +246,11 @@ impl View for Wrote {
         }
         text
     }
+}
+
+#[cfg(test)]
+fn example_names() -> NodeNames {
+    NodeNames::new([(dynamokv::api::NodeId(0x8e01_c6d9_f2a3_5b70), "n2", false)])
 }
 
 #[cfg(test)]
@@ -262,6 +280,7 @@ impl Read {
             more: false,
             coordinator: "8e01c6d9f2a35b70".to_owned(),
             version: None,
+            names: example_names(),
         }
     }
 }
@@ -279,6 +298,7 @@ impl Wrote {
             context: to_base64(b"opaque"),
             coordinator: "8e01c6d9f2a35b70".to_owned(),
             version: None,
+            names: example_names(),
             copies: 2,
         }
     }

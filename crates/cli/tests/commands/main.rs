@@ -4,6 +4,7 @@
 mod certs;
 mod first_steps;
 mod keyspaces;
+mod names;
 mod operators;
 mod orders;
 #[path = "../program/mod.rs"]

@@ -209,7 +209,7 @@ async fn bench_saves_compares_and_draws_results() {
 }
 
 /// Starts a node in its own process, and returns its address.
-async fn node(shell: &Dynamokv, args: &[&str]) -> (tokio::process::Child, String) {
+pub(crate) async fn node(shell: &Dynamokv, args: &[&str]) -> (tokio::process::Child, String) {
     use tokio::io::{AsyncBufReadExt, BufReader};
     let common = [
         "--engine",

@@ -89,7 +89,13 @@ fn handle_event<T: Transport>(
         ),
         Event::OtherCluster { address } => return second_cluster(base, bootstrap, address),
         Event::ClockJumped { gap } => tracing::warn!(?gap, "process was paused"),
-        Event::Joined(id) => tracing::info!(node = %id, "node discovered"),
+        Event::Joined(id) => {
+            let name = base
+                .cluster
+                .gossip()
+                .with(|gossip| Some(gossip.member(*id)?.profile.name.clone()));
+            tracing::info!(node = %id, name, "node discovered");
+        }
         Event::Up(id) => tracing::info!(node = %id, "up"),
         Event::Down(id) => tracing::info!(node = %id, "down"),
         Event::Left(id) => tracing::info!(node = %id, "node left the cluster"),

@@ -64,6 +64,7 @@ pub(super) fn assemble<T: Transport>(
         wall_clock,
         Some(Arc::clone(&pauses)),
     );
+    let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
         config: config.clone(),
@@ -74,7 +75,7 @@ pub(super) fn assemble<T: Transport>(
         clock,
         transport,
         coordinator,
-        problems: Arc::new(Problems::new(config.gossip_interval())),
+        problems: Arc::new(problems),
     });
     let features = Arc::new(Features::open(&base, quotas)?);
     let (base, features) = (|| Arc::clone(&base), || Arc::clone(&features));

@@ -187,6 +187,10 @@ impl<T: Transport> Parts<T> {
         self.core.cluster.gossip()
     }
 
+    pub(crate) fn node_names(&self) -> tokio::sync::watch::Receiver<dynamokv_api::NodeNames> {
+        self.core.cluster.node_names()
+    }
+
     /// The current view of the cluster.
     pub fn view(&self) -> Arc<dynamokv_coordinator::View> {
         self.core.cluster.view()

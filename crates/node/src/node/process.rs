@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use dynamokv_api::NodeNames;
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;
 
@@ -17,12 +18,25 @@ use crate::{Error, Node, NodeConfig, Standalone, StopSignal, raise_open_files_li
 /// # Errors
 /// The reason why the node cannot start or continue.
 pub async fn serve(config: NodeConfig, say: impl Fn(&str)) -> Result<(), Arc<Error>> {
+    serve_with_names(config, say, |_| {}).await
+}
+
+/// Like [`serve`], and passes the names of the nodes to `named` whenever they may have changed. Log
+/// events have ids, which a log for people can replace.
+///
+/// # Errors
+/// The reason why the node cannot start or continue.
+pub async fn serve_with_names(
+    config: NodeConfig,
+    say: impl Fn(&str),
+    named: impl Fn(NodeNames),
+) -> Result<(), Arc<Error>> {
     let stop = StopSignal::new()?;
     raise_open_files_limit();
     if config.standalone {
         standalone(config, stop, say).await
     } else {
-        member(config, stop, say).await
+        member(config, stop, say, named).await
     }
 }
 
@@ -58,6 +72,7 @@ async fn member(
     config: NodeConfig,
     mut stop: StopSignal,
     say: impl Fn(&str),
+    named: impl Fn(NodeNames),
 ) -> Result<(), Arc<Error>> {
     let mut node = Node::builder(config.clone()).start().await?;
     let mut asked = pin!(stop.received());
@@ -66,10 +81,11 @@ async fn member(
         let admin = admin.map_or(String::new(), |address| {
             format!(", for operators' tools on {address}")
         });
-        let (id, address) = (node.id(), node.address());
+        let mut names = node.parts().node_names();
+        let (name, address) = (names.borrow().of(node.id()), node.address());
         let (cluster, engine) = (&config.cluster, node.engine());
         say(&format!(
-            "node {id} listens on {address}{admin} (cluster {cluster}, {engine})"
+            "node {name} listens on {address}{admin} (cluster {cluster}, {engine})"
         ));
         let knows_none = node
             .parts()
@@ -78,10 +94,18 @@ async fn member(
         if knows_none && config.seeds.is_empty() {
             say(NO_CLUSTER);
         }
+        let pass_names = async {
+            names.mark_changed();
+            while names.changed().await.is_ok() {
+                named(names.borrow().clone());
+            }
+            std::future::pending().await
+        };
         let ended = tokio::select! {
             biased;
             asked = &mut asked => { asked?; None }
             reason = node.ended() => Some(reason),
+            never = pass_names => never,
         };
         let closed = node.shutdown().await;
         let failure = match ended {

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use dynamokv_api::NodeNames;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The effect of a problem on the node.
@@ -196,6 +198,8 @@ pub(crate) struct Problem {
     pub(crate) kind: Kind,
     /// The key, partition or node that has the problem; empty for this node.
     pub(crate) subject: String,
+    /// The subject for people: a node has its name here, and its id in `subject`.
+    label: String,
     pub(crate) reason: String,
     pub(crate) lasts: Duration,
 }
@@ -218,7 +222,7 @@ impl Problem {
     }
 
     fn about(&self, text: &str) -> String {
-        text.replace("NODE", &self.subject)
+        text.replace("NODE", &self.label)
     }
 }
 
@@ -226,7 +230,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = self.about(self.kind.what());
         // Omitted if the description names it already, or if it is empty.
-        let subject = Some(&self.subject).filter(|subject| !what.contains(*subject));
+        let subject = Some(&self.label).filter(|_| !self.kind.what().contains("NODE"));
         let details = subject.into_iter().chain([&self.reason]);
         let details: Vec<&str> = details
             .map(String::as_str)
@@ -245,6 +249,7 @@ pub(crate) struct Problems {
     /// The unit of the grace times.
     interval: Duration,
     known: Mutex<BTreeMap<(Kind, String), Known>>,
+    names: Option<watch::Receiver<NodeNames>>,
 }
 
 #[derive(Debug)]
@@ -259,8 +264,14 @@ impl Problems {
     pub(crate) fn new(interval: Duration) -> Self {
         Self {
             interval,
-            known: Mutex::default(),
+            ..Self::default()
         }
+    }
+
+    /// Makes the reports call nodes by these names.
+    pub(crate) fn with_names(self, names: watch::Receiver<NodeNames>) -> Self {
+        let names = Some(names);
+        Self { names, ..self }
     }
 
     /// Adds a problem, or updates its reason.
@@ -319,7 +330,7 @@ impl Problems {
         let reported = known
             .iter()
             .filter(|((kind, _), known)| self.is_due(*kind, known));
-        reported.map(show).collect()
+        reported.map(|entry| self.show(entry)).collect()
     }
 
     /// Returns the problems that make this node not ready, without a grace time.
@@ -328,7 +339,7 @@ impl Problems {
         let reasons = known
             .iter()
             .filter(|((kind, _), _)| kind.effect() == Effect::NotReady);
-        reasons.map(show).collect()
+        reasons.map(|entry| self.show(entry)).collect()
     }
 
     /// Logs the problems that are reported for the first time.
@@ -337,7 +348,7 @@ impl Problems {
         for (key, known) in known.iter_mut() {
             if !known.is_logged && self.is_due(key.0, known) {
                 known.is_logged = true;
-                let problem = show((key, &*known));
+                let problem = self.show((key, &*known));
                 tracing::warn!(problem = key.0.name(), help = problem.help(), "{problem}");
             }
         }
@@ -346,14 +357,19 @@ impl Problems {
     fn is_due(&self, kind: Kind, known: &Known) -> bool {
         known.since.elapsed() >= self.interval * kind.grace()
     }
-}
 
-fn show(((kind, subject), known): (&(Kind, String), &Known)) -> Problem {
-    Problem {
-        kind: *kind,
-        subject: subject.clone(),
-        reason: known.reason.clone(),
-        lasts: known.since.elapsed(),
+    fn show(&self, ((kind, subject), known): (&(Kind, String), &Known)) -> Problem {
+        let named = |text: &str| match &self.names {
+            Some(names) => names.borrow().in_text(text),
+            None => text.to_owned(),
+        };
+        Problem {
+            kind: *kind,
+            subject: subject.clone(),
+            label: named(subject),
+            reason: named(&known.reason),
+            lasts: known.since.elapsed(),
+        }
     }
 }
 

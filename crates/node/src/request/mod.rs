@@ -53,10 +53,13 @@ impl<T: Transport> Gate<T> {
     async fn serve(&self, caller: &dyn Caller, request: Request) -> Outcome {
         let (method, began) = (request.method(), Instant::now());
         let value_bytes_max = self.core.config.value_bytes_max;
-        let outcome = match caller.authorize(&request) {
+        let mut outcome = match caller.authorize(&request) {
             Ok(()) => translate(request, value_bytes_max, |call| self.run(call)).await,
             Err(denied) => Err(denied),
         };
+        if let Err(failure) = &mut outcome {
+            failure.message = self.core.cluster.with_names(&failure.message);
+        }
         self.requests.note(method, &outcome, began.elapsed());
         outcome
     }

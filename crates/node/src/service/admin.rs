@@ -99,13 +99,16 @@ impl<T: Transport> AdminService for Service<T> {
             .locate
             .map(|locator| locate(locator, &view))
             .transpose()?;
-        let (open, pending) = self.core.cluster.gossip().with(|gossip| {
+        let (open, mut pending) = self.core.cluster.gossip().with(|gossip| {
             let streaming = self.streaming.borrow();
             (
                 open_change(gossip, &view, streaming.as_ref()),
                 pending_requests(gossip),
             )
         });
+        for wish in &mut pending {
+            wish.waits_for = self.core.cluster.with_names(&wish.waits_for);
+        }
         Ok(pb::RingResponse {
             partitions: ring.partitions(),
             replicas: count(ring.replicas_wanted()),
@@ -330,7 +333,9 @@ impl<T: Transport> AdminService for Service<T> {
             let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
             Ok(removals.to_owned())
         });
-        let asked = asked.map_err(|error| AdminError::Precondition(advice::on_refusal(&error)))?;
+        let asked = asked.map_err(|error| {
+            AdminError::Precondition(self.core.cluster.with_names(&advice::on_refusal(&error)))
+        })?;
         // Durable before the answer, so that a restart continues with it.
         let saved = saved_state::save_removals(&self.core.store, &asked).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;

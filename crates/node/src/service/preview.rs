@@ -63,6 +63,9 @@ pub(super) fn preview<T: Transport>(
         warnings.extend(other_copies(&target, quorums));
     }
     warnings.extend(minority(base, &facts.current, request)?);
+    for warning in &mut warnings {
+        *warning = base.cluster.with_names(warning);
+    }
     Ok(answer(&current, &next, &forecast, &density, warnings))
 }
 

@@ -4,13 +4,14 @@
 mod notifier;
 mod report_throttle;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use dynamokv_api::NodeNames;
 use dynamokv_coordinator::{Fence, Membership, View};
 use dynamokv_gossip::{ChangeId, ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionId, PartitionRing, Placement};
@@ -34,6 +35,7 @@ pub(crate) struct ViewPublisher {
     quorums: Quorums,
     gossip: GossipHandle,
     view: ArcSwap<View>,
+    names: watch::Sender<NodeNames>,
     /// The ring of a node that knows no cluster.
     empty_ring: Arc<PartitionRing>,
     inputs: Mutex<ViewInputs>,
@@ -103,6 +105,9 @@ impl ViewPublisher {
         Ok(Self {
             me,
             quorums,
+            names: watch::Sender::new(
+                gossip.with(|gossip| names_in(gossip, &NodeNames::default())),
+            ),
             gossip,
             view: ArcSwap::from_pointee(view),
             empty_ring,
@@ -129,19 +134,19 @@ impl ViewPublisher {
 
     /// Returns the names of nodes, separated by commas.
     pub(crate) fn names(&self, nodes: impl IntoIterator<Item = NodeId>) -> String {
-        let known = self.gossip.with(|gossip| gossip.memory());
-        let name = |id| {
-            known
-                .get(&id)
-                .map_or_else(|| id.to_string(), |known| known.name.clone())
-        };
-        let own = self
-            .gossip
-            .with(|gossip| gossip.local().profile.name.clone());
-        let names = nodes
-            .into_iter()
-            .map(|id| if id == self.me { own.clone() } else { name(id) });
-        names.collect::<Vec<_>>().join(", ")
+        let names = self.names.borrow();
+        let names: Vec<String> = nodes.into_iter().map(|id| names.of(id)).collect();
+        names.join(", ")
+    }
+
+    /// Returns a message with the names of nodes in place of their ids.
+    pub(crate) fn with_names(&self, message: &str) -> String {
+        self.names.borrow().in_text(message)
+    }
+
+    /// Subscribes to the names of all known nodes.
+    pub(crate) fn node_names(&self) -> watch::Receiver<NodeNames> {
+        self.names.subscribe()
     }
 
     /// The members whose data cannot be read any more: those that the open change removes, and
@@ -209,6 +214,9 @@ impl ViewPublisher {
         let _ = self
             .gossip
             .with(|gossip| gossip.set_kv(KEY_RECOVERING, recovering));
+        let before = self.names.borrow().clone();
+        let names = self.gossip.with(|gossip| names_in(gossip, &before));
+        self.names.send_replace(names);
         self.view.store(Arc::new(view));
         drop(inputs);
         self.changes.notify();
@@ -274,6 +282,16 @@ impl ViewPublisher {
     pub(crate) fn last_cleanup(&self) -> watch::Receiver<Option<u64>> {
         self.cleaned_up.subscribe()
     }
+}
+
+/// Gossip keeps no name of a node that has left, so that comes from `before`.
+fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
+    let met = gossip.members().map(|node| (node.id, &*node.profile.name));
+    let unmet = gossip.remembered().map(|node| (node.id, &*node.name));
+    let present: BTreeMap<NodeId, &str> = unmet.chain(met).collect();
+    let left = before.iter().filter(|(id, _)| !present.contains_key(id));
+    let left = left.map(|(id, name)| (id, name, true));
+    NodeNames::new(left.chain(present.iter().map(|(id, name)| (*id, *name, false))))
 }
 
 fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {

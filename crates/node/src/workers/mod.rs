@@ -188,7 +188,8 @@ impl Worker {
     /// Records an error that is usual while other nodes are away, and has its own kind of problem.
     pub(crate) fn note(&self, error: impl Display) {
         tracing::debug!(worker = self.name, %error, "worker met an error");
-        self.status.lock().add_error(error.to_string());
+        let error = self.cluster.with_names(&error.to_string());
+        self.status.lock().add_error(error);
     }
 
     /// Reports how much of a pass is done.
