@@ -33,6 +33,7 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) replica: Arc<Replica<M, H>>,
     pub(crate) clock: Mutex<HybridClock>,
     pub(crate) wall_clock: WallClock,
+    pub(crate) idempotency_window: Duration,
     pub(crate) pauses: Option<Arc<PauseDetector>>,
 }
 
@@ -79,6 +80,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 replica,
                 clock: Mutex::default(),
                 wall_clock,
+                idempotency_window: config.idempotency_window,
                 pauses,
             }),
         }

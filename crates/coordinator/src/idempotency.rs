@@ -2,18 +2,20 @@
 //! making a second one.
 //!
 //! The node that coordinated a write remembers it, and so does each replica that got a copy. A
-//! retry through any of them finds the first attempt.
+//! retry through any of them finds the first attempt. Attempts that miss each other are made
+//! one by their [marks](dynamokv_vclock::Attempt).
 
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-use dynamokv_storage::{Delta, State, Value};
+use bytes::Bytes;
+use dynamokv_storage::{Delta, Value};
 use dynamokv_vclock::{Dot, HybridTime};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use crate::{Config, PutRequest};
 
@@ -24,11 +26,13 @@ pub(crate) struct WriteId(pub(crate) u128);
 /// What the first attempt wrote: just enough to build the same delta again from the same request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FirstAttempt {
-    dot: Dot,
+    pub(crate) dot: Dot,
     time: HybridTime,
     expires_ms: Option<u64>,
-    /// Hash of the delta.
-    hash: u64,
+    /// Hash of the body and its content type.
+    content: u64,
+    /// Hash of the rest of the delta.
+    rest: u64,
 }
 
 impl FirstAttempt {
@@ -38,22 +42,38 @@ impl FirstAttempt {
             dot: *dot,
             time: value.time,
             expires_ms: value.expires_ms,
-            hash: xxh3_64(delta.bytes()),
+            content: content_hash(value.body.as_ref(), value.content_type.as_deref()),
+            rest: rest_hash(delta, value),
         })
     }
 
-    /// Builds the delta of the first attempt again. Returns `None` if this request writes something
-    /// else.
-    pub(crate) fn delta(self, request: &PutRequest) -> Option<Delta> {
-        let value = Value {
+    /// Returns the value of the first attempt; `None` if this request writes another one.
+    pub(crate) fn value(&self, request: &PutRequest) -> Option<Value> {
+        let content = content_hash(request.value.as_ref(), request.content_type.as_deref());
+        (content == self.content).then(|| Value {
             time: self.time,
             body: request.value.clone(),
             content_type: request.content_type.clone(),
             expires_ms: self.expires_ms,
-        };
-        let delta = Delta::from(State::delta(self.dot, value, &request.context));
-        (self.hash == xxh3_64(delta.bytes())).then_some(delta)
+        })
     }
+
+    /// Returns whether a delta with the [value](Self::value) is that of the first attempt.
+    pub(crate) fn has_made(&self, delta: &Delta) -> bool {
+        let mut values = delta.values();
+        values.all(|(_, value)| rest_hash(delta, value) == self.rest)
+    }
+}
+
+fn content_hash(body: Option<&Bytes>, content_type: Option<&str>) -> u64 {
+    let seed = content_type.map_or(0, |text| xxh3_64(text.as_bytes()));
+    body.map_or(0, |body| xxh3_64_with_seed(body, seed))
+}
+
+/// The body of its one value is the end of a delta.
+fn rest_hash(delta: &Delta, value: &Value) -> u64 {
+    let body_bytes = value.body.as_ref().map_or(0, Bytes::len);
+    xxh3_64(&delta.bytes()[..delta.bytes().len() - body_bytes])
 }
 
 /// The recent writes that have an idempotency key.
@@ -202,6 +222,12 @@ impl RecentWrites {
 }
 
 impl WriteId {
+    /// The id of the request in marks. A request that uses the idempotency key for another value has
+    /// another one, so that neither is lost.
+    pub(crate) fn of_attempts(self, request: &PutRequest) -> u64 {
+        self.0 as u64 ^ content_hash(request.value.as_ref(), request.content_type.as_deref())
+    }
+
     fn tag(self) -> u32 {
         self.0 as u32 & !NUMBER_MASK
     }

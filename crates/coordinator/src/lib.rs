@@ -20,6 +20,7 @@ pub use pause::{Clock, PauseDetector, RunPeriod};
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
+    Terms,
 };
 pub use transport::{HintSink, ReplicaTransport};
 

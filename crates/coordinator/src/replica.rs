@@ -6,7 +6,9 @@ use dynamokv_replication::{Found, Read, Write};
 use dynamokv_ring::{NodeId, PartitionId, Token};
 #[cfg(feature = "planted-bugs")]
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{Applied, Batch, Delta, ObjectKey, ObjectStore, StateHash, Value, WriteSeq};
+use dynamokv_storage::{
+    Applied, Batch, Delta, ObjectKey, ObjectStore, StateHash, Value, WriteOrder, WriteSeq,
+};
 use dynamokv_vclock::CausalContext;
 
 use crate::object::Object;
@@ -152,8 +154,21 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         context: &CausalContext,
         role: LocalRole,
     ) -> Result<Applied, dynamokv_storage::Error> {
+        self.apply_ordered(key, value, context, &WriteOrder::default(), role)
+    }
+
+    pub(crate) fn apply_ordered(
+        &self,
+        key: &ObjectKey,
+        value: Value,
+        context: &CausalContext,
+        order: &WriteOrder,
+        role: LocalRole,
+    ) -> Result<Applied, dynamokv_storage::Error> {
         let markers = |batch: &mut Batch| self.objects().mark(batch, key, role);
-        let applied = self.store().put(key, value, context, markers)?;
+        let applied = self
+            .store()
+            .put_ordered(key, value, context, order, markers)?;
         if applied.replaced_damaged {
             self.objects().damage_replaced.notify_one();
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Delta, ObjectKey, State, StateHash};
-use dynamokv_vclock::CausalContext;
+use dynamokv_vclock::{CausalContext, HybridTime};
 
 use crate::{Answer, Fence, QuorumMode, replication};
 
@@ -54,6 +54,23 @@ pub struct PutRequest {
     pub idempotency_key: Option<Bytes>,
     /// Quorum, mode and timeout.
     pub options: Options,
+}
+
+/// What a write asks beyond its [`PutRequest`]. All nodes must know marks before any of it is used:
+/// see [`ObjectStore::begin_marks`](dynamokv_storage::ObjectStore::begin_marks).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Terms {
+    /// The write replaces all earlier values, whether its context covers them or not. A delete then
+    /// needs no context.
+    pub last_writer: bool,
+    /// The write takes the place of the value with this time, which its context must cover. It is
+    /// then earlier than all that is later than that value.
+    pub time: Option<HybridTime>,
+    /// When the value expires, in milliseconds since the Unix epoch, in place of the ttl.
+    pub expires_ms: Option<u64>,
+    /// An earlier attempt with the same idempotency key may have been applied.
+    pub repeated: bool,
 }
 
 /// A read.

@@ -8,6 +8,7 @@ use dynamokv_storage::{Batch, ObjectKey};
 
 use crate::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
+    Terms,
 };
 
 /// Calls to other nodes. `timeout` limits each call and is sent with it.
@@ -39,6 +40,24 @@ pub trait ReplicaTransport: Send + Sync + 'static {
         request: Forwarded,
         timeout: Duration,
     ) -> impl Future<Output = Result<Result<PutReply, Error>, ReplicaError>> + Send;
+
+    /// As [`forward`](Self::forward), with the terms of the write. A transport that cannot carry them
+    /// fails, and the sender coordinates the write itself.
+    fn forward_with(
+        &self,
+        to: NodeId,
+        request: Forwarded,
+        terms: Terms,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Result<PutReply, Error>, ReplicaError>> + Send {
+        async move {
+            if terms != Terms::default() {
+                let reason = "the terms of a write cannot be forwarded";
+                return Err(ReplicaError::Failed(reason.to_owned()));
+            }
+            self.forward(to, request, timeout).await
+        }
+    }
 
     /// Sends an encoded request of `dynamokv-register` to `to`, and returns its encoded response.
     fn ask_acceptor(

@@ -1,26 +1,27 @@
 //! Writes: forwards them to an owner, or issues their dot here.
 
+mod apply;
+
 use std::time::Duration;
 
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::{Delta, Error as StorageError, Part, Value, WriteSeq};
+use dynamokv_storage::Part;
 use dynamokv_vclock::CausalContext;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::idempotency;
 use crate::object::Object;
 use crate::{
-    Answer, AnswerKind, Coordinator, Error, ErrorKind, Fence, Forwarded, HintSink, LocalRole,
-    Membership, PutReply, PutRequest, Refusal, ReplicaError, ReplicaTransport, Retry, RunPeriod,
-    View,
+    Answer, AnswerKind, Coordinator, Error, ErrorKind, Fence, Forwarded, HintSink, Membership,
+    PutReply, PutRequest, Refusal, ReplicaError, ReplicaTransport, Retry, RunPeriod, Terms, View,
 };
 
 /// A write that was admitted.
 struct AdmittedWrite {
     permit: OwnedSemaphorePermit,
     time: TimeLimits,
+    terms: Terms,
 }
 
 struct TimeLimits {
@@ -40,11 +41,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// # Errors
     /// Each [`Error`] says whether the write was applied, was not applied, or may have been.
     pub async fn put(&self, request: PutRequest) -> Result<PutReply, Error> {
+        self.write(request, Terms::default()).await
+    }
+
+    /// As [`put`](Self::put), on further terms.
+    ///
+    /// # Errors
+    /// As those of [`put`](Self::put).
+    pub async fn write(&self, request: PutRequest, terms: Terms) -> Result<PutReply, Error> {
         let view = self.shared.membership.view();
         if !view.has_member(view.me) {
             return Err(Error::NotMember);
         }
-        let admitted = self.admit_write(&view, &request)?;
+        let admitted = self.admit_write(&view, &request, terms)?;
         let owners = forward_targets(&view, request.key.token());
         if owners.is_empty() {
             return self.coordinate(&request, admitted).await;
@@ -59,19 +68,22 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     async fn forward_to_owners(
         &self,
         request: &PutRequest,
-        admitted: AdmittedWrite,
+        mut admitted: AdmittedWrite,
         owners: &[NodeId],
         fence: Fence,
     ) -> Result<PutReply, Error> {
         let mut uncertain = None;
         for owner in owners {
-            let error = match self.forward(*owner, fence, request, &admitted.time).await {
+            let error = match self.forward(*owner, fence, request, &admitted).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
             match error.kind().retry() {
                 Retry::Safe => {}
-                Retry::IfIdempotent if request.idempotency_key.is_some() => uncertain = Some(error),
+                Retry::IfIdempotent if request.idempotency_key.is_some() => {
+                    admitted.terms.repeated = self.shared.replica.store().has_marks();
+                    uncertain = Some(error);
+                }
                 Retry::IfIdempotent | Retry::Never => return Err(uncertain.unwrap_or(error)),
             }
         }
@@ -85,7 +97,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         owner: NodeId,
         fence: Fence,
         request: &PutRequest,
-        time: &TimeLimits,
+        AdmittedWrite { time, terms, .. }: &AdmittedWrite,
     ) -> Result<PutReply, Error> {
         if !self.client_may_wait(time) {
             return Err(Error::TooLate);
@@ -105,7 +117,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             .general
             .transport()
             .0
-            .forward(owner, forwarded, timeout);
+            .forward_with(owner, forwarded, *terms, timeout);
         let answer = answer.await;
         self.report(owner, &answer);
         answer.unwrap_or_else(|error| {
@@ -140,6 +152,18 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// As those of [`put`](Self::put). [`Error::Refused`] if this node is no replica; nothing was
     /// done then.
     pub async fn put_forwarded(&self, request: Forwarded) -> Result<PutReply, Error> {
+        self.write_forwarded(request, Terms::default()).await
+    }
+
+    /// As [`put_forwarded`](Self::put_forwarded), with the terms of the write.
+    ///
+    /// # Errors
+    /// As those of [`put_forwarded`](Self::put_forwarded).
+    pub async fn write_forwarded(
+        &self,
+        request: Forwarded,
+        terms: Terms,
+    ) -> Result<PutReply, Error> {
         // This check comes first: a node with a stale view cannot judge a request.
         let view = self.shared.membership.view();
         view.fence.admit(&request.fence, view.required)?;
@@ -147,7 +171,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         if !view.takes_writes(view.me, token) {
             return Err(Refusal::NotOwner.into());
         }
-        let admitted = self.admit_write(&view, &request.put)?;
+        let admitted = self.admit_write(&view, &request.put, terms)?;
         self.coordinate(&request.put, admitted).await
     }
 
@@ -156,12 +180,17 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         request: &PutRequest,
         admitted: AdmittedWrite,
     ) -> Result<PutReply, Error> {
-        let AdmittedWrite { permit, time } = admitted;
+        let AdmittedWrite {
+            permit,
+            time,
+            terms,
+        } = admitted;
         let (key, replica) = (&request.key, &self.shared.replica);
         let mut context = CausalContext::new();
         let apply = |role| {
-            let (delta, seq) = self.apply_idempotently(request, role, &time)?;
-            context = delta.context().clone();
+            let applied = self.apply_idempotently(request, terms, role, &time)?;
+            let (delta, seq) = (applied.delta, applied.seq);
+            context = applied.seen;
             #[cfg(feature = "planted-bugs")]
             let delta = dynamokv_storage::planted::sent(delta);
             let durable = replica.objects().durable(Ok(seq), role).err_into();
@@ -191,68 +220,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         })
     }
 
-    /// Applies the write here. If its idempotency key shows that this was done before, the same
-    /// delta is stored again, which changes nothing, and is then sent to the replicas that lack it.
-    fn apply_idempotently(
-        &self,
-        request: &PutRequest,
-        role: LocalRole,
-        time: &TimeLimits,
-    ) -> Result<(Delta, WriteSeq), Error> {
-        let replica = &self.shared.replica;
-        let Some(id) = idempotency::id_of(request) else {
-            return self.apply(request, role, time);
-        };
-        let recent = &replica.objects().idempotency;
-        let _lock = recent.lock(id);
-        if let Some(first) = recent.find(id, Instant::now()) {
-            let delta = first.delta(request).ok_or(Error::IdempotencyKeyReused)?;
-            let held = replica.hold(&request.key, &delta, role);
-            // The first attempt was applied, so a failure here leaves the outcome unknown.
-            let seq = held.map_err(|error| self.unknown(request, replica.view().me, &error))?;
-            return Ok((delta.of_write(id.0), seq));
-        }
-        let (delta, seq) = self.apply(request, role, time)?;
-        let delta = delta.of_write(id.0);
-        let write = [&delta].into_iter();
-        recent.remember(write, Instant::now);
-        Ok((delta, seq))
-    }
-
-    fn apply(
-        &self,
-        request: &PutRequest,
-        role: LocalRole,
-        time: &TimeLimits,
-    ) -> Result<(Delta, WriteSeq), Error> {
-        let now_ms = (self.shared.wall_clock)();
-        let ttl = request.options.ttl;
-        let ttl = ttl.filter(|ttl| !ttl.is_zero() && request.value.is_some());
-        let value = Value {
-            time: self.shared.clock.lock().now(now_ms),
-            body: request.value.clone(),
-            content_type: request.content_type.clone(),
-            expires_ms: ttl.map(|ttl| now_ms.saturating_add(milliseconds(ttl))),
-        };
-        if !self.client_may_wait(time) {
-            return Err(Error::TooLate);
-        }
-        let replica = &self.shared.replica;
-        let applied = replica.apply(&request.key, value, &request.context, role);
-        let applied = applied.map_err(|error| match error {
-            // Nothing was written. For a write that waits for its sync, these errors mean that the
-            // outcome is unknown.
-            StorageError::Poisoned { .. } | StorageError::Closed => StorageError::NotWritten {
-                reason: error.to_string().into(),
-            },
-            error => error,
-        })?;
-        Ok((applied.delta, applied.seq))
-    }
-
     /// Checks a write, and admits it if the limit allows it.
-    fn admit_write(&self, view: &View, request: &PutRequest) -> Result<AdmittedWrite, Error> {
-        if request.value.is_none() && request.context.is_empty() {
+    fn admit_write(
+        &self,
+        view: &View,
+        request: &PutRequest,
+        terms: Terms,
+    ) -> Result<AdmittedWrite, Error> {
+        if request.value.is_none() && request.context.is_empty() && !terms.last_writer {
             return Err(Error::ContextRequired);
         }
         self.check_write_quorum(view, &request.options)?;
@@ -264,7 +239,11 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             begin_before: deadline.checked_sub(waited).unwrap_or(deadline),
             period: pauses.map(|pauses| pauses.period()),
         };
-        Ok(AdmittedWrite { permit, time })
+        Ok(AdmittedWrite {
+            permit,
+            time,
+            terms,
+        })
     }
 
     /// Returns whether the client still waits for its write, as far as this node can know.
@@ -281,10 +260,6 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let owners = view.read_ring().owners(token);
         owners.contains(&view.me) && self.shared.replica.is_complete(&view, token)
     }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The live owners that this node forwards a write to. Empty if it takes the write itself.

@@ -1,7 +1,7 @@
 //! The keys and states of `dynamokv-storage`, as one instance of [`Key`], [`Merge`] and [`ReadOp`].
 
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::{ObjectKey, State};
+use dynamokv_storage::{ObjectKey, State, join_states};
 
 use crate::{Answer, Found, Key, Merge, ReadAction, ReadOp, ReadPlan, ReplicaError};
 
@@ -13,7 +13,7 @@ impl Key for ObjectKey {
 
 impl Merge for State {
     fn merge(&mut self, other: &Self) {
-        self.join_ref(other);
+        join_states(self, other);
     }
 
     fn is_same(&self, other: &Self) -> bool {

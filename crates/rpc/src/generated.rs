@@ -693,6 +693,18 @@ pub struct ForwardPutRequest {
     /// After so many milliseconds the value expires; unset if it does not.
     #[prost(uint64, optional, tag = "11")]
     pub ttl_ms: ::core::option::Option<u64>,
+    /// Whether the write replaces all earlier values, seen or not.
+    #[prost(bool, tag = "12")]
+    pub last_writer: bool,
+    /// The time of the value whose place the write takes.
+    #[prost(fixed64, optional, tag = "13")]
+    pub time: ::core::option::Option<u64>,
+    /// When the value expires, in milliseconds since the Unix epoch, in place of `ttl_ms`.
+    #[prost(uint64, optional, tag = "14")]
+    pub expires_ms: ::core::option::Option<u64>,
+    /// Whether an earlier attempt with this idempotency key may have been applied.
+    #[prost(bool, tag = "15")]
+    pub repeated: bool,
 }
 /// The result from the replica that coordinated the write.
 #[derive(Clone, PartialEq, ::prost::Message)]

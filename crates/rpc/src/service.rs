@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
+    Terms,
 };
 use dynamokv_gossip::Message;
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
@@ -73,6 +74,16 @@ pub trait PeerService: Send + Sync + 'static {
         &self,
         forwarded: Forwarded,
     ) -> impl Future<Output = Result<PutReply, Error>> + Send;
+
+    /// As [`forward_put`](Self::forward_put), with the terms of the write. Only a node that gossips
+    /// the feature `write-order` is sent any.
+    fn forward_write(
+        &self,
+        forwarded: Forwarded,
+        _terms: Terms,
+    ) -> impl Future<Output = Result<PutReply, Error>> + Send {
+        self.forward_put(forwarded)
+    }
 
     /// Merges hints for this node. Returns for each entry whether it is synced.
     fn send_hints(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv::coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
-    ReplicaTransport, ReplicaWrite,
+    ReplicaTransport, ReplicaWrite, Terms,
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
 use dynamokv::handoff::{CollectRequest, CollectStep, Entry, Page, RangeRequest};
@@ -187,7 +187,18 @@ impl ReplicaTransport for Wires {
     async fn forward(
         &self,
         to: NodeId,
+        request: Forwarded,
+        timeout: Duration,
+    ) -> Result<Result<PutReply, PutError>, ReplicaError> {
+        self.forward_with(to, request, Terms::default(), timeout)
+            .await
+    }
+
+    async fn forward_with(
+        &self,
+        to: NodeId,
         mut request: Forwarded,
+        terms: Terms,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
         request.put.options.timeout = Some(timeout);
@@ -197,7 +208,7 @@ impl ReplicaTransport for Wires {
             repeatable: false,
             ..Request::new(format!("forward {}", request.put.key), bytes)
         };
-        let serve = serve!(request => forward_put(request));
+        let serve = serve!(request => forward_write(request, terms));
         self.ask(to, asked, timeout, serve).await
     }
 }

@@ -9,6 +9,7 @@ mod hash;
 mod key;
 mod keyspace;
 mod name;
+mod order;
 mod part;
 pub mod planted;
 mod raw;
@@ -33,6 +34,7 @@ pub use hash::StateHash;
 pub use key::{KEY_BYTES_MAX, ObjectKey};
 pub use keyspace::{DEFAULT_KEYSPACE, Keyspace};
 pub use name::{NAME_BYTES_MAX, NameKind};
+pub use order::{WriteOrder, join_states};
 pub use part::Part;
 pub use raw::{RawOptions, RawPage, RawStore};
 pub use store::{

@@ -85,6 +85,12 @@ bugs! {
     ExpiredShown = "expired-shown",
     /// The delete of an expired value also removes values that were written at the same time.
     RenewalDeleted = "renewal-deleted",
+    /// Where the last writer wins, a write replaces only the values that its coordinator has.
+    CutLeftOut = "cut-left-out",
+    /// Where the last writer wins, a write has the time of the clock even if it has seen a later one.
+    ClockTrusted = "clock-trusted",
+    /// A record does not say which request has written a value.
+    AttemptNotMarked = "attempt-not-marked",
     /// A sync of the log engine skips all files but the newest.
     LogSyncForgotten = "log-sync-forgotten",
     /// The log engine does not verify the checksums of values.

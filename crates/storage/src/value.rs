@@ -74,12 +74,23 @@ pub fn visible_values(state: &State) -> Vec<&Value> {
     newest_first.into_iter().map(|(_, value)| value).collect()
 }
 
-/// Returns the state with a tombstone in place of each value but the one that was written last, by
-/// the clocks of the coordinators. The context stays, so a write with it replaces all of them.
+/// Returns the state with a tombstone in place of each value but the one that was written last. The
+/// context stays, so a write with it replaces all of them.
+///
+/// A delete hides earlier values only in a state with a [cut](dynamokv_vclock::Mark::cut). Elsewhere
+/// a tombstone may be that of an expired value, with the time of its deletion.
 #[must_use]
 pub fn keep_last_write(state: State) -> State {
-    let live = state.values().filter(|(_, value)| !value.is_tombstone());
-    let last = live.max_by_key(|(dot, value)| (value.time, **dot));
+    let has_cut = state.context().cut().is_some();
+    let counts = |(_, value): &(_, &Value)| has_cut || !value.is_tombstone();
+    // Renewals of one value and the tombstone of its expiry have the same time.
+    let last = state.values().filter(counts).max_by_key(|(dot, value)| {
+        let lasts = value
+            .body
+            .as_ref()
+            .map(|_| value.expires_ms.unwrap_or(u64::MAX));
+        (value.time, lasts, **dot)
+    });
     let Some(last) = last.map(|(dot, _)| *dot).filter(|_| state.len() > 1) else {
         return state;
     };
@@ -133,7 +144,8 @@ pub(crate) fn encoded_bytes_max(state: &State) -> usize {
         8 * NUMBER_BYTES_MAX + body + content_type
     };
     let values: usize = state.values().map(|(_, value)| of_value(value)).sum();
-    values + NUMBER_BYTES_MAX * (3 * state.context().len() + 4)
+    let context = state.context();
+    values + NUMBER_BYTES_MAX * (3 * context.len() + 4) + context.marks_bytes_max()
 }
 
 pub(crate) fn append_state(state: &State, out: &mut Vec<u8>) {

@@ -1,5 +1,8 @@
 //! Causal contexts: exact sets of dots, stored as a version vector and the dots beyond it.
 
+mod marked;
+
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
@@ -7,6 +10,7 @@ use core::fmt;
 use core::hash::{Hash, Hasher};
 
 use crate::inline::InlineVec;
+use crate::marks::Marks;
 use crate::sorted::{self, Walk};
 use crate::vector::causal_order;
 use crate::wire::{self, Format};
@@ -18,6 +22,9 @@ use crate::{Actor, ActorId, Dot, Error, VersionVector};
 /// It is always compact: a dot that becomes contiguous moves into the vector, so equal sets are
 /// equal values with equal bytes. `PartialOrd` is the subset order; `None` means concurrent.
 /// (Malkhi and Terry, "Concise Version Vectors in WinFS", 2005.)
+///
+/// A context also carries the [marks](crate::Mark) of its writes, if they have any. They count in
+/// the binary encoding, but neither in comparisons nor in the lists of serde.
 ///
 /// ```
 /// use dynamokv_vclock::{CausalContext, Dot};
@@ -33,6 +40,7 @@ pub struct CausalContext<A = ActorId> {
     vector: VersionVector<A>,
     /// Sorted. Each counter is at least two greater than that of the vector.
     gaps: InlineVec<Dot<A>, INLINE_GAPS>,
+    marks: Option<Box<Marks<A>>>,
 }
 
 impl<A: Ord + Clone> CausalContext<A> {
@@ -41,6 +49,7 @@ impl<A: Ord + Clone> CausalContext<A> {
         Self {
             vector: VersionVector::new(),
             gaps: InlineVec::new(),
+            marks: None,
         }
     }
 
@@ -52,6 +61,15 @@ impl<A: Ord + Clone> CausalContext<A> {
     /// Adds a dot. Returns whether it was new. O(entries) if a list grows or a gap closes, O(log
     /// entries) otherwise.
     pub fn insert(&mut self, dot: Dot<A>) -> bool {
+        let is_new = self.insert_dot(dot);
+        if is_new && self.is_marked() {
+            self.change_marks(|marks| marks.expires_by_ms = None);
+        }
+        is_new
+    }
+
+    /// As [`CausalContext::insert`], without a change of the marks.
+    pub(crate) fn insert_dot(&mut self, dot: Dot<A>) -> bool {
         let known = self.vector.get(&dot.actor);
         if dot.counter <= known {
             return false;
@@ -75,6 +93,9 @@ impl<A: Ord + Clone> CausalContext<A> {
     /// Adds all dots of `other`. Returns whether one was new. O(entries of both). Allocates only if
     /// a list grows.
     pub fn merge(&mut self, other: &Self) -> bool {
+        if self.is_marked() || other.is_marked() {
+            self.merge_marks(other);
+        }
         let advanced = self.vector.merge(&other.vector);
         if self.gaps.is_empty() && other.gaps.is_empty() {
             return advanced;
@@ -93,6 +114,15 @@ impl<A: Ord + Clone> CausalContext<A> {
         let before = self.len();
         self.vector.forget(actor);
         self.gaps.retain(|gap| gap.actor.borrow() != actor);
+        if self.is_empty() {
+            self.marks = None;
+        } else if self.is_marked() {
+            self.change_marks(|marks| {
+                marks
+                    .standing
+                    .retain(|(dot, _)| dot.actor.borrow() != actor)
+            });
+        }
         self.len() < before
     }
 
@@ -195,7 +225,12 @@ impl<A: Ord + Clone> CausalContext<A> {
         } else if !gaps.iter().all(|gap| is_gap(gap, &mut tips)) {
             "contiguous dots must be in the vector"
         } else {
-            return Ok(Self { vector, gaps });
+            let marks = None;
+            return Ok(Self {
+                vector,
+                gaps,
+                marks,
+            });
         };
         Err(Error::NotCanonical {
             field: Format::Context.name(),
@@ -245,8 +280,7 @@ impl<A: Ord + Clone> CausalContext<A> {
 impl<A: Actor> CausalContext<A> {
     /// Appends the canonical encoding: equal sets have equal bytes.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        Format::Context.put(out);
-        self.encode_body(out);
+        self.encode_as(Format::Context, out);
     }
 
     /// Decodes the output of [`CausalContext::encode`], which must be the whole input.
@@ -255,25 +289,41 @@ impl<A: Actor> CausalContext<A> {
     /// [`Error::Truncated`], [`Error::UnknownFormat`], [`Error::NotCanonical`] or
     /// [`Error::TrailingBytes`].
     pub fn decode(mut input: &[u8]) -> Result<Self, Error> {
-        Format::Context.take(&mut input)?;
-        let context = Self::decode_body(&mut input)?;
+        let context = Self::decode_as(Format::Context, &mut input)?;
         wire::finish(input, Format::Context)?;
         Ok(context)
     }
 
-    pub(crate) fn encode_body(&self, out: &mut Vec<u8>) {
+    /// Appends the context as the beginning of a value of this format.
+    pub(crate) fn encode_as(&self, format: Format, out: &mut Vec<u8>) {
+        format.put_marked(self.is_marked(), out);
         self.vector.encode_body(out);
         wire::put_dots(&self.gaps, out);
+        if let Some(marks) = self.marks() {
+            marks.encode(out);
+        }
     }
 
-    pub(crate) fn decode_body(input: &mut &[u8]) -> Result<Self, Error> {
+    pub(crate) fn decode_as(format: Format, input: &mut &[u8]) -> Result<Self, Error> {
+        let is_marked = format.take_marked(input)?;
         let vector = VersionVector::decode_body(input)?;
         let count = wire::take_count(input)?;
         let mut gaps = InlineVec::with_capacity(wire::justified(count, input));
         for _ in 0..count {
             gaps.push(Dot::decode_after(gaps.last(), input)?);
         }
-        Self::from_parts(vector, gaps)
+        let mut context = Self::from_parts(vector, gaps)?;
+        if is_marked {
+            let marks = Marks::decode(input)?;
+            if context.is_empty() || !marks.standing.iter().all(|(dot, _)| context.covers(dot)) {
+                return Err(Error::NotCanonical {
+                    field: Format::Context.name(),
+                    rule: "marks must belong to its dots",
+                });
+            }
+            context.marks = Some(Box::new(marks));
+        }
+        Ok(context)
     }
 }
 
@@ -351,6 +401,7 @@ impl<A: Ord + Clone> From<VersionVector<A>> for CausalContext<A> {
         Self {
             vector,
             gaps: InlineVec::new(),
+            marks: None,
         }
     }
 }

@@ -14,6 +14,7 @@ mod inline;
 mod lease;
 #[cfg(feature = "serde")]
 pub mod lists;
+mod marks;
 mod position;
 #[cfg(feature = "serde")]
 mod serde_actor;
@@ -33,6 +34,7 @@ pub use dot::Dot;
 pub use error::Error;
 pub use hybrid_time::{HybridClock, HybridTime};
 pub use lease::EpochLease;
+pub use marks::{Attempt, Mark};
 pub use position::{Position, issue_dot};
 #[cfg(feature = "serde")]
 pub use serde_actor::SerdeActor;

@@ -1,11 +1,12 @@
 //! Sibling sets: the concurrent values of a key on one replica.
 
+mod marked;
 mod part;
 
 use crate::context::Cover;
 use crate::sorted::Walk;
 use crate::wire::{self, Format};
-use crate::{Actor, ActorId, CausalContext, Dot, Error, varint};
+use crate::{Actor, ActorId, CausalContext, Dot, Error, Mark, varint};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -57,6 +58,9 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
     /// `dot` must be new: `client` must not cover it, and it must never have been used for another
     /// value (see [`issue_dot`](crate::issue_dot)).
     pub fn delta(dot: Dot<A>, value: V, client: &CausalContext<A>) -> Self {
+        if client.is_marked() {
+            return Self::marked_delta(dot, value, client, &Mark::default());
+        }
         let mut context = client.clone();
         context.insert(dot.clone());
         Self {
@@ -94,7 +98,12 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
     /// since a dot names one value, so they are not compared. O(entries + values).
     pub fn is_same(&self, other: &Self) -> bool {
         let dots = self.values.iter().map(|(dot, _)| dot);
-        dots.eq(other.values.iter().map(|(dot, _)| dot)) && self.context == other.context
+        dots.eq(other.values.iter().map(|(dot, _)| dot)) && self.has_same_context(other)
+    }
+
+    /// Returns whether the contexts have the same dots and the same marks.
+    pub fn has_same_context(&self, other: &Self) -> bool {
+        self.context == other.context && self.context.marks() == other.context.marks()
     }
 
     /// Merges another state into this one. A value stays if both sides have it, or if the context
@@ -153,7 +162,9 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         }
         let mut reached = replica.context.clone();
         reached.merge(&context);
-        if reached == self.context {
+        // Marks do not travel without a dot.
+        if reached == self.context && !(context.is_empty() && self.context.is_marked()) {
+            let context = context.with_marks_of(&self.context);
             Self { context, values }
         } else {
             self.clone()
@@ -245,8 +256,7 @@ impl<V, A: Actor> Siblings<V, A> {
     /// Appends the canonical encoding. Equal states have equal bytes if `put_value` writes equal
     /// bytes for equal values.
     pub fn encode_with(&self, out: &mut Vec<u8>, mut put_value: impl FnMut(&V, &mut Vec<u8>)) {
-        Format::Siblings.put(out);
-        self.context.encode_body(out);
+        self.context.encode_as(Format::Siblings, out);
         varint::put(out, self.values.len() as u64);
         let mut previous = None;
         for (dot, value) in &self.values {
@@ -266,8 +276,7 @@ impl<V, A: Actor> Siblings<V, A> {
         input: &mut &[u8],
         mut take_value: impl FnMut(&mut &[u8]) -> Result<V, E>,
     ) -> Result<Self, E> {
-        Format::Siblings.take(input)?;
-        let context = CausalContext::decode_body(input)?;
+        let context = CausalContext::decode_as(Format::Siblings, input)?;
         let count = wire::take_count(input)?;
         let mut values: Vec<(Dot<A>, V)> = Vec::new();
         let mut cover = context.cover();
@@ -288,7 +297,7 @@ impl<V, A: Ord + Clone> Default for Siblings<V, A> {
 
 impl<V: PartialEq, A: Ord + Clone> PartialEq for Siblings<V, A> {
     fn eq(&self, other: &Self) -> bool {
-        self.context == other.context && self.values == other.values
+        self.has_same_context(other) && self.values == other.values
     }
 }
 

@@ -33,7 +33,7 @@ impl ContextToken {
         if context.is_empty() {
             return out;
         }
-        out.reserve(HEADER_BYTES + USUAL_BYTES);
+        out.reserve(HEADER_BYTES + USUAL_BYTES + context.marks_bytes_max());
         Format::Token.put(&mut out);
         out.extend(scope(keyspace, key));
         out.extend([0; 4]);
@@ -65,7 +65,12 @@ impl ContextToken {
         if *found_scope != scope(keyspace, key) {
             return Err(Error::ForeignContext);
         }
-        CausalContext::decode(payload)
+        let context = CausalContext::decode(payload)?;
+        // No write could be later than a time at the end of the scale.
+        if context.latest().is_some_and(|time| time.0 > u64::MAX / 2) {
+            return Err(Error::DamagedContext);
+        }
+        Ok(context)
     }
 }
 

@@ -31,6 +31,20 @@ impl Format {
         }
     }
 
+    /// Appends the first byte: that of version 2 for a value with marks.
+    pub(crate) fn put_marked(self, is_marked: bool, out: &mut Vec<u8>) {
+        out.push(self as u8 + u8::from(is_marked));
+    }
+
+    /// Reads the first byte of either version. Returns whether the value has marks.
+    pub(crate) fn take_marked(self, input: &mut &[u8]) -> Result<bool, Error> {
+        match input.strip_prefix(&[self as u8 + 1]) {
+            Some(rest) => *input = rest,
+            None => return self.take(input).map(|()| false),
+        }
+        Ok(true)
+    }
+
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Vector => "version vector",

@@ -10,7 +10,8 @@ fn first(counter: u64) -> FirstAttempt {
         ),
         time: HybridTime(counter),
         expires_ms: None,
-        hash: counter,
+        content: counter,
+        rest: counter,
     }
 }
 

@@ -21,6 +21,7 @@ impl RingRules for Gossip {
         let lacks = |feature| !self.supports(id, feature);
         !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
             || lacks(Feature::Catalog) && self.settings().is_on(Feature::Catalog)
+            || lacks(Feature::WriteOrder) && self.settings().is_on(Feature::WriteOrder)
             || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
     }
 

@@ -281,6 +281,9 @@ pub enum Feature {
     /// Keyspaces, tokens and settings are decided by a majority, outside of gossip. The record of
     /// each node then only repeats the settings, without those of keyspaces. It stays on.
     Catalog,
+    /// Contexts have marks: of the last writer, of expiry, and of repeated requests. It follows
+    /// [`Feature::Catalog`], and stays on.
+    WriteOrder,
 }
 
 impl Feature {
@@ -298,6 +301,7 @@ impl Feature {
         Feature::Linearizable,
         Feature::KeyspaceLimits,
         Feature::Catalog,
+        Feature::WriteOrder,
     ];
 
     /// Returns the name in the record, which never changes.
@@ -311,6 +315,7 @@ impl Feature {
             Feature::KeyspaceDrops => "keyspace-drops",
             Feature::KeyspaceLimits => "keyspace-limits",
             Feature::Catalog => "catalog",
+            Feature::WriteOrder => "write-order",
         }
     }
 
@@ -318,6 +323,11 @@ impl Feature {
     /// it need not wait until the upgrade has proved itself.
     pub fn excludes_earlier_releases(self) -> bool {
         matches!(self, Feature::NamedMessages | Feature::Catalog)
+    }
+
+    /// Returns whether only a program with a catalog can support it.
+    pub fn needs_catalog(self) -> bool {
+        matches!(self, Feature::Catalog | Feature::WriteOrder)
     }
 
     /// Returns whether it is switched on or off. Otherwise a value of the setting uses it.
@@ -406,6 +416,12 @@ impl Definition {
             default: OFF,
             meaning: "on: requests for a keyspace that was not created are refused, except for `default`; needs `catalog`",
         },
+        Definition {
+            name: "write-order",
+            feature: Some(Feature::WriteOrder),
+            default: OFF,
+            meaning: "on: records keep only the last writer's value where it wins, and recognize repeated writes; switched on by itself after `catalog`, and cannot be switched off",
+        },
     ];
 }
 
@@ -443,16 +459,18 @@ fn check(name: &str, value: &str) -> Result<()> {
 }
 
 fn check_catalog(known: &ClusterSettings, ordered: &ClusterSettings) -> Result<()> {
-    let (was_on, is_on) = (
-        known.is_on(Feature::Catalog),
-        ordered.is_on(Feature::Catalog),
-    );
-    let (name, reason) = if was_on && !is_on {
-        (Feature::Catalog.name(), "cannot be switched off")
-    } else if !was_on && ordered.get(ClusterSettings::REQUIRE_KEYSPACES) == Some(ON) {
-        (ClusterSettings::REQUIRE_KEYSPACES, "set `catalog=on` first")
-    } else {
-        return Ok(());
+    let mut lasting = [Feature::Catalog, Feature::WriteOrder].into_iter();
+    let ended = lasting.find(|feature| known.is_on(*feature) && !ordered.is_on(*feature));
+    let mut later = [
+        ClusterSettings::REQUIRE_KEYSPACES,
+        Feature::WriteOrder.name(),
+    ]
+    .into_iter();
+    let early = later.find(|name| !known.is_on(Feature::Catalog) && ordered.get(name) == Some(ON));
+    let (name, reason) = match (ended, early) {
+        (Some(feature), _) => (feature.name(), "cannot be switched off"),
+        (_, Some(name)) => (name, "set `catalog=on` first"),
+        _ => return Ok(()),
     };
     let name = name.to_owned();
     Err(Error::BadSetting { name, reason })
@@ -511,15 +529,15 @@ impl Gossip {
         self.set_kv(KEY_SETTINGS, settings.to_string())
     }
 
-    /// Gossips which features this release supports, except for [`Feature::Catalog`]: a program that
-    /// has a catalog adds that to [`KEY_FEATURES`] itself.
+    /// Gossips which features this release supports, except for those that
+    /// [need a catalog](Feature::needs_catalog): a program that has one adds them to [`KEY_FEATURES`] itself.
     ///
     /// # Errors
     /// As for [`set_settings`](Self::set_settings).
     pub fn announce_features(&mut self) -> Result<bool> {
         let own = Feature::KNOWN
             .iter()
-            .filter(|feature| **feature != Feature::Catalog);
+            .filter(|feature| !feature.needs_catalog());
         let names: Vec<&str> = own.map(|feature| feature.name()).collect();
         self.set_kv(KEY_FEATURES, names.join(","))
     }
@@ -585,7 +603,7 @@ impl Gossip {
         // The catalog admits only members that support everything before it.
         let unproven = Feature::KNOWN
             .iter()
-            .filter(|_| !known.is_on(Feature::Catalog));
+            .filter(|feature| !known.is_on(Feature::Catalog) || **feature > Feature::Catalog);
         for &feature in unproven {
             let name = feature.name();
             let begins = ordered.get(name).is_some_and(|value| value != OFF)
@@ -615,7 +633,10 @@ impl Gossip {
     pub fn features_to_come(&self) -> Vec<Feature> {
         let settings = self.settings();
         let open = |feature: &Feature| {
-            settings.get(feature.name()).is_none() && self.unaware_of(*feature).is_empty()
+            let is_next = *feature <= Feature::Catalog || settings.is_on(Feature::Catalog);
+            is_next
+                && settings.get(feature.name()).is_none()
+                && self.unaware_of(*feature).is_empty()
         };
         let member = self
             .facts()

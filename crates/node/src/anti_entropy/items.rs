@@ -148,6 +148,6 @@ impl<T: Transport> Peer<'_, T> {
 /// Returns whether `ours` has anything that `theirs`, which has this hash, lacks.
 fn adds_to(key: &ObjectKey, ours: &State, theirs: &State, hash: StateHash) -> bool {
     let mut whole = theirs.clone();
-    whole.join_ref(ours);
+    dynamokv_storage::join_states(&mut whole, ours);
     StateHash::of(key, &whole) != hash
 }

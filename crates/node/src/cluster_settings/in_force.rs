@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dynamokv_gossip::{ClusterSettings, Feature, GossipHandle, KeyspaceSettings};
-use dynamokv_storage::Keyspace;
+use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -20,6 +20,8 @@ pub(crate) struct InForce {
     named_messages: AtomicBool,
     expiry: AtomicBool,
     items: AtomicBool,
+    write_order: AtomicBool,
+    store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of their quotas.
     pub(crate) quotas: Arc<Quotas>,
@@ -41,6 +43,7 @@ struct Listed {
 
 impl InForce {
     pub(super) fn new(
+        store: Arc<ObjectStore>,
         keyspaces: Arc<Keyspaces>,
         quotas: Arc<Quotas>,
         gossip: GossipHandle,
@@ -49,6 +52,8 @@ impl InForce {
             named_messages: AtomicBool::default(),
             expiry: AtomicBool::default(),
             items: AtomicBool::default(),
+            write_order: AtomicBool::default(),
+            store,
             keyspaces,
             quotas,
             tokens: ClusterTokens::default(),
@@ -173,6 +178,12 @@ impl InForce {
     }
 
     fn publish(&self, record: &ClusterSettings) {
+        // After a failure, the first write with marks does the same.
+        if record.is_on(Feature::WriteOrder)
+            && let Err(error) = self.store.begin_marks()
+        {
+            tracing::warn!(%error, "data format not raised");
+        }
         for feature in Feature::KNOWN {
             if let Some(switch) = self.switch(*feature) {
                 switch.store(record.is_on(*feature), Ordering::Release);
@@ -188,6 +199,7 @@ impl InForce {
             Feature::NamedMessages => Some(&self.named_messages),
             Feature::Expiry => Some(&self.expiry),
             Feature::Items => Some(&self.items),
+            Feature::WriteOrder => Some(&self.write_order),
             _ => None,
         }
     }

@@ -67,10 +67,11 @@ impl Features {
         let (store, gossip) = (&base.store, base.cluster.gossip());
         let supported = Feature::KNOWN
             .iter()
-            .filter(|feature| **feature != Feature::Catalog || base.transport.carries_catalog());
+            .filter(|feature| !feature.needs_catalog() || base.transport.carries_catalog());
         let supported: Vec<&str> = supported.map(|feature| feature.name()).collect();
         gossip.with(|gossip| gossip.set_kv(KEY_FEATURES, supported.join(",")))?;
         let in_force = Arc::new(InForce::new(
+            Arc::clone(store),
             Arc::clone(&base.keyspaces),
             quotas,
             gossip.clone(),

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, Options, PutRequest, View};
+use dynamokv_coordinator::{Membership, Options, PutRequest, Terms, View};
 use dynamokv_ring::Token;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Cursor, ObjectKey, State, Value};
@@ -104,7 +104,14 @@ async fn delete<T: Transport>(
     if request.context.is_empty() {
         return false;
     }
-    let deleted = base.coordinator.put(request).await;
+    // The tombstone hides no value that the expired ones did not hide.
+    let mut terms = Terms::default();
+    let gone = state
+        .values()
+        .filter(|(dot, _)| request.context.covers(dot));
+    terms.time = gone.map(|(_, value)| value.time).max();
+    terms.time = terms.time.filter(|_| state.context().cut().is_some());
+    let deleted = base.coordinator.write(request, terms).await;
     deleted.inspect_err(|error| worker.note(error)).is_ok()
 }
 
@@ -125,7 +132,7 @@ fn context_of_expired(state: &State, now_ms: u64, last_writer: bool) -> CausalCo
         return state.context().clone();
     }
     let gone = state.values().filter(|(_, value)| !stays(value));
-    gone.map(|(dot, _)| *dot).collect()
+    state.context().only(gone.map(|(dot, _)| *dot))
 }
 
 #[cfg(test)]

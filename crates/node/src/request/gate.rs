@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{
-    Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, View,
+    Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::objects::{Call, Reply};
@@ -154,7 +154,8 @@ impl<T: Transport> Admitted<'_, T> {
                     ))
                     .await?
                 } else {
-                    core.coordinator.put(request).await?
+                    let terms = terms(core, keyspace, condition.repeated);
+                    core.coordinator.write(request, terms).await?
                 };
                 let state = reply.state.map(|state| {
                     expiry::visible_after_write(&core.clock, keyspaces::resolve(keyspace, state))
@@ -170,6 +171,15 @@ impl<T: Transport> Admitted<'_, T> {
             }
         })
     }
+}
+
+/// Returns the terms of a client's write in a keyspace that is not linearizable.
+fn terms<T>(core: &DataPath<T>, keyspace: &KeyspaceSettings, repeated: bool) -> Terms {
+    let mut terms = Terms::default();
+    if core.features.is_on(Feature::WriteOrder) {
+        (terms.last_writer, terms.repeated) = (keyspace.last_writer, repeated);
+    }
+    terms
 }
 
 /// Returns the stored state, with values that have expired or that a resolver hides.

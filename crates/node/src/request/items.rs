@@ -220,7 +220,7 @@ fn joined(copies: &[ItemState]) -> Option<State> {
     let mut whole = State::new();
     for copy in copies {
         let mut equal = copies.iter().filter(|other| other.hash == copy.hash);
-        whole.join_ref(equal.find_map(|copy| copy.state.as_ref())?);
+        dynamokv_storage::join_states(&mut whole, equal.find_map(|copy| copy.state.as_ref())?);
     }
     Some(whole)
 }

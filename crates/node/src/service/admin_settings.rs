@@ -181,8 +181,8 @@ fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
                 _ => default.to_owned(),
             };
             // The catalog admits only members that support everything before it.
-            let off = feature
-                .filter(|feature| !record.is_on(*feature) && !record.is_on(Feature::Catalog));
+            let is_proven = |feature| feature <= Feature::Catalog && record.is_on(Feature::Catalog);
+            let off = feature.filter(|feature| !record.is_on(*feature) && !is_proven(*feature));
             pb::ClusterSetting {
                 set: record.get(name).is_some(),
                 unaware: off.map_or_else(Vec::new, |feature| names(gossip.unaware_of(feature))),

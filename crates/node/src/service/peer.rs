@@ -8,7 +8,7 @@ use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
-    ReplicaRead, ReplicaWrite, View,
+    ReplicaRead, ReplicaWrite, Terms, View,
 };
 use dynamokv_gossip::{Feature, Message};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, PageLimits, RangeRequest};
@@ -105,7 +105,15 @@ impl<T: Transport> PeerService for Service<T> {
         core.blocking.run(answer).await.map(Bytes::from)
     }
 
-    async fn forward_put(&self, mut forwarded: Forwarded) -> Result<PutReply, Error> {
+    async fn forward_put(&self, forwarded: Forwarded) -> Result<PutReply, Error> {
+        self.forward_write(forwarded, Terms::default()).await
+    }
+
+    async fn forward_write(
+        &self,
+        mut forwarded: Forwarded,
+        terms: Terms,
+    ) -> Result<PutReply, Error> {
         self.gate.await_start().await?;
         self.check_ordinary(&forwarded.put.key)
             .map_err(|error| Error::Reported {
@@ -118,7 +126,11 @@ impl<T: Transport> PeerService for Service<T> {
         let settings = self.core.keyspaces.get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
-        let written = self.core.coordinator.put_forwarded(forwarded).await;
+        let written = self
+            .core
+            .coordinator
+            .write_forwarded(forwarded, terms)
+            .await;
         written.map_err(|error| reported(self.core.me, error))
     }
 

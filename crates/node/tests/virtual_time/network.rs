@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv::coordinator::{
     Error, Fence, Forwarded, Options, PutReply, PutRequest, ReplicaAnswer, ReplicaError,
-    ReplicaRead, ReplicaTransport, ReplicaWrite,
+    ReplicaRead, ReplicaTransport, ReplicaWrite, Terms,
 };
 use dynamokv::gossip::{GossipTransport, KeyspaceSettings, Message, TransportError};
 use dynamokv::handoff::{CollectRequest, Entry, Page, RangeRequest};
@@ -108,6 +108,16 @@ impl ReplicaTransport for Network {
         _: Duration,
     ) -> Result<Result<PutReply, Error>, ReplicaError> {
         Ok(self.reach(to)?.forward_put(request).await)
+    }
+
+    async fn forward_with(
+        &self,
+        to: NodeId,
+        request: Forwarded,
+        terms: Terms,
+        _: Duration,
+    ) -> Result<Result<PutReply, Error>, ReplicaError> {
+        Ok(self.reach(to)?.forward_write(request, terms).await)
     }
 
     async fn ask_acceptor(

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::{Error as PutError, Forwarded, Options, PutReply, PutRequest, Refusal};
+use dynamokv_coordinator::{
+    Error as PutError, Forwarded, Options, PutReply, PutRequest, Refusal, Terms,
+};
 use dynamokv_ring::NodeId;
+use dynamokv_vclock::HybridTime;
 
 use super::fence::fence_from;
 use super::object::{decode_context, encode_context, key_from, state_bytes, state_from};
@@ -14,6 +17,12 @@ use crate::{Error, Result, pb};
 
 impl From<Forwarded> for pb::ForwardPutRequest {
     fn from(forwarded: Forwarded) -> Self {
+        (forwarded, Terms::default()).into()
+    }
+}
+
+impl From<(Forwarded, Terms)> for pb::ForwardPutRequest {
+    fn from((forwarded, terms): (Forwarded, Terms)) -> Self {
         let PutRequest {
             key,
             value,
@@ -39,7 +48,22 @@ impl From<Forwarded> for pb::ForwardPutRequest {
             ttl_ms: options
                 .ttl
                 .map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+            last_writer: terms.last_writer,
+            time: terms.time.map(|time| time.0),
+            expires_ms: terms.expires_ms,
+            repeated: terms.repeated,
         }
+    }
+}
+
+impl TryFrom<pb::ForwardPutRequest> for (Forwarded, Terms) {
+    type Error = Error;
+
+    fn try_from(message: pb::ForwardPutRequest) -> Result<Self> {
+        let mut terms = Terms::default();
+        (terms.last_writer, terms.repeated) = (message.last_writer, message.repeated);
+        (terms.time, terms.expires_ms) = (message.time.map(HybridTime), message.expires_ms);
+        Ok((message.try_into()?, terms))
     }
 }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv_coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
-    ReplicaTransport, ReplicaWrite,
+    ReplicaTransport, ReplicaWrite, Terms,
 };
 use dynamokv_gossip::{GossipTransport, Message, Refusal, TransportError};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
@@ -443,12 +443,23 @@ impl ReplicaTransport for Peers {
     async fn forward(
         &self,
         to: NodeId,
+        request: Forwarded,
+        timeout: Duration,
+    ) -> Result<Result<PutReply, PutError>, ReplicaError> {
+        self.forward_with(to, request, Terms::default(), timeout)
+            .await
+    }
+
+    async fn forward_with(
+        &self,
+        to: NodeId,
         mut request: Forwarded,
+        terms: Terms,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
         // The peer's timeout is this one's, less the time that its response needs.
         request.put.options.timeout = Some(deadline::less_response_time(timeout));
-        let request = pb::ForwardPutRequest::from(request);
+        let request = pb::ForwardPutRequest::from((request, terms));
         let response = call!(self.forward_put(to, Requests, request, timeout));
         // The peer has decided on the write, so an unreadable response leaves the outcome unknown.
         forwarded_verdict(to, response.outcome).map_err(|error| lost(error.to_string()))

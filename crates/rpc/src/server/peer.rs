@@ -83,8 +83,8 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         request: Request<pb::ForwardPutRequest>,
     ) -> Result<Response<pb::ForwardPutResponse>, Status> {
         stop_if_cancelled().await;
-        let forwarded = self.read(request)?;
-        let outcome = forwarded_outcome(self.service.forward_put(forwarded).await);
+        let (forwarded, terms) = self.read(request)?;
+        let outcome = forwarded_outcome(self.service.forward_write(forwarded, terms).await);
         Ok(Response::new(pb::ForwardPutResponse {
             outcome: Some(outcome),
         }))

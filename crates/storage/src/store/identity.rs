@@ -15,9 +15,10 @@ pub(super) const EXPIRY_FORMAT: u64 = 2;
 pub(super) const ITEMS_FORMAT: u64 = 3;
 /// Format of a store that may have registers.
 pub(super) const REGISTERS_FORMAT: u64 = 4;
-/// Format of a store that may have later incarnations of keyspaces. The newest that this release can
-/// read.
+/// Format of a store that may have later incarnations of keyspaces.
 pub(super) const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
+/// Format of a store whose contexts may have marks. The newest that this release can read.
+pub(super) const MARKS_FORMAT: u64 = 6;
 
 const FORMAT_ENTRY: &str = "format";
 const NODE_ENTRY: &str = "node";
@@ -54,13 +55,18 @@ pub(super) struct Format {
 }
 
 impl Format {
+    /// Returns whether the format has reached `needed`. One atomic load.
+    pub(super) fn has_reached(&self, needed: u64) -> bool {
+        self.current.load(Ordering::Acquire) >= needed
+    }
+
     /// Raises the format before the first write that needs it. One atomic load if it is high enough.
     pub(super) fn raise(&self, needed: u64, sync: &GroupCommit) -> Result<()> {
-        if self.current.load(Ordering::Acquire) >= needed {
+        if self.has_reached(needed) {
             return Ok(());
         }
         let _raising = self.raising.lock();
-        if self.current.load(Ordering::Acquire) < needed {
+        if !self.has_reached(needed) {
             let mut batch = Batch::new();
             meta::stage_number(&mut batch, FORMAT_ENTRY, needed);
             sync.write(batch)?;
@@ -88,10 +94,10 @@ pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
 /// clean-stop mark. The batch must be durable before the store is used.
 pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Result<Identity> {
     let format = meta::read_number(engine, FORMAT_ENTRY)?;
-    if let Some(found) = format.filter(|format| *format > KEYSPACE_INCARNATIONS_FORMAT) {
+    if let Some(found) = format.filter(|format| *format > MARKS_FORMAT) {
         return Err(Error::NewerFormat {
             found,
-            supported: KEYSPACE_INCARNATIONS_FORMAT,
+            supported: MARKS_FORMAT,
         });
     }
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {

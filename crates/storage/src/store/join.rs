@@ -10,7 +10,7 @@ use crate::engine::Batch;
 use crate::hash::StateHash;
 use crate::key::ObjectKey;
 use crate::sync::WriteSeq;
-use crate::{Result, Usage};
+use crate::{Result, Usage, join_states};
 
 /// Greatest number of keys in a batch, whose locks are held meanwhile.
 const TOGETHER: usize = 16;
@@ -144,7 +144,7 @@ impl ObjectStore {
         let indexed = Indexed::of(&stored.state);
         let usage_before = Usage::of(key, &stored.state);
         let mut state = stored.state;
-        let changed = state.join_ref(incoming.state);
+        let changed = join_states(&mut state, incoming.state);
         let (staged, hash) = match previous {
             Some(hash) if !changed && !self.drops_in_doubt.load(Ordering::Acquire) => (None, hash),
             _ => {

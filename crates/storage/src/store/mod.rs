@@ -328,6 +328,21 @@ impl ObjectStore {
             .raise(identity::KEYSPACE_INCARNATIONS_FORMAT, &self.sync)
     }
 
+    /// Lets all further writes have [marks](dynamokv_vclock::Mark), also after a restart. Earlier
+    /// releases then refuse the store and its deltas. The first state with marks has the same effect.
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn begin_marks(&self) -> Result<()> {
+        self.refuse_if_closed()?;
+        self.format.raise(identity::MARKS_FORMAT, &self.sync)
+    }
+
+    /// Returns whether writes have marks: see [`begin_marks`](Self::begin_marks).
+    pub fn has_marks(&self) -> bool {
+        self.format.has_reached(identity::MARKS_FORMAT)
+    }
+
     /// Writes an entry of the store's user, durably. Blocks for a sync.
     ///
     /// # Errors

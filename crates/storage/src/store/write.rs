@@ -17,7 +17,7 @@ use crate::planted::{self, Bug};
 use crate::record::{self, Encoded, Stamped};
 use crate::sync::WriteSeq;
 use crate::value::{State, Value};
-use crate::{Error, Result, Usage};
+use crate::{Error, Result, Usage, WriteOrder, join_states};
 
 /// Greatest length of a value's content type in bytes.
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
@@ -98,6 +98,22 @@ impl ObjectStore {
         client: &CausalContext,
         markers: impl FnOnce(&mut Batch),
     ) -> Result<Applied> {
+        self.put_ordered(key, value, client, &WriteOrder::default(), markers)
+    }
+
+    /// As [`put`](Self::put), in the given order. The stored value may have a later time than
+    /// `value`.
+    ///
+    /// # Errors
+    /// As those of [`put`](Self::put).
+    pub fn put_ordered(
+        &self,
+        key: &ObjectKey,
+        value: Value,
+        client: &CausalContext,
+        order: &WriteOrder,
+        markers: impl FnOnce(&mut Batch),
+    ) -> Result<Applied> {
         #[cfg(feature = "planted-bugs")]
         let client = if planted::is(Bug::ContextIgnored) {
             &CausalContext::new()
@@ -111,7 +127,8 @@ impl ObjectStore {
         let stored = self
             .load(key, &engine_key)
             .map_err(Error::before_the_write)?;
-        self.check_siblings(key, &stored.state, &value, client)?;
+        let placed = order.place(&stored.state, value, client, self.has_marks());
+        self.check_siblings(key, &stored.state, &placed.value, &placed.seen)?;
 
         let previous = stored.hash(key);
         let indexed = Indexed::of(&stored.state);
@@ -134,9 +151,9 @@ impl ObjectStore {
                 drawn.map_err(Error::before_the_write)
             },
         )?;
-        let delta = State::delta(dot, value, client);
+        let delta = placed.into_delta(dot);
         let mut state = stored.state;
-        state.join_ref(&delta);
+        join_states(&mut state, &delta);
         self.check_context(key, entries_before, state.context())?;
 
         let mut batch = Batch::new();
@@ -296,6 +313,9 @@ impl ObjectStore {
         if indexed.expires_ms.is_some() {
             self.format.raise(identity::EXPIRY_FORMAT, &self.sync)?;
             self.has_expiry.store(true, Ordering::Release);
+        }
+        if state.context().is_marked() {
+            self.format.raise(identity::MARKS_FORMAT, &self.sync)?;
         }
         if key.sort().is_some() {
             self.format.raise(identity::ITEMS_FORMAT, &self.sync)?;

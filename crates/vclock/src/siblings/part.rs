@@ -97,7 +97,7 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         beyond.retain(|dot| !before.covers(dot) && !is_later(dot));
         let mut context = CausalContext::from(vector);
         context.extend(beyond);
-        Some(context)
+        Some(context.with_marks_of(&self.context))
     }
 
     /// Returns the counter of the first value of `actor` that is not among `values`.

@@ -1,0 +1,141 @@
+//! The coordinator's own copy of a write: a new one, or that of an earlier attempt.
+
+use std::time::Duration;
+
+use dynamokv_storage::{Delta, Error as StorageError, Part, State, Value, WriteOrder, WriteSeq};
+use dynamokv_vclock::{Attempt, CausalContext, HybridTime};
+use tokio::time::Instant;
+
+use super::TimeLimits;
+use crate::idempotency::{self, FirstAttempt, WriteId};
+use crate::{
+    Coordinator, Error, HintSink, LocalRole, Membership, PutRequest, ReplicaTransport, Terms,
+};
+
+/// A write that this node has stored.
+pub(super) struct Applied {
+    /// What the other replicas get.
+    pub(super) delta: Delta,
+    /// What the client has seen with it.
+    pub(super) seen: CausalContext,
+    pub(super) seq: WriteSeq,
+}
+
+impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+    /// Applies the write here, unless its idempotency key shows that this was done before.
+    pub(super) fn apply_idempotently(
+        &self,
+        request: &PutRequest,
+        terms: Terms,
+        role: LocalRole,
+        time: &TimeLimits,
+    ) -> Result<Applied, Error> {
+        let mut order = WriteOrder::default();
+        (order.last_writer, order.place_of) = (terms.last_writer, terms.time);
+        let Some(id) = idempotency::id_of(request) else {
+            return self.apply(request, terms, &order, role, time);
+        };
+        let window_s = self.shared.idempotency_window.as_secs();
+        let mut attempt = Attempt::new(id.of_attempts(request), HybridTime(0), window_s);
+        attempt.is_repeat = terms.repeated;
+        let recent = &self.shared.replica.objects().idempotency;
+        let _lock = recent.lock(id);
+        if let Some(first) = recent.find(id, Instant::now()) {
+            if let Some(again) = self.apply_again(request, (id, &first), order, attempt, role)? {
+                return Ok(again);
+            }
+            attempt.is_repeat = true;
+        }
+        order.attempt = Some(attempt);
+        let mut applied = self.apply(request, terms, &order, role, time)?;
+        applied.delta = applied.delta.of_write(id.0);
+        recent.remember([&applied.delta].into_iter(), Instant::now);
+        Ok(applied)
+    }
+
+    /// Stores the delta of the first attempt again, which changes no value, so that it reaches the
+    /// replicas that lack it. If that attempt had seen more or less than this one, the record stands
+    /// for it. Returns `None` if neither is to be had.
+    fn apply_again(
+        &self,
+        request: &PutRequest,
+        (id, first): (WriteId, &FirstAttempt),
+        mut order: WriteOrder,
+        mut attempt: Attempt,
+        role: LocalRole,
+    ) -> Result<Option<Applied>, Error> {
+        let (replica, key) = (&self.shared.replica, &request.key);
+        let value = first.value(request).ok_or(Error::IdempotencyKeyReused)?;
+        let has_marks = replica.store().has_marks();
+        let deltas = [false, true].map(|is_repeat| {
+            attempt.is_repeat = is_repeat;
+            order.attempt = Some(attempt);
+            order.delta(first.dot, value.clone(), &request.context, has_marks)
+        });
+        let seen = deltas[1].context().clone();
+        let mut deltas = deltas.into_iter().map(Delta::from);
+        let same = deltas.find(|delta| first.has_made(delta));
+        let is_same = same.is_some();
+        let state = same.map(|delta| State::clone(&delta)).or_else(|| {
+            let record = replica.store().get(key).ok().flatten()?;
+            let stands = record.context().covers(&first.dot);
+            (stands && Part::fits(&record, Part::BYTES_MAX)).then_some(record)
+        });
+        let Some(mut state) = state else {
+            return Ok(None);
+        };
+        state.note_repeat(attempt.id);
+        let delta = Delta::from(state);
+        let delta = if is_same { delta.of_write(id.0) } else { delta };
+        // The first attempt was applied, so a failure here leaves the outcome unknown.
+        let held = replica.hold(key, &delta, role);
+        let seq = held.map_err(|error| self.unknown(request, replica.view().me, &error))?;
+        Ok(Some(Applied { delta, seen, seq }))
+    }
+
+    fn apply(
+        &self,
+        request: &PutRequest,
+        terms: Terms,
+        order: &WriteOrder,
+        role: LocalRole,
+        time: &TimeLimits,
+    ) -> Result<Applied, Error> {
+        let now_ms = (self.shared.wall_clock)();
+        let ttl = request.options.ttl.filter(|ttl| !ttl.is_zero());
+        let expires_ms = ttl.map(|ttl| now_ms.saturating_add(milliseconds(ttl)));
+        let value = Value {
+            time: self.shared.clock.lock().now(now_ms),
+            body: request.value.clone(),
+            content_type: request.content_type.clone(),
+            expires_ms: request.value.as_ref().and(terms.expires_ms.or(expires_ms)),
+        };
+        if !self.client_may_wait(time) {
+            return Err(Error::TooLate);
+        }
+        let replica = &self.shared.replica;
+        let applied = replica.apply_ordered(&request.key, value, &request.context, order, role);
+        let applied = applied.map_err(|error| match error {
+            // Nothing was written. For a write that waits for its sync, these errors mean that the
+            // outcome is unknown.
+            StorageError::Poisoned { .. } | StorageError::Closed => StorageError::NotWritten {
+                reason: error.to_string().into(),
+            },
+            error => error,
+        })?;
+        let mut seen = applied.delta.context().clone();
+        // The attempt of a request that was replaced leaves its context out of the delta.
+        if !seen.ge(&request.context) {
+            seen.merge(&request.context);
+        }
+        Ok(Applied {
+            delta: applied.delta,
+            seen,
+            seq: applied.seq,
+        })
+    }
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,264 @@
+//! Marks: what a context knows of its writes beside their dots.
+//!
+//! A dot can only name a write that has been seen. Marks also reach writes that have not: all before
+//! a time, or all attempts of one request. They merge like the dots, in any order.
+
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use crate::{Actor, ActorId, Dot, Error, HybridTime, varint, wire};
+
+/// What a write says of itself. See [`Siblings::marked_delta`](crate::Siblings::marked_delta).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mark {
+    /// The write replaces all values before this time, seen or not. At the same time, it replaces
+    /// those with a lower dot.
+    pub cut: Option<HybridTime>,
+    /// When its value is gone at the latest, in milliseconds since the Unix epoch; `None` for never.
+    pub expires_ms: Option<u64>,
+    /// The request, if that may be carried out more than once.
+    pub attempt: Option<Attempt>,
+}
+
+/// One execution of a request that its sender may repeat elsewhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Attempt {
+    /// The same in all attempts of the request.
+    pub id: u64,
+    /// When it was made.
+    pub time: HybridTime,
+    /// Attempts that are further apart belong to two requests that have used one id.
+    pub window_s: u64,
+    /// Whether the request is known to have had another attempt.
+    pub is_repeat: bool,
+}
+
+impl Attempt {
+    /// A context remembers so many of the latest requests whose values were replaced.
+    pub const LATEST_MAX: usize = 4;
+    /// Beside them, it remembers so many of the latest that are known to have been repeated.
+    pub const REPEATS_MAX: usize = 16;
+
+    /// Creates an attempt that is not known to be a repeat.
+    pub const fn new(id: u64, time: HybridTime, window_s: u64) -> Self {
+        Self {
+            id,
+            time,
+            window_s,
+            is_repeat: false,
+        }
+    }
+
+    fn is_same_request(&self, other: &Self) -> bool {
+        let window_ms = self.window_s.max(other.window_s).saturating_mul(1_000);
+        self.id == other.id && self.time.millis().abs_diff(other.time.millis()) <= window_ms
+    }
+
+    fn merge(&mut self, other: &Self) {
+        self.time = self.time.max(other.time);
+        self.window_s = self.window_s.max(other.window_s);
+        self.is_repeat |= other.is_repeat;
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.id.to_le_bytes());
+        out.extend(self.time.0.to_le_bytes());
+        let window_s = self.window_s.min(u64::MAX >> 1);
+        varint::put(out, window_s << 1 | u64::from(self.is_repeat));
+    }
+
+    fn decode(input: &mut &[u8]) -> Result<Self, Error> {
+        let (id, time) = (take_u64(input)?, HybridTime(take_u64(input)?));
+        let packed = varint::take(input, FIELD)?;
+        Ok(Self {
+            id,
+            time,
+            window_s: packed >> 1,
+            is_repeat: packed & 1 == 1,
+        })
+    }
+}
+
+/// The marks of all writes of a context.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Marks<A = ActorId> {
+    /// The greatest cut, with the dot of its write.
+    pub(crate) cut: Option<(HybridTime, Dot<A>)>,
+    /// The latest expiry; `None` if a write had none, or no mark.
+    pub(crate) expires_by_ms: Option<u64>,
+    /// The attempts whose values are not known to be replaced, ascending by dot.
+    pub(crate) standing: Vec<(Dot<A>, Attempt)>,
+    /// The requests whose values were replaced, ascending by id. The oldest are forgotten.
+    replaced: Vec<Attempt>,
+}
+
+impl<A: Ord + Clone> Marks<A> {
+    /// What is known of writes without marks.
+    pub(crate) const fn new() -> Self {
+        Self {
+            cut: None,
+            expires_by_ms: None,
+            standing: Vec::new(),
+            replaced: Vec::new(),
+        }
+    }
+
+    /// Returns the latest time of a write that is known.
+    pub(crate) fn latest(&self) -> Option<HybridTime> {
+        let standing = self.standing.iter().map(|(_, attempt)| attempt);
+        let attempts = standing.chain(&self.replaced).map(|attempt| attempt.time);
+        attempts.chain(self.cut.as_ref().map(|cut| cut.0)).max()
+    }
+
+    /// Returns whether the value of another attempt of this request was replaced.
+    pub(crate) fn is_replaced(&self, attempt: &Attempt) -> bool {
+        let mut replaced = self.replaced.iter();
+        replaced.any(|other| other.is_same_request(attempt))
+    }
+
+    /// Adds a write that has seen all others.
+    pub(crate) fn add(&mut self, dot: &Dot<A>, mark: &Mark) {
+        self.cut = self.cut.take().max(mark.cut.map(|cut| (cut, dot.clone())));
+        self.expires_by_ms = later(self.expires_by_ms, mark.expires_ms);
+        // An attempt may have read the value of another one. That must not replace the request.
+        let is_own = |seen: &Attempt| mark.attempt.is_some_and(|own| own.is_same_request(seen));
+        let mut standing = core::mem::take(&mut self.standing);
+        let mut own = mark.attempt;
+        for (_, seen) in standing.drain(..) {
+            match &mut own {
+                Some(own) if is_own(&seen) => own.is_repeat = true,
+                _ => self.replace(&seen),
+            }
+        }
+        self.forget_oldest();
+        standing.extend(own.map(|own| (dot.clone(), own)));
+        self.standing = standing;
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        if other.cut > self.cut {
+            self.cut.clone_from(&other.cut);
+        }
+        self.expires_by_ms = later(self.expires_by_ms, other.expires_by_ms);
+        for (dot, attempt) in &other.standing {
+            match self.standing.binary_search_by_key(&dot, |(at, _)| at) {
+                Ok(at) => self.standing[at].1.merge(attempt),
+                Err(at) => self.standing.insert(at, (dot.clone(), *attempt)),
+            }
+        }
+        other.replaced.iter().for_each(|other| self.replace(other));
+        self.forget_oldest();
+    }
+
+    /// Notes that the request with this id was repeated.
+    pub(crate) fn note_repeat(&mut self, id: u64) {
+        let standing = self.standing.iter_mut().map(|(_, attempt)| attempt);
+        for attempt in standing.chain(&mut self.replaced) {
+            attempt.is_repeat |= attempt.id == id;
+        }
+    }
+
+    /// Notes that the value of an attempt was replaced. [`Self::forget_oldest`] must follow.
+    pub(crate) fn replace(&mut self, attempt: &Attempt) {
+        match self.replaced.binary_search_by_key(&attempt.id, |at| at.id) {
+            Ok(at) => self.replaced[at].merge(attempt),
+            Err(at) => self.replaced.insert(at, *attempt),
+        }
+    }
+
+    pub(crate) fn forget_oldest(&mut self) {
+        if self.replaced.len() <= Attempt::LATEST_MAX {
+            return;
+        }
+        let replaced = &mut self.replaced;
+        replaced.sort_unstable_by_key(|attempt| Reverse((attempt.time, attempt.id)));
+        let (mut all, mut repeats) = (0, 0);
+        replaced.retain(|attempt| {
+            all += 1;
+            repeats += usize::from(attempt.is_repeat);
+            all <= Attempt::LATEST_MAX || attempt.is_repeat && repeats <= Attempt::REPEATS_MAX
+        });
+        replaced.sort_unstable_by_key(|attempt| attempt.id);
+    }
+
+    /// Upper bound of the encoded size, with dots of [`ActorId`].
+    pub(crate) fn encoded_bytes_max(&self) -> usize {
+        70 + 56 * self.standing.len() + 26 * self.replaced.len()
+    }
+}
+
+/// Format: `[flags]`, then the cut's time (8 bytes LE) and dot and the expiry (varint), each if set;
+/// the count of standing attempts, each after its dot; the count of replaced ones, and these. An
+/// attempt is `[id, 8 bytes LE][time, 8 bytes LE][twice the window, plus 1 for a repeat, varint]`.
+impl<A: Actor> Marks<A> {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let flag = |set: bool, flag: u8| if set { flag } else { 0 };
+        out.push(flag(self.cut.is_some(), HAS_CUT) | flag(self.expires_by_ms.is_some(), EXPIRES));
+        if let Some((time, dot)) = &self.cut {
+            out.extend(time.0.to_le_bytes());
+            dot.encode_after(None, out);
+        }
+        if let Some(expires_by_ms) = self.expires_by_ms {
+            varint::put(out, expires_by_ms);
+        }
+        varint::put(out, self.standing.len() as u64);
+        let mut previous = None;
+        for (dot, attempt) in &self.standing {
+            dot.encode_after(previous, out);
+            attempt.encode(out);
+            previous = Some(dot);
+        }
+        varint::put(out, self.replaced.len() as u64);
+        self.replaced.iter().for_each(|attempt| attempt.encode(out));
+    }
+
+    pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, Error> {
+        let (mut marks, flags) = (Self::new(), varint::take_byte(input, FIELD)?);
+        if flags & HAS_CUT != 0 {
+            let time = HybridTime(take_u64(input)?);
+            marks.cut = Some((time, Dot::decode_after(None, input)?));
+        }
+        if flags & EXPIRES != 0 {
+            marks.expires_by_ms = Some(varint::take(input, FIELD)?);
+        }
+        for _ in 0..wire::take_count(input)? {
+            let dot = Dot::decode_after(marks.standing.last().map(|(dot, _)| dot), input)?;
+            marks.standing.push((dot, Attempt::decode(input)?));
+        }
+        for _ in 0..wire::take_count(input)? {
+            marks.replaced.push(Attempt::decode(input)?);
+        }
+        let rule = if flags & !(HAS_CUT | EXPIRES) != 0 {
+            "only known flags are set"
+        } else if marks.replaced.len() > Attempt::LATEST_MAX + Attempt::REPEATS_MAX {
+            "at most 20 replaced requests are kept"
+        } else if !marks.standing.is_sorted_by(|(a, _), (b, _)| a < b)
+            || !marks.replaced.is_sorted_by(|a, b| a.id < b.id)
+        {
+            "attempts must ascend"
+        } else if marks == Self::new() {
+            "empty marks are left out"
+        } else {
+            return Ok(marks);
+        };
+        Err(Error::NotCanonical { field: FIELD, rule })
+    }
+}
+
+/// Returns the later of two expiries, where `None` is never.
+fn later(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    Some(one?.max(other?))
+}
+
+fn take_u64(input: &mut &[u8]) -> Result<u64, Error> {
+    let split = input.split_first_chunk();
+    let (bytes, rest) = split.ok_or(Error::Truncated { field: FIELD })?;
+    *input = rest;
+    Ok(u64::from_le_bytes(*bytes))
+}
+
+const FIELD: &str = "marks";
+const HAS_CUT: u8 = 1;
+const EXPIRES: u8 = 2;
