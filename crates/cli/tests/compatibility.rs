@@ -295,6 +295,8 @@ fn http_routes_stay() {
             }
             for (status, answer) in operation["responses"].as_object().unwrap() {
                 lines.insert(format!("{route} answers {status}"));
+                let shared = answer["$ref"].as_str();
+                let answer = shared.map_or(answer, |at| description.pointer(&at[1..]).unwrap());
                 for name in answer["headers"]
                     .as_object()
                     .into_iter()

@@ -194,6 +194,7 @@ impl Grpc {
         let (listener, local) = bind.await.map_err(|reason| listen(address, reason))?;
         let builder = ServerBuilder::new(config.grpc())
             .close_after_pauses(pauses)
+            .http_address(Some(config.http_listen.clone()))
             .guard(Arc::clone(&guard));
         let (store, known) = (Arc::new(upstream.clone()), upstream.clone());
         let builder = builder.store(KvFrontEnd::new(store, move || known.topology()));

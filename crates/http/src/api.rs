@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse;
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Router, middleware};
 
 use dynamokv_api::Store;
@@ -13,6 +13,7 @@ use dynamokv_proto::RequestIds;
 use dynamokv_serve::Limit;
 
 use crate::backend::Shared;
+use crate::batch::batch;
 use crate::codec::admit;
 use crate::items::range;
 use crate::key::{delete_key, get_key, put_key};
@@ -49,10 +50,12 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
     let key = get(get_key).put(put_key).delete(delete_key);
     Router::new()
         .route("/v1/keyspaces/{keyspace}/keys", get(list_keys))
-        .route("/v1/keyspaces/{keyspace}/keys/", key.clone())
-        .route("/v1/keyspaces/{keyspace}/keys/{*key}", key)
+        .route("/v1/keyspaces/{keyspace}/batch", post(batch))
         .route("/v1/keyspaces/{keyspace}/items/", get(range))
         .route("/v1/keyspaces/{keyspace}/items/{*key}", get(range))
+        .route_layer(middleware::from_fn(unsupported::refuse_conditions))
+        .route("/v1/keyspaces/{keyspace}/keys/", key.clone())
+        .route("/v1/keyspaces/{keyspace}/keys/{*key}", key)
         .with_state(shared)
         .layer(middleware::from_fn(unsupported::refuse))
         .layer(middleware::from_fn_with_state(admission, admit))

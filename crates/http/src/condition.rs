@@ -1,28 +1,168 @@
-//! Conditional writes: the version of a linearizable key is its entity tag.
+//! Conditional requests for a key (RFC 9110, section 13).
+//!
+//! A key has no modification date: clocks differ, and a date has whole seconds. So conditions on
+//! dates are ignored, except where that would let a write pass unchecked.
 
-use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use std::time::Duration;
 
-use crate::problem::Problem;
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use axum::http::{HeaderMap, HeaderName};
+use dynamokv_api::{ErrorKind, Failure, Operation, Reason, Request, Values};
+use tokio::time::Instant;
 
-/// Returns the version that a write requires; 0 if the key must not exist.
-pub(crate) fn of_request(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
-    let all = |name| headers.get_all(name).iter().collect::<Vec<_>>();
-    let (name, version) = match (all(IF_MATCH).as_slice(), all(IF_NONE_MATCH).as_slice()) {
-        ([], []) => return Ok(None),
-        ([tag], []) => (IF_MATCH, version_in(tag)),
-        ([], tags) => (IF_NONE_MATCH, (tags == ["*"]).then_some(0)),
-        _ => (IF_MATCH, None),
-    };
-    version.map(Some).ok_or_else(|| {
-        let detail = format!(
-            "{name}: a linearizable keyspace supports `if-none-match: *`, or `if-match` with one etag in its quotes; in other keyspaces send the dynamokv-context of a read"
-        );
-        Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
-    })
+use crate::backend::Backend;
+use crate::etag::{Comparison, Tags};
+
+/// The conditions of a request. All must hold.
+#[derive(Debug)]
+pub(crate) struct Conditions {
+    if_match: Option<Tags>,
+    if_none_match: Option<Tags>,
 }
 
-fn version_in(tag: &HeaderValue) -> Option<u64> {
-    let digits = tag.to_str().ok()?.strip_prefix('"')?.strip_suffix('"')?;
-    digits.parse().ok().filter(|version| *version > 0)
+impl Conditions {
+    /// Parses the values of `if-match` and `if-none-match`.
+    pub(crate) fn parse(
+        if_match: Option<&str>,
+        if_none_match: Option<&str>,
+    ) -> Result<Self, Failure> {
+        let tags = |name: HeaderName, text: Option<&str>, comparison| {
+            let malformed = || {
+                Failure::malformed(format!(
+                    "{name}: neither `*` nor a list of tags; send the etag of a linearizable key with its quotes"
+                ))
+            };
+            let tags = text.map(|text| Tags::parse(text, comparison).ok_or_else(malformed));
+            tags.transpose()
+        };
+        Ok(Self {
+            if_match: tags(IF_MATCH, if_match, Comparison::Strong)?,
+            if_none_match: tags(IF_NONE_MATCH, if_none_match, Comparison::Weak)?,
+        })
+    }
+
+    pub(crate) fn of_read(headers: &HeaderMap) -> Result<Self, Failure> {
+        let mut conditions = Self::parse(joined(headers, IF_MATCH).as_deref(), None)?;
+        // The whole value is a correct answer to a cache, whatever it has sent.
+        let cached = joined(headers, IF_NONE_MATCH);
+        conditions.if_none_match = cached.and_then(|text| Tags::parse(&text, Comparison::Weak));
+        Ok(conditions)
+    }
+
+    pub(crate) fn of_write(headers: &HeaderMap) -> Result<Self, Failure> {
+        let if_match = joined(headers, IF_MATCH);
+        if if_match.is_none() && headers.contains_key(IF_UNMODIFIED_SINCE) {
+            return Err(Failure::malformed(
+                "if-unmodified-since: keys have no modification date; send `if-match` with the etag of a linearizable key, or else the dynamokv-context of a read",
+            ));
+        }
+        let if_none_match = joined(headers, IF_NONE_MATCH);
+        Self::parse(if_match.as_deref(), if_none_match.as_deref())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.if_match.is_none() && self.if_none_match.is_none()
+    }
+
+    /// Returns whether the caller of a read that has found one value has that value already.
+    ///
+    /// # Errors
+    /// `if-match` does not hold.
+    pub(crate) fn is_cached(&self, version: Option<u64>) -> Result<bool, Failure> {
+        let matches = |tags: &Option<Tags>| tags.as_ref().map(|tags| tags.match_key(version));
+        if matches(&self.if_match) != Some(false) {
+            return Ok(matches(&self.if_none_match) == Some(true));
+        }
+        let message = match version {
+            Some(version) => format!("if-match: the key has the etag \"{version}\""),
+            None => "if-match: only the keys of a linearizable keyspace have an etag".to_owned(),
+        };
+        let mut failure = Failure::new(ErrorKind::Precondition, Reason::VersionDiffers, message);
+        failure.present_version = version;
+        Err(failure)
+    }
+
+    /// Sends a write that takes effect only while the conditions hold.
+    ///
+    /// A store compares one version. If several are allowed, a refusal names the present one, and
+    /// the write is sent again for that. So the check is atomic, and needs no role to read.
+    pub(crate) async fn write(
+        &self,
+        backend: &Backend,
+        request: Request,
+    ) -> Result<Values, Failure> {
+        if self.is_empty() {
+            return backend.send(request).await;
+        }
+        let (began, only) = (Instant::now(), self.only_version());
+        let (mut version, mut waited) = (only.unwrap_or(NO_VERSION), Duration::ZERO);
+        loop {
+            let mut attempt = request.clone();
+            attempt.charge(waited)?;
+            if let Operation::Write(write) = &mut attempt.operation {
+                // A key knows a write again by its idempotency key together with its version.
+                if only.is_none() && !write.idempotency_key.is_empty() {
+                    return Err(Failure::malformed(
+                        "idempotency-key: the condition allows several versions, so a repeat could be applied again; send `if-match` with one etag, or no idempotency key",
+                    ));
+                }
+                write.if_version = Some(version);
+                write.repeated &= version != NO_VERSION;
+            }
+            let failure = match backend.send(attempt).await {
+                Ok(written) => return Ok(written),
+                Err(failure) => failure,
+            };
+            version = match failure.present_version {
+                Some(present) if only.is_none() && self.allow(present) => present,
+                _ => return Err(self.named_in(failure)),
+            };
+            waited = began.elapsed();
+            if waited >= request.timeout.unwrap_or(CONTENDED_MAX) {
+                let message = "other writes of the key came first each time; the request had no effect, retry with backoff";
+                let (kind, reason) = (ErrorKind::Overloaded, Reason::Overloaded);
+                return Err(Failure::new(kind, reason, message));
+            }
+        }
+    }
+
+    /// Returns whether they hold for a linearizable key; its version is 0 if it does not exist.
+    fn allow(&self, version: u64) -> bool {
+        let matches = |tags: &Tags| version > 0 && tags.match_key(Some(version));
+        self.if_match.as_ref().is_none_or(matches)
+            && !self.if_none_match.as_ref().is_some_and(matches)
+    }
+
+    /// Returns the version for which they hold, or `None` if there are several.
+    fn only_version(&self) -> Option<u64> {
+        let named: &[u64] = match (&self.if_match, &self.if_none_match) {
+            (Some(Tags::Versions(versions)), _) => versions,
+            (_, Some(Tags::Any)) => &[0],
+            _ => return None,
+        };
+        let mut allowed = named.iter().filter(|version| self.allow(**version));
+        let first = allowed.next().copied().unwrap_or(NO_VERSION);
+        allowed.next().is_none().then_some(first)
+    }
+
+    /// Names the header where the store names its own field.
+    fn named_in(&self, mut failure: Failure) -> Failure {
+        if let Some(rest) = failure.message.strip_prefix("if_version:") {
+            let name = self.if_match.as_ref().map_or(IF_NONE_MATCH, |_| IF_MATCH);
+            failure.message = format!("{name}:{rest}");
+        }
+        failure
+    }
 }
+
+/// Returns all headers of a name as one list.
+fn joined(headers: &HeaderMap, name: HeaderName) -> Option<String> {
+    let values = headers.get_all(name).iter();
+    let texts = values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+    texts.reduce(|list, text| list + "," + &text)
+}
+
+/// No key has this version, so a write that requires it only learns the present one.
+const NO_VERSION: u64 = u64::MAX;
+/// Longest time for which a write without a timeout is sent again.
+const CONTENDED_MAX: Duration = Duration::from_secs(10);

@@ -4,6 +4,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
+use dynamokv_api::Failure;
 
 use crate::problem::Problem;
 
@@ -24,13 +25,15 @@ pub(crate) fn of_request(headers: &HeaderMap) -> Result<Bytes, Problem> {
 
 /// Returns the context in a header; empty if it is missing.
 pub(crate) fn in_header(headers: &HeaderMap, name: &str) -> Result<Bytes, Problem> {
-    let Some(text) = headers.get(name) else {
-        return Ok(Bytes::new());
-    };
-    let bytes = BASE64.decode(text.as_bytes());
-    let bytes = bytes.map_err(|error| {
-        Problem::bad_request(format!(
-            "{name}: {error}; send the {CONTEXT_HEADER} of an earlier response unchanged"
+    let text = headers.get(name).map(HeaderValue::as_bytes);
+    Ok(parse(name, text.unwrap_or_default())?)
+}
+
+/// Parses the context in the header or field `name`.
+pub(crate) fn parse(name: &str, text: &[u8]) -> Result<Bytes, Failure> {
+    let bytes = BASE64.decode(text).map_err(|error| {
+        Failure::malformed(format!(
+            "{name}: {error}; send the context of an earlier response unchanged"
         ))
     })?;
     Ok(bytes.into())

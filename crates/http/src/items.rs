@@ -25,7 +25,7 @@ pub(crate) struct RangeOptions {
     #[serde(rename = "to")]
     _to: Option<IgnoredAny>,
     /// Whether the greatest sort key comes first.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::flag::parse")]
     reverse: bool,
     /// Greatest number of items; 1,000 by default.
     limit: Option<u32>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody, to_bytes};
+use axum::body::Body;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::header::CONTENT_TYPE;
@@ -16,15 +16,16 @@ use tokio::time::Instant;
 
 use crate::accept::preferred;
 use crate::backend::Backend;
+use crate::condition::Conditions;
 use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
-use crate::{condition, context, etag};
+use crate::{body, context, etag};
 
 /// Which replicas count towards the quorum.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Mode {
+pub(crate) enum Mode {
     /// Stand-ins for unreachable replicas count too.
     #[default]
     Sloppy,
@@ -63,7 +64,7 @@ pub(crate) struct WriteOptions {
     /// For a `PUT`: after so many milliseconds the value expires; by default that of the keyspace.
     ttl_ms: Option<u64>,
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::flag::parse")]
     repeated: bool,
     /// See [`KeyPath`].
     #[serde(rename = "key")]
@@ -89,6 +90,7 @@ pub(crate) async fn get_key(
 ) -> Result<Response, Problem> {
     let options = query(options)?;
     let path = KeyPath::of_object(&uri)?;
+    let conditions = Conditions::of_read(&headers)?;
     let mut get = Get::default();
     get.after = context::in_header(&headers, context::AFTER_HEADER)?;
     let is_page = !get.after.is_empty();
@@ -104,6 +106,10 @@ pub(crate) async fn get_key(
             context::add_to(response.headers_mut(), &reply.context);
             Ok(response)
         }
+        1 if conditions.is_cached(reply.version)? => Ok(etag::tagged(
+            not_modified(one(reply.values.swap_remove(0), &reply.context)),
+            reply.version,
+        )),
         1 => Ok(etag::tagged(
             one(reply.values.swap_remove(0), &reply.context),
             reply.version,
@@ -123,12 +129,7 @@ async fn siblings_response(headers: &HeaderMap, reply: Values) -> Result<Respons
         )
     })?;
     let size: usize = reply.values.iter().map(|value| value.bytes.len()).sum();
-    if size < ENCODED_IN_PLACE {
-        return Ok(siblings::answer(form, reply));
-    }
-    // Other requests and the heartbeats must not wait for the encoding.
-    let encoded = tokio::task::spawn_blocking(move || siblings::answer(form, reply)).await;
-    encoded.map_err(|_| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the node is stopping"))
+    body::convert(size, move || siblings::answer(form, reply)).await
 }
 
 /// Write a key.
@@ -150,12 +151,13 @@ pub(crate) async fn put_key(
         text.map_err(|_| Problem::bad_request("content-type: not visible ASCII"))
     });
     let mut write = options.write(&headers)?;
+    let conditions = Conditions::of_write(&headers)?;
     write.content_type = content_type.transpose()?.map(str::to_owned);
-    write.value = Some(value(body, backend.limits().value_bytes_max).await?);
+    write.value = Some(body::read(body, "a value", backend.limits().value_bytes_max).await?);
     let mut request = options.request(path, write);
     // The time for the body counts towards the timeout.
     request.charge(received.elapsed())?;
-    let reply: Values = backend.send(request).await?;
+    let reply = conditions.write(&backend, request).await?;
     Ok(etag::tagged(written(&reply.context), reply.version))
 }
 
@@ -174,8 +176,12 @@ pub(crate) async fn delete_key(
     }
     let path = KeyPath::of_object(&uri)?;
     let write = options.write(&headers)?;
-    let is_blind = write.context.is_empty() && write.if_version.is_none();
-    match backend.send::<Values>(options.request(path, write)).await {
+    let conditions = Conditions::of_write(&headers)?;
+    let is_blind = write.context.is_empty() && conditions.is_empty();
+    match conditions
+        .write(&backend, options.request(path, write))
+        .await
+    {
         Ok(reply) => Ok(written(&reply.context)),
         // Nodes of earlier releases name no reason.
         Err(failure)
@@ -199,7 +205,6 @@ impl WriteOptions {
     /// Returns the write without its value.
     fn write(&self, headers: &HeaderMap) -> Result<Write, Problem> {
         let mut write = Write::default();
-        write.if_version = condition::of_request(headers)?;
         write.context = context::of_request(headers)?;
         write.idempotency_key = idempotency_key(headers)?;
         write.ttl = self.ttl_ms.map(Duration::from_millis);
@@ -226,36 +231,17 @@ fn one(value: Value, context: &[u8]) -> Response {
     response
 }
 
+/// Keeps the headers that a cache updates.
+fn not_modified(response: Response) -> Response {
+    let mut headers = response.into_parts().0.headers;
+    headers.remove(CONTENT_TYPE);
+    (StatusCode::NOT_MODIFIED, headers).into_response()
+}
+
 fn written(context: &[u8]) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     context::add_to(response.headers_mut(), context);
     response
-}
-
-async fn value(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
-    let too_large = || {
-        let detail = format!("body: too large; the limit of a value is {bytes_max} bytes");
-        let failure = Failure::beyond(Reason::Length, bytes_max as u64, detail);
-        Problem::of(StatusCode::PAYLOAD_TOO_LARGE, failure)
-    };
-    // Refuse before the client sends the body.
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(too_large());
-    }
-    let read = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await;
-    let read = read.map_err(|_| {
-        let detail = format!("body: incomplete after {BODY_TIMEOUT:?}");
-        Problem::new(StatusCode::REQUEST_TIMEOUT, detail)
-    })?;
-    read.map_err(|error| {
-        let mut causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
-            error.source()
-        });
-        if causes.any(|cause| cause.to_string().contains("length limit")) {
-            return too_large();
-        }
-        Problem::bad_request(format!("body: {error}"))
-    })
 }
 
 fn idempotency_key(headers: &HeaderMap) -> Result<Bytes, Problem> {
@@ -283,8 +269,3 @@ impl From<Mode> for QuorumMode {
         }
     }
 }
-
-/// A client must not occupy a connection for longer than any request may take.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60);
-/// More bytes than this are encoded on a thread of their own: they take about a millisecond.
-const ENCODED_IN_PLACE: usize = 256 << 10;

@@ -73,6 +73,10 @@ impl Problem {
         }
     }
 
+    pub(crate) fn status(&self) -> u16 {
+        self.status
+    }
+
     /// Returns the body of the response.
     pub(crate) fn to_json(&self) -> Vec<u8> {
         // The problem has only strings and numbers, so serialization cannot fail.

@@ -27,6 +27,9 @@ pub(crate) struct Siblings {
 pub(crate) struct Sibling {
     /// The bytes written, in base64.
     value: String,
+    /// The same bytes as text, if they are UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
     /// Media type, if the writer gave one.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
@@ -80,6 +83,7 @@ impl From<Value> for Sibling {
     fn from(value: Value) -> Self {
         Self {
             value: BASE64.encode(&value.bytes),
+            text: str::from_utf8(&value.bytes).ok().map(str::to_owned),
             content_type: value.content_type,
             time_ms: value.time.millis(),
             clock: value.clock,

@@ -3,42 +3,43 @@
 
 use axum::extract::Request;
 use axum::http::header::{
-    CONTENT_ENCODING, CONTENT_RANGE, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
-    IF_UNMODIFIED_SINCE, TRANSFER_ENCODING,
+    CONTENT_ENCODING, CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE,
+    TRANSFER_ENCODING,
 };
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 
-use crate::context::CONTEXT_HEADER;
 use crate::problem::Problem;
 
-/// Refuses requests that have such a header.
+/// Refuses a request whose body the routes would misread.
 pub(crate) async fn refuse(request: Request, next: Next) -> Result<Response, Problem> {
     let headers = request.headers();
-    check_conditions(request.method().is_safe(), headers)?;
-    if request.method() == Method::PUT {
+    if matches!(*request.method(), Method::PUT | Method::POST) {
         check_body(headers)?;
+    }
+    // The framing of the message has already been decoded.
+    if let Some(coding) = other_than(headers, &TRANSFER_ENCODING, "chunked") {
+        let detail = format!("transfer-encoding: {coding}, but only chunked is supported");
+        return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
     }
     Ok(next.run(request).await)
 }
 
-fn check_conditions(is_read: bool, headers: &HeaderMap) -> Result<(), Problem> {
-    let counts = |name: &&HeaderName| match headers.get(*name) {
-        None => false,
-        // See `condition`.
-        Some(_) if !is_read && [IF_MATCH, IF_NONE_MATCH].contains(name) => false,
-        // Caches send the tag or date of an earlier response. The whole value is correct for them.
-        Some(value) if is_read && **name == IF_NONE_MATCH => value == "*",
-        Some(_) => !is_read || **name != IF_MODIFIED_SINCE,
+/// Refuses conditions, for the routes of many keys or items. Those of a cache are ignored, since
+/// the whole response is correct for it.
+pub(crate) async fn refuse_conditions(request: Request, next: Next) -> Result<Response, Problem> {
+    let refused: &[_] = if request.method().is_safe() {
+        &[IF_MATCH]
+    } else {
+        &[IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE]
     };
-    let Some(name) = CONDITIONS.iter().find(counts) else {
-        return Ok(());
-    };
-    let detail = format!(
-        "{name}: not supported; send the {CONTEXT_HEADER} of a read, and the write replaces only the values read"
-    );
-    Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
+    let headers = request.headers();
+    if let Some(name) = refused.iter().find(|name| headers.contains_key(*name)) {
+        let detail = format!("{name}: only the request for a single key can have a condition");
+        return Err(Problem::bad_request(detail));
+    }
+    Ok(next.run(request).await)
 }
 
 /// Refuses a body that is not the value itself.
@@ -53,11 +54,6 @@ fn check_body(headers: &HeaderMap) -> Result<(), Problem> {
         );
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
     }
-    // The framing of the message has already been decoded.
-    if let Some(coding) = other_than(headers, &TRANSFER_ENCODING, "chunked") {
-        let detail = format!("transfer-encoding: {coding}, but only chunked is supported");
-        return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
-    }
     Ok(())
 }
 
@@ -70,10 +66,3 @@ fn other_than(headers: &HeaderMap, name: &HeaderName, plain: &str) -> Option<Str
     let other = codings.find(|coding| !coding.is_empty() && *coding != plain);
     other.map(str::to_owned)
 }
-
-const CONDITIONS: [HeaderName; 4] = [
-    IF_MATCH,
-    IF_NONE_MATCH,
-    IF_MODIFIED_SINCE,
-    IF_UNMODIFIED_SINCE,
-];

@@ -26,7 +26,7 @@ proptest! {
             prop_assert_eq!((got.status, &got.body[..]), (200, &value[..]));
             prop_assert_eq!(got.header("content-type"), media.as_deref().unwrap_or("application/octet-stream"));
             prop_assert_eq!(got.header("dynamokv-context"), put.header("dynamokv-context"));
-            let head = call(&router, "GET", &path, &[], "").await;
+            let head = call(&router, "HEAD", &path, &[], "").await;
             prop_assert_eq!(head.status, 200);
             Ok(())
         })?;
@@ -61,6 +61,7 @@ async fn siblings_have_the_accepted_format_and_can_be_merged() {
     assert_eq!(json.status, 300);
     let told = json.json();
     assert_eq!(told["values"][0]["value"], "bWlsaw==");
+    assert_eq!(told["values"][0]["text"], "milk");
     assert_eq!(told["values"][0]["content_type"], "text/plain");
     assert_eq!(told["values"][1]["content_type"], serde_json::Value::Null);
     assert_eq!(told["context"], json.header("dynamokv-context"));
@@ -257,26 +258,17 @@ async fn unsupported_headers_are_refused() {
     let tag = "\"tag\"";
     let date = "Sat, 29 Oct 1994 19:43:31 GMT";
     let table = [
-        ("PUT", "if-match", tag, 501),
-        ("PUT", "if-none-match", tag, 501),
-        ("PUT", "if-unmodified-since", date, 501),
         ("PUT", "content-range", "bytes 2-3/4", 400),
         ("PUT", "content-encoding", "gzip", 415),
         ("PUT", "content-encoding", "identity, br", 415),
         ("PUT", "transfer-encoding", "gzip, chunked", 501),
-        ("DELETE", "if-match", "*", 501),
-        ("GET", "if-match", tag, 501),
-        ("GET", "if-none-match", "*", 501),
-        ("GET", "if-unmodified-since", date, 501),
+        ("GET", "transfer-encoding", "gzip, chunked", 501),
     ];
     for (method, name, value, status) in table {
         let answer = call(&router, method, &path, &[(name, value)], "2 l").await;
         let detail = answer.json()["detail"].as_str().unwrap().to_owned();
         assert_eq!(answer.status, status, "{method} {name}: {detail}");
         assert!(detail.starts_with(name), "{method} {name}: {detail}");
-        if name.starts_with("if-") {
-            assert!(detail.contains("dynamokv-context"), "{detail}");
-        }
         if status == 415 {
             assert_eq!(answer.header("accept-encoding"), "identity");
         }
@@ -381,6 +373,5 @@ async fn the_description_is_served() {
     assert_eq!(answer.status, 200);
     assert_eq!(answer.body, dynamokv_http::openapi());
     let description = answer.json();
-    assert_eq!(description["paths"].as_object().unwrap().len(), 3);
     assert_eq!(description["info"]["version"], env!("CARGO_PKG_VERSION"));
 }

@@ -79,6 +79,7 @@ impl<T: Transport> Service<T> {
         let builder = builder
             .close_after_pauses(Arc::clone(&self.core.pauses))
             .guard(guard)
+            .http_address(self.core.config.http_listen.clone())
             .store(self.front_end())
             .peer(Arc::clone(&self))
             .admin(Arc::clone(&self))

@@ -337,7 +337,7 @@ async fn versions_are_entity_tags() {
     for (condition, status) in [
         (absent, 400),
         (("if-match", tag), 400),
-        (("if-match", "AQID"), 501),
+        (("if-match", "*"), 400),
     ] {
         let refused = send("PUT", "default", condition).await;
         assert_eq!(refused.status, status);

@@ -12,15 +12,16 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 use tonic::{Status, TimeoutExpired};
 
-use super::Load;
 use super::admission::admitted;
 use super::authorize::authorized;
 use super::traced::traced;
+use super::{Load, http1};
 use crate::{RequestIds, deadline};
 
 /// The result of a call. A failure is a response too.
@@ -31,10 +32,16 @@ pub(super) struct Grpc {
     routes: Routes,
     load: Arc<Load>,
     ids: RequestIds,
+    http1_response: String,
 }
 
 impl Grpc {
-    pub(super) fn new(routes: Routes, load: Load, streams_max: u32) -> Self {
+    pub(super) fn new(
+        routes: Routes,
+        load: Load,
+        streams_max: u32,
+        http_address: Option<&str>,
+    ) -> Self {
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())
@@ -52,6 +59,7 @@ impl Grpc {
             routes: routes.prepare(),
             load: Arc::new(load),
             ids: RequestIds::default(),
+            http1_response: http1::response(http_address),
         }
     }
 
@@ -80,6 +88,16 @@ impl Codec for Grpc {
     const ALPN: Protocol = Protocol::Http2;
 
     async fn serve(&self, stream: impl Connection, session: Session) -> io::Result<()> {
+        // Later reads are larger than this buffer, and so bypass it.
+        let mut stream = BufReader::with_capacity(METHOD_BYTES, stream);
+        let is_http1 = tokio::select! {
+            biased;
+            first = stream.fill_buf() => http1::begins(first?),
+            () = session.stopping() => return Ok(()),
+        };
+        if is_http1 {
+            return http1::refuse(stream, &self.http1_response).await;
+        }
         let calls = service_fn(|request| self.call(&session, request));
         let connection = self.http2.serve_connection(TokioIo::new(stream), calls);
         let ended = session.drive(connection, http2::Connection::graceful_shutdown);
@@ -94,6 +112,8 @@ pub(super) async fn stop_if_cancelled() {
     tokio::task::yield_now().await;
 }
 
+/// Enough to tell the preface of HTTP/2 from a method of HTTP/1.
+const METHOD_BYTES: usize = 4;
 /// Room for one large value beside many small ones.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;

@@ -6,6 +6,7 @@ mod authorize;
 mod batch;
 mod codec;
 mod health;
+mod http1;
 mod keys;
 mod keyspaces;
 mod kv;
@@ -107,6 +108,7 @@ pub struct ServerBuilder {
     load: Load,
     health: Health,
     server: Server,
+    http_address: Option<String>,
 }
 
 /// Completes when the connection of a stream is to end. The stream then ends, because it would
@@ -143,6 +145,7 @@ impl ServerBuilder {
             load,
             health: Health::default(),
             server,
+            http_address: None,
             config,
         }
     }
@@ -223,6 +226,16 @@ impl ServerBuilder {
         Self { server, ..self }
     }
 
+    /// Sets the address at which this process serves keys by HTTP, if it does. The answer to a
+    /// request in HTTP/1 names it.
+    #[must_use]
+    pub fn http_address(self, http_address: Option<String>) -> Self {
+        Self {
+            http_address,
+            ..self
+        }
+    }
+
     /// Sets and reads the health of the server.
     pub fn health(&self) -> Health {
         self.health.clone()
@@ -262,7 +275,8 @@ impl ServerBuilder {
         health.report().await;
         self.routes.add_service(health_service);
 
-        let grpc = Grpc::new(self.routes.routes(), self.load, self.config.streams_max);
+        let (routes, streams_max) = (self.routes.routes(), self.config.streams_max);
+        let grpc = Grpc::new(routes, self.load, streams_max, self.http_address.as_deref());
         let stop = stop.inspect(|_| self.health.stop());
         tokio::select! {
             biased;

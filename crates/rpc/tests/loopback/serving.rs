@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use dynamokv_rpc::pb::{self, kv_client::KvClient};
 use dynamokv_rpc::{ServerBuilder, ServerConfig};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codec::EncodeBody;
@@ -59,6 +60,27 @@ async fn health_is_serving_once_the_node_is_ready() {
         status("dynamokv.v1.RawKV").await.unwrap_err().code(),
         Code::NotFound
     );
+}
+
+#[tokio::test]
+async fn a_request_in_http1_is_told_where_http_is_served() {
+    for (method, address, words) in [
+        ("GET", None, "`dynamokv gateway`"),
+        ("PUT", Some("127.0.0.1:0"), "--http-listen"),
+        ("POST", Some("127.0.0.1:8081"), "at 127.0.0.1:8081"),
+    ] {
+        let builder = ServerBuilder::new(ServerConfig::default());
+        let server = Running::start(builder.http_address(address.map(str::to_owned))).await;
+        let connecting = tokio::net::TcpStream::connect(server.address);
+        let mut stream = connecting.await.unwrap();
+        let body = "a".repeat(100_000);
+        let request = format!("{method} / HTTP/1.1\r\ncontent-length: 100000\r\n\r\n{body}");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        in_time(stream.read_to_string(&mut answer)).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
+        assert!(answer.contains(words), "{answer}");
+    }
 }
 
 #[tokio::test]

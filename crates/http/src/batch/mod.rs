@@ -1,0 +1,158 @@
+//! Reads, writes and deletes many keys in one request.
+
+mod operation;
+mod outcome;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::header::{CONTENT_TYPE, ORIGIN};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use dynamokv_api::{ErrorKind, Failure, Method, Reason, Values};
+use futures_util::{StreamExt, stream};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use self::operation::Operation;
+use self::outcome::{Outcome, Outcomes};
+use crate::backend::Backend;
+use crate::key::{Mode, query};
+use crate::problem::Problem;
+use crate::{body, path};
+
+/// The options of all operations.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BatchOptions {
+    r: Option<u32>,
+    w: Option<u32>,
+    #[serde(default)]
+    mode: Mode,
+    /// Longest wait for the whole batch; by default each operation has that of the nodes.
+    timeout_ms: Option<u32>,
+}
+
+/// Runs the operations: those of one key in their order, different keys at the same time. Each
+/// succeeds or fails on its own, but none runs if the body is malformed.
+pub(crate) async fn batch(
+    backend: Backend,
+    uri: Uri,
+    options: Result<Query<BatchOptions>, QueryRejection>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let received = Instant::now();
+    let (options, keyspace) = (query(options)?, path::keyspace(&uri)?);
+    check_origin(&headers)?;
+    // Room for the largest value in base64.
+    let bytes_max = backend.limits().value_bytes_max.saturating_mul(2);
+    let body = body::read(body, "a batch", bytes_max.max(BODY_BYTES_MIN)).await?;
+    let bytes = body.len();
+    let parse = move || operation::parse_all(&body, &keyspace, &options);
+    let operations = body::convert(bytes, parse).await??;
+    let run = Run {
+        backend,
+        received,
+        bytes_read: AtomicUsize::new(0),
+    };
+    let finished = run.all(operations).await;
+    body::convert(run.bytes_read.into_inner(), || {
+        let outcomes = finished.into_iter().map(Outcome::from);
+        Json(outcomes.collect::<Outcomes>()).into_response()
+    })
+    .await
+}
+
+/// A browser sends a form to any host, with the certificate of its user. For JSON it asks first.
+fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
+    let media_type = headers.get(CONTENT_TYPE);
+    let is_json = media_type.is_some_and(|media| media.as_bytes().starts_with(b"application/json"));
+    if headers.contains_key(ORIGIN) && !is_json {
+        let detail = "content-type: a browser must send application/json";
+        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
+    }
+    Ok(())
+}
+
+/// What the store has answered to an operation.
+struct Finished {
+    is_write: bool,
+    is_page: bool,
+    reply: Result<Values, Failure>,
+}
+
+/// A batch in progress.
+struct Run {
+    backend: Backend,
+    received: Instant,
+    /// Size of the values in the response so far.
+    bytes_read: AtomicUsize,
+}
+
+impl Run {
+    /// Returns the answers in the order of the operations.
+    async fn all(&self, operations: Vec<Operation>) -> Vec<Finished> {
+        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        for (index, operation) in operations.into_iter().enumerate() {
+            let key = (&operation.request.key, &operation.request.sort);
+            let of_key = by_key.entry((key.0.clone(), key.1.clone())).or_default();
+            of_key.push((index, operation));
+        }
+        let keys = stream::iter(by_key.into_values()).map(|of_key| self.in_order(of_key));
+        let mut finished = keys.buffer_unordered(KEYS_AT_ONCE).concat().await;
+        finished.sort_by_key(|(index, _)| *index);
+        finished.into_iter().map(|(_, one)| one).collect()
+    }
+
+    async fn in_order(&self, operations: Vec<(usize, Operation)>) -> Vec<(usize, Finished)> {
+        let mut finished = Vec::with_capacity(operations.len());
+        for (index, operation) in operations {
+            let one = Finished {
+                is_write: operation.request.method().is_write(),
+                is_page: operation.is_page(),
+                reply: self.send(operation).await,
+            };
+            finished.push((index, one));
+        }
+        finished
+    }
+
+    async fn send(&self, operation: Operation) -> Result<Values, Failure> {
+        let (mut request, waited) = (operation.request, self.received.elapsed());
+        if waited > Method::TIMEOUT_MAX {
+            let limit = Method::TIMEOUT_MAX;
+            let message = format!("the batch has taken {limit:?}; send this operation again");
+            let (kind, reason) = (ErrorKind::NotApplied, Reason::TooLate);
+            return Err(Failure::new(kind, reason, message));
+        }
+        request.charge(waited)?;
+        if request.method().is_write() {
+            return operation.conditions.write(&self.backend, request).await;
+        }
+        check_room(self.bytes_read.load(Relaxed))?;
+        let reply: Values = self.backend.send(request).await?;
+        let bytes = reply.values.iter().map(|value| value.bytes.len()).sum();
+        check_room(self.bytes_read.fetch_add(bytes, Relaxed))?;
+        Ok(reply)
+    }
+}
+
+/// Refuses a read if the response is full. The first one always fits.
+fn check_room(bytes_read: usize) -> Result<(), Failure> {
+    if bytes_read < READ_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("the response has {READ_BYTES_MAX} bytes of values; read this key again");
+    Err(Failure::new(ErrorKind::Overloaded, Reason::Other, message))
+}
+
+// The limits are those of a batch by gRPC.
+const OPERATIONS_MAX: usize = 1_024;
+const KEYS_AT_ONCE: usize = 64;
+const BODY_BYTES_MIN: usize = 8 << 20;
+const READ_BYTES_MAX: usize = 16 << 20;

@@ -1,0 +1,204 @@
+//! The body of a batch: its operations.
+
+use std::fmt;
+use std::time::Duration;
+
+use axum::Json;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use dynamokv_api::{self as api, Failure, Get, Reason, Request, Write};
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::{BatchOptions, OPERATIONS_MAX};
+use crate::condition::Conditions;
+use crate::context;
+use crate::path::KeyPath;
+
+/// A well-formed operation.
+pub(super) struct Operation {
+    pub(super) request: Request,
+    pub(super) conditions: Conditions,
+}
+
+impl Operation {
+    /// Returns whether it reads a later page of a key.
+    pub(super) fn is_page(&self) -> bool {
+        matches!(&self.request.operation, api::Operation::Get(get) if !get.after.is_empty())
+    }
+}
+
+/// Parses the body of a batch.
+pub(super) fn parse_all(
+    body: &[u8],
+    keyspace: &str,
+    options: &BatchOptions,
+) -> Result<Vec<Operation>, Failure> {
+    let parsed = Json::<Batch>::from_bytes(body);
+    let Json(batch) = parsed.map_err(|rejection| Failure::malformed(rejection.body_text()))?;
+    let Listed { first, count } = batch.operations;
+    if count > OPERATIONS_MAX {
+        let message = format!("operations: {count} in one batch; the limit is {OPERATIONS_MAX}");
+        let limit = OPERATIONS_MAX as u64;
+        return Err(Failure::beyond(Reason::Count, limit, message));
+    }
+    let operations = first.into_iter().enumerate().map(|(index, fields)| {
+        let operation = fields.into_operation(keyspace, options);
+        operation.map_err(|failure| Failure::malformed(format!("operations[{index}].{failure}")))
+    });
+    operations.collect()
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `operations`")]
+struct Batch {
+    #[serde(deserialize_with = "listed")]
+    operations: Listed,
+}
+
+/// Operations beyond the limit are only counted: each takes far more memory than JSON.
+#[derive(Default)]
+struct Listed {
+    first: Vec<Fields>,
+    count: usize,
+}
+
+fn listed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Listed, D::Error> {
+    deserializer.deserialize_seq(Listed::default())
+}
+
+impl<'de> Visitor<'de> for Listed {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of operations")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
+        while self.count < OPERATIONS_MAX {
+            let Some(fields) = list.next_element()? else {
+                return Ok(self);
+            };
+            self.first.push(fields);
+            self.count += 1;
+        }
+        while list.next_element::<IgnoredAny>()?.is_some() {
+            self.count += 1;
+        }
+        Ok(self)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Op {
+    Get,
+    Put,
+    Delete,
+}
+
+/// An operation as the caller has written it. `openapi.json` explains the fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `op` and `key`")]
+struct Fields {
+    op: Op,
+    key: Option<String>,
+    key_base64: Option<String>,
+    sort: Option<String>,
+    sort_base64: Option<String>,
+    after: Option<String>,
+    text: Option<String>,
+    base64: Option<String>,
+    content_type: Option<String>,
+    ttl_ms: Option<u64>,
+    context: Option<String>,
+    if_match: Option<String>,
+    if_none_match: Option<String>,
+    idempotency_key: Option<String>,
+    repeated: Option<bool>,
+}
+
+impl Fields {
+    fn into_operation(
+        mut self,
+        keyspace: &str,
+        options: &BatchOptions,
+    ) -> Result<Operation, Failure> {
+        self.check_unused()?;
+        let key = bytes(self.key.take(), ("key_base64", self.key_base64.take()))?;
+        let path = KeyPath {
+            keyspace: keyspace.to_owned(),
+            key: key.ok_or_else(|| Failure::malformed("key: missing"))?,
+            sort: bytes(self.sort.take(), ("sort_base64", self.sort_base64.take()))?,
+        };
+        let conditions =
+            Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?;
+        let mut request = if self.op == Op::Get {
+            let mut get = Get::default();
+            get.after = context::parse("after", self.after.unwrap_or_default().as_bytes())?;
+            path.request(get, options.r, options.timeout_ms)
+        } else {
+            path.request(self.into_write()?, options.w, options.timeout_ms)
+        };
+        request.mode = options.mode.into();
+        Ok(Operation {
+            request,
+            conditions,
+        })
+    }
+
+    /// Refuses a field that the operation would ignore.
+    fn check_unused(&self) -> Result<(), Failure> {
+        let (get, put) = (self.op == Op::Get, self.op == Op::Put);
+        let fields = [
+            ("after", self.after.is_some(), get),
+            ("text", self.text.is_some(), put),
+            ("base64", self.base64.is_some(), put),
+            ("content_type", self.content_type.is_some(), put),
+            ("ttl_ms", self.ttl_ms.is_some(), put),
+            ("context", self.context.is_some(), !get),
+            ("if_match", self.if_match.is_some(), !get),
+            ("if_none_match", self.if_none_match.is_some(), !get),
+            ("idempotency_key", self.idempotency_key.is_some(), !get),
+            ("repeated", self.repeated.is_some(), !get),
+        ];
+        match fields.iter().find(|(_, given, used)| *given && !used) {
+            Some((name, ..)) => Err(Failure::malformed(format!("{name}: this `op` has none"))),
+            None => Ok(()),
+        }
+    }
+
+    fn into_write(self) -> Result<Write, Failure> {
+        let mut write = Write::default();
+        write.value = bytes(self.text, ("base64", self.base64))?;
+        if self.op == Op::Put && write.value.is_none() {
+            let message = "text: missing; a put needs its value as `text` or as `base64`";
+            return Err(Failure::malformed(message));
+        }
+        if self.idempotency_key.as_deref() == Some("") {
+            return Err(Failure::malformed("idempotency_key: empty"));
+        }
+        write.content_type = self.content_type;
+        write.ttl = self.ttl_ms.map(Duration::from_millis);
+        write.context = context::parse("context", self.context.unwrap_or_default().as_bytes())?;
+        write.idempotency_key = self.idempotency_key.unwrap_or_default().into();
+        write.repeated = self.repeated.unwrap_or_default();
+        Ok(write)
+    }
+}
+
+/// Returns bytes that are given as text, or in base64 by the field `name`.
+fn bytes(
+    text: Option<String>,
+    (name, base64): (&str, Option<String>),
+) -> Result<Option<Bytes>, Failure> {
+    match (text, base64) {
+        (text, None) => Ok(text.map(Bytes::from)),
+        (None, Some(base64)) => match BASE64.decode(base64) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(error) => Err(Failure::malformed(format!("{name}: {error}"))),
+        },
+        (Some(_), Some(_)) => Err(Failure::malformed(format!("{name}: also given as text"))),
+    }
+}

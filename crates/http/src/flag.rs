@@ -1,0 +1,16 @@
+//! Booleans in a query, as the libraries of all languages write them.
+
+use serde::de::{Deserialize, Deserializer, Error, Unexpected};
+
+/// Parses `true` and `false` in any case, `1` and `0`. For `#[serde(deserialize_with)]`.
+pub(crate) fn parse<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(Error::invalid_value(
+            Unexpected::Str(&text),
+            &"`true` or `false`",
+        )),
+    }
+}
