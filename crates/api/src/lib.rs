@@ -10,8 +10,8 @@ mod store;
 pub use caller::{Caller, Credential, Trusted};
 pub use failure::{Failure, Reason};
 pub use names::NodeNames;
-pub use request::{Get, ListKeys, Method, Operation, Range, Request, Write};
-pub use response::{Item, Items, Keys, Response, Value, Values};
+pub use request::{DeleteRange, Get, ListKeys, Method, Operation, Range, Request, Write};
+pub use response::{Deleted, Item, Items, Keys, Response, Value, Values};
 pub use store::{Outcome, Outcomes, Store, concurrently};
 
 pub use dynamokv_quorum::{Answer, AnswerKind, ErrorKind, QuorumMode, RequestId};

@@ -39,6 +39,8 @@ pub enum Operation {
     Range(Range),
     /// Lists keys in no meaningful order; answered by [`Keys`](crate::Keys).
     ListKeys(ListKeys),
+    /// Deletes the items of a range; answered by [`Deleted`](crate::Deleted).
+    DeleteRange(DeleteRange),
 }
 
 /// A read of the concurrent values of a key.
@@ -93,6 +95,21 @@ pub struct ListKeys {
     pub cursor: Bytes,
     /// Greatest number of keys, at least 1. A page has at most about 1,000.
     pub limit: Option<u32>,
+    /// Whether the keys that have items are listed, instead of those that have a value.
+    pub partition_keys: bool,
+}
+
+/// A delete of the items that a read of their range finds; by default all of the partition key.
+/// [`Request::quorum`] is W. Only owners count.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeleteRange {
+    /// The least sort key; empty for the first one.
+    pub from: Bytes,
+    /// Greater than all sort keys of the range; empty if it has no end.
+    pub to: Bytes,
+    /// R, 1 to N; by default that of the keyspace, or else of the node.
+    pub read_quorum: Option<u32>,
 }
 
 /// The kind of a request, by which roles are required and requests are counted.
@@ -109,6 +126,8 @@ pub enum Method {
     Range,
     /// A [`ListKeys`].
     ListKeys,
+    /// A [`DeleteRange`].
+    DeleteRange,
 }
 
 impl Request {
@@ -145,6 +164,7 @@ impl Request {
             Operation::Write(_) => Method::Delete,
             Operation::Range(_) => Method::Range,
             Operation::ListKeys(_) => Method::ListKeys,
+            Operation::DeleteRange(_) => Method::DeleteRange,
         }
     }
 
@@ -183,6 +203,7 @@ impl Method {
         Self::Delete,
         Self::Range,
         Self::ListKeys,
+        Self::DeleteRange,
     ];
 
     /// The longest timeout of a request.
@@ -196,12 +217,13 @@ impl Method {
             Self::Delete => "delete",
             Self::Range => "range",
             Self::ListKeys => "list_keys",
+            Self::DeleteRange => "delete_range",
         }
     }
 
     /// Returns whether the request changes data.
     pub fn is_write(self) -> bool {
-        matches!(self, Self::Put | Self::Delete)
+        matches!(self, Self::Put | Self::Delete | Self::DeleteRange)
     }
 
     /// Returns the timeout that holds. That of a range or listing is shortened to the limit: its
@@ -212,7 +234,7 @@ impl Method {
     pub fn timeout(self, asked: Option<Duration>) -> Result<Option<Duration>, Error> {
         let (limit, is_paged) = (
             Self::TIMEOUT_MAX,
-            matches!(self, Self::Range | Self::ListKeys),
+            matches!(self, Self::Range | Self::ListKeys | Self::DeleteRange),
         );
         match asked {
             Some(value) if value > limit && is_paged => Ok(Some(limit)),
@@ -232,7 +254,7 @@ macro_rules! operations {
     )*};
 }
 
-operations!(Get Write Range ListKeys);
+operations!(Get Write Range ListKeys DeleteRange);
 
 #[cfg(test)]
 mod tests {

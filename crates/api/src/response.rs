@@ -14,6 +14,8 @@ pub enum Response {
     Items(Items),
     /// Of a listing.
     Keys(Keys),
+    /// Of the delete of a range.
+    Deleted(Deleted),
 }
 
 /// The values of a key that a read has found or a write has left.
@@ -56,7 +58,7 @@ pub struct Value {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Items {
-    /// The items in the order of the range. May be empty although more follow.
+    /// The items in the order of the range. Empty only at the end, or if the time has run out.
     pub items: Vec<Item>,
     /// The `from` of the next page, or its `to` if the range is reversed; `None` at the end.
     pub next: Option<Bytes>,
@@ -80,10 +82,20 @@ pub struct Item {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Keys {
-    /// The keys. May be empty although more follow.
+    /// The keys. Empty only at the end, or if the time has run out.
     pub keys: Vec<Bytes>,
     /// Start of the next page; `None` at the end. Opaque.
     pub cursor: Option<Bytes>,
+}
+
+/// How far the delete of a range has come.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Deleted {
+    /// Number of items that were deleted.
+    pub count: u64,
+    /// The `from` of the rest of the range; `None` if all of it is deleted.
+    pub next: Option<Bytes>,
 }
 
 impl Values {
@@ -140,6 +152,13 @@ impl Keys {
     }
 }
 
+impl Deleted {
+    /// Creates a response.
+    pub fn new(count: u64, next: Option<Bytes>) -> Self {
+        Self { count, next }
+    }
+}
+
 macro_rules! responses {
     ($($name:ident)*) => {$(
         impl From<$name> for Response {
@@ -161,4 +180,4 @@ macro_rules! responses {
     )*};
 }
 
-responses!(Values Items Keys);
+responses!(Values Items Keys Deleted);

@@ -62,8 +62,13 @@ impl<T: Transport> Shared<T> {
             random
         };
         let size = (kind, prepared.request.bytes());
+        let mut operation =
+            RetryState::new(size, &self.config, now.into(), timeout, hedge_after, seed);
+        if let Request::DeleteRange(_) = prepared.request {
+            operation.prolong_attempts();
+        }
         Started {
-            operation: RetryState::new(size, &self.config, now.into(), timeout, hedge_after, seed),
+            operation,
             random,
             kind,
             start: now,

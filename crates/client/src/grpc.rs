@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::time::Duration;
 
-use dynamokv_proto::pb::{self, kv_client::KvClient};
+use dynamokv_proto::pb::{self, items_client::ItemsClient, kv_client::KvClient};
 use dynamokv_proto::{attach_request_id, endpoint, failure_in, topology_version};
 use dynamokv_quorum::ErrorKind;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -98,30 +98,52 @@ impl Transport for Grpc {
         timeout: Duration,
     ) -> Result<Answered, AttemptError> {
         let progress = Progress::new();
-        let mut kv = KvClient::new(progress.watch(self.channel(address)?))
-            .max_decoding_message_size(self.message_bytes_max);
+        let channel = progress.watch(self.channel(address)?);
+        let bytes_max = self.message_bytes_max;
+        let kv = |channel| KvClient::new(channel).max_decoding_message_size(bytes_max);
+        let items = |channel| ItemsClient::new(channel).max_decoding_message_size(bytes_max);
         let asked = async {
             match request {
                 Request::Topology(message) => {
-                    let reply = kv.topology(self.request(message, timeout)).await;
+                    let reply = kv(channel).topology(self.request(message, timeout)).await;
                     answered(reply, Reply::Topology)
                 }
-                Request::Get(message) => {
-                    answered(kv.get(self.request(message, timeout)).await, Reply::Get)
-                }
-                Request::Put(message) => {
-                    answered(kv.put(self.request(message, timeout)).await, Reply::Put)
-                }
+                Request::Get(message) => answered(
+                    kv(channel).get(self.request(message, timeout)).await,
+                    Reply::Get,
+                ),
+                Request::Put(message) => answered(
+                    kv(channel).put(self.request(message, timeout)).await,
+                    Reply::Put,
+                ),
                 Request::Delete(message) => answered(
-                    kv.delete(self.request(message, timeout)).await,
+                    kv(channel).delete(self.request(message, timeout)).await,
                     Reply::Delete,
                 ),
-                Request::Batch(message) => {
-                    answered(kv.batch(self.request(message, timeout)).await, Reply::Batch)
+                Request::Batch(message) => answered(
+                    kv(channel).batch(self.request(message, timeout)).await,
+                    Reply::Batch,
+                ),
+                Request::ListKeys(message) => {
+                    list_keys(kv(channel), self.request(message, timeout)).await
                 }
-                Request::ListKeys(message) => list_keys(kv, self.request(message, timeout)).await,
-                Request::Range(message) => {
-                    answered(kv.range(self.request(message, timeout)).await, Reply::Range)
+                Request::Range(message) => answered(
+                    kv(channel).range(self.request(message, timeout)).await,
+                    Reply::Range,
+                ),
+                Request::DeleteRange(message) => {
+                    let request = self.request(message, timeout);
+                    answered(
+                        items(channel).delete_range(request).await,
+                        Reply::DeleteRange,
+                    )
+                }
+                Request::ListPartitionKeys(message) => {
+                    let request = self.request(message, timeout);
+                    answered(
+                        items(channel).list_partition_keys(request).await,
+                        Reply::ListKeys,
+                    )
                 }
             }
         };

@@ -1,6 +1,7 @@
-//! Reads ranges of items.
+//! Reads and deletes ranges of items.
 
 use bytes::Bytes;
+use dynamokv_api::Failure;
 use dynamokv_proto::pb;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
@@ -8,7 +9,7 @@ use crate::prepare::{Prepared, mismatched_response};
 use crate::resolver::resolve_siblings;
 use crate::retry::Kind;
 use crate::transport::{Reply, Request};
-use crate::{Client, Context, Result, Transport, Value};
+use crate::{Client, Context, Details, Error, ErrorKind, Reason, Result, Transport, Value};
 
 /// A range of sort keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,7 +41,7 @@ pub struct Item {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ItemPage {
-    /// The items in the order of the range. May be empty although more follow.
+    /// The items in the order of the range. Empty only at the end, or if the time has run out.
     pub items: Vec<Item>,
     /// The rest of the range; `None` at the end.
     pub rest: Option<ItemRange>,
@@ -76,7 +77,7 @@ impl<T: Transport> Client<T> {
     /// a handle from [`items_of`](Self::items_of).
     ///
     /// # Errors
-    /// See [`Error`](crate::Error). A read has no effect.
+    /// See [`Error`]. A read has no effect.
     pub async fn range_page(&self, range: &ItemRange, limit: u32) -> Result<ItemPage> {
         let key = self.partition_key.clone().unwrap_or_default();
         let prepared = Prepared {
@@ -136,6 +137,57 @@ impl<T: Transport> Client<T> {
         });
         pages.try_flatten()
     }
+
+    /// Deletes the items of a range, and returns their number. `ItemRange::default()` is the whole
+    /// partition key; `reverse` has no effect. Call it on a handle from
+    /// [`items_of`](Self::items_of).
+    ///
+    /// A node reads the items and deletes the values that it has read, so a value that is written
+    /// meanwhile may stay. A long range takes several requests, each with its own timeout. The
+    /// number lacks the items of an attempt whose response was lost.
+    ///
+    /// # Errors
+    /// See [`Error`]. The outcome is *unknown* if some items may be deleted. The call
+    /// can be repeated.
+    pub async fn delete_range(&self, range: ItemRange) -> Result<u64> {
+        let key = self.partition_key.clone().unwrap_or_default();
+        let (mut from, mut count) = (range.from, 0);
+        loop {
+            let prepared = Prepared {
+                token: self.token(&key),
+                kind: Kind::Write { repeatable: true },
+                request: Request::DeleteRange(pb::DeleteRangeRequest {
+                    keyspace: self.keyspace().to_owned(),
+                    key: key.clone(),
+                    from,
+                    to: range.to.clone(),
+                    r: self.options.r,
+                    w: self.options.w,
+                    timeout_ms: None,
+                }),
+            };
+            let completed = self.shared.call(prepared, &self.options).await;
+            let completed = completed.map_err(|error| after_deletes(count, error))?;
+            let Reply::DeleteRange(done) = completed.reply else {
+                return Err(mismatched_response(completed.attempts));
+            };
+            (from, count) = (done.next, count + done.deleted);
+            if from.is_empty() {
+                return Ok(count);
+            }
+        }
+    }
+}
+
+/// The error of a later request must not claim that nothing was done.
+fn after_deletes(count: u64, error: Error) -> Error {
+    if count == 0 {
+        return error;
+    }
+    let message = format!("{count} items were deleted, but not the rest: {error}");
+    let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
+    let attempts = error.details().map_or(0, |details| details.attempts);
+    Error::Unknown(Details::of(failure, attempts))
 }
 
 const PAGE_ITEMS: u32 = 1_000;

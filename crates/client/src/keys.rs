@@ -17,7 +17,7 @@ use crate::{Client, Options, Result, Transport};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyPage {
-    /// The keys, in no meaningful order.
+    /// The keys, in no meaningful order. Empty only at the end, or if the time has run out.
     pub keys: Vec<Bytes>,
     /// Start of the next page; `None` at the end. Opaque.
     pub cursor: Option<Bytes>,
@@ -33,22 +33,35 @@ impl<T: Transport> Client<T> {
     /// # Errors
     /// See [`Error`](crate::Error). The cursor can be used again.
     pub async fn keys_page(&self, cursor: Option<&Bytes>, limit: u32) -> Result<KeyPage> {
-        self.page(Bytes::new(), cursor, limit).await
+        self.page(Request::ListKeys, Bytes::new(), cursor, limit)
+            .await
     }
 
-    async fn page(&self, prefix: Bytes, cursor: Option<&Bytes>, limit: u32) -> Result<KeyPage> {
-        let page = self.shared.list_keys(
-            pb::ListKeysRequest {
-                keyspace: self.keyspace().to_owned(),
-                cursor: cursor.cloned().unwrap_or_default(),
-                limit: Some(limit),
-                prefix,
-                r: self.options.r,
-                timeout_ms: None,
-            },
-            &self.options,
-        );
-        let page = page.await?;
+    /// As [`keys_page`](Self::keys_page), for the partition keys that have [items](Self::items_of).
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error). The cursor can be used again.
+    pub async fn partition_keys_page(&self, cursor: Option<&Bytes>, limit: u32) -> Result<KeyPage> {
+        self.page(Request::ListPartitionKeys, Bytes::new(), cursor, limit)
+            .await
+    }
+
+    async fn page(
+        &self,
+        call: Call,
+        prefix: Bytes,
+        cursor: Option<&Bytes>,
+        limit: u32,
+    ) -> Result<KeyPage> {
+        let request = call(pb::ListKeysRequest {
+            keyspace: self.keyspace().to_owned(),
+            cursor: cursor.cloned().unwrap_or_default(),
+            limit: Some(limit),
+            prefix,
+            r: self.options.r,
+            timeout_ms: None,
+        });
+        let page = self.shared.list_keys(request, &self.options).await?;
         Ok(KeyPage {
             keys: page.keys,
             cursor: (!page.cursor.is_empty()).then_some(page.cursor),
@@ -67,12 +80,29 @@ impl<T: Transport> Client<T> {
         &self,
         prefix: P,
     ) -> impl Stream<Item = Result<Bytes>> + Send + use<T, P> {
-        let start = Some((self.clone(), prefix.into(), None));
-        let pages = stream::try_unfold(start, |state| async move {
+        self.pages(Request::ListKeys, prefix.into())
+    }
+
+    /// Streams the partition keys that have [items](Self::items_of) and start with `prefix`, as
+    /// [`keys_with_prefix`](Self::keys_with_prefix) does.
+    pub fn partition_keys<P: Into<Bytes>>(
+        &self,
+        prefix: P,
+    ) -> impl Stream<Item = Result<Bytes>> + Send + use<T, P> {
+        self.pages(Request::ListPartitionKeys, prefix.into())
+    }
+
+    fn pages(
+        &self,
+        call: Call,
+        prefix: Bytes,
+    ) -> impl Stream<Item = Result<Bytes>> + Send + use<T> {
+        let start = Some((self.clone(), prefix, None));
+        let pages = stream::try_unfold(start, move |state| async move {
             let Some((client, prefix, cursor)) = state else {
                 return Ok(None);
             };
-            let page = client.page(prefix.clone(), cursor.as_ref(), PAGE_KEYS);
+            let page = client.page(call, prefix.clone(), cursor.as_ref(), PAGE_KEYS);
             let KeyPage { keys, cursor } = page.await?;
             let next = cursor.map(|cursor| (client, prefix, Some(cursor)));
             Ok(Some((stream::iter(keys).map(Ok), next)))
@@ -85,14 +115,14 @@ impl<T: Transport> Shared<T> {
     /// Returns a page of keys from any node.
     pub(crate) async fn list_keys(
         self: &Arc<Self>,
-        request: pb::ListKeysRequest,
+        request: Request,
         options: &Options,
     ) -> Result<pb::ListKeysResponse> {
         let random = self.state.lock().random.u64(..);
         let prepared = Prepared {
             token: Token(random),
             kind: Kind::Read,
-            request: Request::ListKeys(request),
+            request,
         };
         let options = Options {
             hedge: false,
@@ -105,5 +135,8 @@ impl<T: Transport> Shared<T> {
         }
     }
 }
+
+/// The call for ordinary keys, or that for partition keys.
+type Call = fn(pb::ListKeysRequest) -> Request;
 
 const PAGE_KEYS: u32 = 1_000;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dynamokv_api::Method;
 use dynamokv_quorum::{ErrorKind, Retry};
 use dynamokv_ring::NodeId;
 
@@ -52,7 +53,7 @@ pub(crate) struct RetryState {
     kind: Kind,
     deadline: Instant,
     attempt_timeout: Duration,
-    /// Time allowed for sending the request itself.
+    /// Further time for an attempt, such as for sending a large request.
     sending: Duration,
     attempts_left: u32,
     pauses: Pauses,
@@ -149,6 +150,12 @@ impl RetryState {
         self.in_flight += 1;
         self.tried.push(node);
         sent
+    }
+
+    /// Gives each attempt three quarters of the time left, for a request that works for as long as
+    /// it may.
+    pub(crate) fn prolong_attempts(&mut self) {
+        self.sending = Method::TIMEOUT_MAX;
     }
 
     /// Disables the hedge.

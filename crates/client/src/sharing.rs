@@ -42,9 +42,7 @@ impl Sharing {
         let is_small = match request {
             Request::Get(_) => !self.reads_are_large.load(Relaxed),
             Request::Put(_) | Request::Delete(_) => request.bytes() <= BYTES_MAX,
-            Request::Topology(_) | Request::Batch(_) | Request::ListKeys(_) | Request::Range(_) => {
-                false
-            }
+            _ => false,
         };
         let is_own = RequestId::current().is_none() && !is_forwarded();
         is_small && is_own && self.calls.load(Relaxed) >= CALLS_MIN

@@ -1,7 +1,8 @@
 //! The client as a [`Store`], for proxies that speak a protocol themselves.
 
 use dynamokv_api::{
-    Caller, Failure, Items, Keys, Operation, Outcome, Outcomes, Store, Values, concurrently,
+    Caller, Deleted, Failure, Items, Keys, Operation, Outcome, Outcomes, Store, Values,
+    concurrently,
 };
 use dynamokv_proto::KvRequest;
 use dynamokv_ring::Token;
@@ -49,13 +50,21 @@ impl<T: Transport> Client<T> {
                 write.idempotency_key = self.shared.new_idempotency_key();
             }
         }
+        let listed = |request| async {
+            Ok(Keys::from(self.shared.list_keys(request, &options).await?).into())
+        };
         let request = match request.try_into()? {
             KvRequest::Get(get) => Request::Get(get),
             KvRequest::Put(put) => Request::Put(put),
             KvRequest::Delete(delete) => Request::Delete(delete),
             KvRequest::Range(range) => Request::Range(range),
-            KvRequest::ListKeys(list) => {
-                return Ok(Keys::from(self.shared.list_keys(list, &options).await?).into());
+            KvRequest::DeleteRange(range) => {
+                kind = Kind::Write { repeatable: true };
+                Request::DeleteRange(range)
+            }
+            KvRequest::ListKeys(list) => return listed(Request::ListKeys(list)).await,
+            KvRequest::ListPartitionKeys(list) => {
+                return listed(Request::ListPartitionKeys(list)).await;
             }
             _ => return Err(Failure::mismatch()),
         };
@@ -69,6 +78,7 @@ impl<T: Transport> Client<T> {
             Reply::Put(put) => Values::from(put).into(),
             Reply::Delete(delete) => Values::from(delete).into(),
             Reply::Range(range) => Items::from(range).into(),
+            Reply::DeleteRange(deleted) => Deleted::from(deleted).into(),
             _ => return Err(Failure::mismatch()),
         })
     }

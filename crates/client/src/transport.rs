@@ -31,6 +31,10 @@ pub enum Request {
     ListKeys(pb::ListKeysRequest),
     /// Returns a page of items.
     Range(pb::RangeRequest),
+    /// Deletes items.
+    DeleteRange(pb::DeleteRangeRequest),
+    /// Returns a page of partition keys; answered by [`Reply::ListKeys`].
+    ListPartitionKeys(pb::ListKeysRequest),
 }
 
 /// The response to a request, of the matching variant.
@@ -51,6 +55,8 @@ pub enum Reply {
     ListKeys(pb::ListKeysResponse),
     /// The items.
     Range(pb::RangeResponse),
+    /// How far the delete of items has come.
+    DeleteRange(pb::DeleteRangeResponse),
 }
 
 /// A response.
@@ -151,7 +157,7 @@ impl Request {
             Self::Get(get) => self.key().len() + get.after.len(),
             Self::Put(put) => self.key().len() + put.value.len() + put.context.len(),
             Self::Delete(delete) => self.key().len() + delete.context.len(),
-            Self::Topology(_) | Self::Batch(_) | Self::ListKeys(_) | Self::Range(_) => 0,
+            _ => 0,
         }
     }
 
@@ -163,7 +169,7 @@ impl Request {
             Self::Get(get) => get.timeout_ms = millis,
             Self::Put(put) => put.timeout_ms = millis,
             Self::Delete(delete) => delete.timeout_ms = millis,
-            Self::Topology(_) | Self::Batch(_) | Self::ListKeys(_) | Self::Range(_) => {}
+            _ => {}
         }
         self
     }
@@ -175,9 +181,7 @@ impl From<Request> for pb::Operation {
             Request::Get(get) => Some(Asked::Get(get)),
             Request::Put(put) => Some(Asked::Put(put)),
             Request::Delete(delete) => Some(Asked::Delete(delete)),
-            Request::Topology(_) | Request::Batch(_) | Request::ListKeys(_) | Request::Range(_) => {
-                None
-            }
+            _ => None,
         };
         Self { operation }
     }

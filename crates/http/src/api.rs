@@ -15,9 +15,9 @@ use dynamokv_serve::Limit;
 use crate::backend::Shared;
 use crate::batch::batch;
 use crate::codec::admit;
-use crate::items::range;
+use crate::items::{delete_range, range};
 use crate::key::{delete_key, get_key, put_key};
-use crate::keys::list_keys;
+use crate::keys::{list_keys, list_partition_keys};
 use crate::problem::Problem;
 use crate::request_ids;
 use crate::unsupported;
@@ -48,11 +48,13 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
     let admission = Limit::new(limits.requests_max, "requests are in progress");
     let shared = Arc::new(Shared { store, limits });
     let key = get(get_key).put(put_key).delete(delete_key);
+    let items = get(range).delete(delete_range);
     Router::new()
         .route("/v1/keyspaces/{keyspace}/keys", get(list_keys))
         .route("/v1/keyspaces/{keyspace}/batch", post(batch))
-        .route("/v1/keyspaces/{keyspace}/items/", get(range))
-        .route("/v1/keyspaces/{keyspace}/items/{*key}", get(range))
+        .route("/v1/keyspaces/{keyspace}/items", get(list_partition_keys))
+        .route("/v1/keyspaces/{keyspace}/items/", items.clone())
+        .route("/v1/keyspaces/{keyspace}/items/{*key}", items)
         .route_layer(middleware::from_fn(unsupported::refuse_conditions))
         .route("/v1/keyspaces/{keyspace}/keys/", key.clone())
         .route("/v1/keyspaces/{keyspace}/keys/{*key}", key)

@@ -1,15 +1,17 @@
-//! Reads ranges of items.
+//! Reads and deletes ranges of items.
 
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
-use axum::http::Uri;
-use dynamokv_api::{Items, Range};
+use axum::http::{HeaderMap, Uri};
+use bytes::Bytes;
+use dynamokv_api::{DeleteRange, Deleted, Items, Range};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
-use crate::context;
+use crate::context::{self, CONTEXT_HEADER};
+use crate::cursor;
 use crate::key::query;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
@@ -24,6 +26,9 @@ pub(crate) struct RangeOptions {
     /// Only items with a lesser sort key, percent-encoded.
     #[serde(rename = "to")]
     _to: Option<IgnoredAny>,
+    /// The `cursor` of the last page; omitted or empty for the first page.
+    #[serde(default)]
+    cursor: String,
     /// Whether the greatest sort key comes first.
     #[serde(default, deserialize_with = "crate::flag::parse")]
     reverse: bool,
@@ -38,11 +43,47 @@ pub(crate) struct RangeOptions {
     _key: Option<IgnoredAny>,
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeleteOptions {
+    /// As in [`RangeOptions`], but not empty.
+    #[serde(rename = "from")]
+    _from: Option<IgnoredAny>,
+    /// As in [`RangeOptions`], but not empty.
+    #[serde(rename = "to")]
+    _to: Option<IgnoredAny>,
+    /// The `cursor` of the last response; omitted or empty in the first request.
+    #[serde(default)]
+    cursor: String,
+    /// Number of owners that must list the items, 1 to N; by default that of the nodes.
+    r: Option<u32>,
+    /// Number of owners that must have each delete, 1 to N; by default that of the nodes.
+    w: Option<u32>,
+    /// Longest wait in milliseconds; by default that of the nodes.
+    timeout_ms: Option<u32>,
+    /// See [`KeyPath`].
+    #[serde(rename = "key")]
+    _key: Option<IgnoredAny>,
+}
+
+/// How far the delete of a range has come.
+#[derive(Debug, Serialize)]
+pub(crate) struct DeletedItems {
+    /// Number of items that were deleted.
+    deleted: u64,
+    /// The start of the rest of the range; missing if all of it is deleted. Opaque.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+}
+
 /// A page of items.
 #[derive(Debug, Serialize)]
 pub(crate) struct ItemPage {
-    /// The items in the requested order. May be empty although more pages follow.
+    /// The items in the requested order. Empty only at the end, or if the time has run out.
     items: Vec<Item>,
+    /// The start of the next page; missing at the end. Opaque.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
     /// The start of the next page, percent-encoded: send it as `from`, or as `to` with `reverse`;
     /// missing at the end.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -54,6 +95,9 @@ pub(crate) struct ItemPage {
 pub(crate) struct Item {
     /// The sort key, percent-encoded.
     sort: String,
+    /// The sort key as plain text; missing if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sort_text: Option<String>,
     /// The values, at least one.
     values: Vec<Sibling>,
     /// Covers these values: send it with the next write of the item.
@@ -70,19 +114,64 @@ pub(crate) async fn range(
 ) -> Result<Json<ItemPage>, Problem> {
     let options = query(options)?;
     let mut range = Range::default();
-    range.from = path::query_bytes(&uri, "from");
-    range.to = path::query_bytes(&uri, "to");
+    let bounds = (
+        path::query_bytes(&uri, "from"),
+        path::query_bytes(&uri, "to"),
+    );
+    (range.from, range.to) = cursor::rest_of_range(bounds, options.reverse, &options.cursor)?;
     (range.reverse, range.limit) = (options.reverse, options.limit);
     let request = KeyPath::of(&uri)?.request(range, options.r, options.timeout_ms);
     let page: Items = backend.send(request).await?;
     let item = |item: dynamokv_api::Item| Item {
         sort: path::percent_encoded(&item.sort),
+        sort_text: path::as_text(&item.sort),
         values: item.values.into_iter().map(Sibling::from).collect(),
         context: context::text(&item.context),
         more: item.more,
     };
     Ok(Json(ItemPage {
         items: page.items.into_iter().map(item).collect(),
+        cursor: page
+            .next
+            .as_ref()
+            .map(|next| cursor::of_range(next, options.reverse)),
         next: page.next.map(|next| path::percent_encoded(&next)),
     }))
+}
+
+/// Delete the items of a range, or all items of a partition key.
+pub(crate) async fn delete_range(
+    backend: Backend,
+    uri: Uri,
+    headers: HeaderMap,
+    options: Result<Query<DeleteOptions>, QueryRejection>,
+) -> Result<Json<DeletedItems>, Problem> {
+    let options = query(options)?;
+    let of_one_item = [CONTEXT_HEADER, "if-match", "if-none-match"];
+    if let Some(name) = of_one_item.iter().find(|name| headers.contains_key(**name)) {
+        return Err(Problem::bad_request(format!(
+            "{name}: a range has none; delete a single item by `keys/KEY?sort=SORT`"
+        )));
+    }
+    let mut range = DeleteRange::default();
+    let bounds = (bound(&uri, "from")?, bound(&uri, "to")?);
+    (range.from, range.to) = cursor::rest_of_range(bounds, false, &options.cursor)?;
+    range.read_quorum = options.r;
+    let request = KeyPath::of(&uri)?.request(range, options.w, options.timeout_ms);
+    let deleted: Deleted = backend.send(request).await?;
+    Ok(Json(DeletedItems {
+        deleted: deleted.count,
+        cursor: deleted.next.map(|next| cursor::of_range(&next, false)),
+    }))
+}
+
+/// Returns a bound of a delete. An empty one is refused, because a variable without a value would
+/// otherwise delete all items.
+fn bound(uri: &Uri, name: &str) -> Result<Bytes, Problem> {
+    match path::query_value(uri, name) {
+        Some(sort) if sort.is_empty() => Err(Problem::bad_request(format!(
+            "{name}: empty; give a sort key, or leave it out for a range that is open at this end"
+        ))),
+        sort => Ok(sort.unwrap_or_default()),
+    }
 }

@@ -1,16 +1,15 @@
-//! Lists keys.
+//! Lists keys and partition keys.
 
 use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::Uri;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use dynamokv_api::{Failure, Keys, ListKeys, Reason};
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
+use crate::cursor;
 use crate::key::query;
 use crate::path::{self, KeyPath, keyspace};
 use crate::problem::Problem;
@@ -22,7 +21,9 @@ pub(crate) struct ListOptions {
     prefix: Option<String>,
     /// Greatest number of keys; 1,000 by default.
     limit: Option<u32>,
-    /// The `next` of the last page; omitted or empty for the first page.
+    /// The `cursor` of the last page; omitted or empty for the first page.
+    cursor: Option<String>,
+    /// Another name of `cursor`.
     after: Option<String>,
     /// Number of owners that must list each key, 1 to N; by default that of the nodes.
     r: Option<u32>,
@@ -33,10 +34,15 @@ pub(crate) struct ListOptions {
 /// A page of keys.
 #[derive(Debug, Serialize)]
 pub(crate) struct Page {
-    /// Keys in no particular order, each percent-encoded as in a path after `keys/`. A page may be
-    /// empty although more pages follow.
+    /// Keys in no particular order, each percent-encoded as in a path after `keys/`. Empty only at
+    /// the end, or if the time has run out.
     keys: Vec<String>,
-    /// The start of the next page, for `after`; missing at the end. Opaque.
+    /// The same keys as plain text; `None` for one that is not UTF-8.
+    keys_text: Vec<Option<String>>,
+    /// The start of the next page; missing at the end. Opaque.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+    /// The same as `cursor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
@@ -50,7 +56,24 @@ pub(crate) async fn list_keys(
     uri: Uri,
     options: Result<Query<ListOptions>, QueryRejection>,
 ) -> Result<Json<Page>, Problem> {
-    let options = query(options)?;
+    page(backend, &uri, query(options)?, false).await
+}
+
+/// List the partition keys that have items, as [`list_keys`] lists keys.
+pub(crate) async fn list_partition_keys(
+    backend: Backend,
+    uri: Uri,
+    options: Result<Query<ListOptions>, QueryRejection>,
+) -> Result<Json<Page>, Problem> {
+    page(backend, &uri, query(options)?, true).await
+}
+
+async fn page(
+    backend: Backend,
+    uri: &Uri,
+    options: ListOptions,
+    partition_keys: bool,
+) -> Result<Json<Page>, Problem> {
     let limit = options.limit.unwrap_or(LIMIT_MAX);
     if !(1..=LIMIT_MAX).contains(&limit) {
         let detail = format!("limit: {limit}, but must be 1 to {LIMIT_MAX}");
@@ -59,32 +82,34 @@ pub(crate) async fn list_keys(
         );
     }
     let path = KeyPath {
-        keyspace: keyspace(&uri)?,
+        keyspace: keyspace(uri)?,
         key: match options.prefix {
-            Some(_) => path::query_bytes(&uri, "prefix"),
+            Some(_) => path::query_bytes(uri, "prefix"),
             None => Bytes::new(),
         },
         sort: None,
     };
     let mut list = ListKeys::default();
-    list.cursor = cursor(options.after.as_deref().unwrap_or_default())?;
-    list.limit = Some(limit);
+    list.cursor = match [options.cursor, options.after].map(Option::unwrap_or_default) {
+        [cursor, after] if after.is_empty() => cursor::bytes("cursor", &cursor)?,
+        [cursor, after] if cursor.is_empty() => cursor::bytes("after", &after)?,
+        _ => {
+            return Err(Problem::bad_request(
+                "after: the request has a `cursor` too; send one of them",
+            ));
+        }
+    };
+    (list.limit, list.partition_keys) = (Some(limit), partition_keys);
     let page: Keys = backend
         .send(path.request(list, options.r, options.timeout_ms))
         .await?;
+    let cursor = page.cursor.map(|cursor| cursor::text(&cursor));
     Ok(Json(Page {
         keys: page.keys.iter().map(|key| path::encoded(key)).collect(),
-        next: page.cursor.map(|cursor| BASE64.encode(cursor)),
+        keys_text: page.keys.iter().map(|key| path::as_text(key)).collect(),
+        next: cursor.clone(),
+        cursor,
     }))
-}
-
-fn cursor(after: &str) -> Result<Bytes, Problem> {
-    let bytes = BASE64.decode(after).map_err(|error| {
-        Problem::bad_request(format!(
-            "after: {error}; send the `next` of a page unchanged"
-        ))
-    })?;
-    Ok(bytes.into())
 }
 
 const LIMIT_MAX: u32 = 1_000;

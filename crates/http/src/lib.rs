@@ -10,6 +10,7 @@ mod body;
 mod codec;
 mod condition;
 mod context;
+mod cursor;
 mod deprecated;
 mod etag;
 mod flag;

@@ -77,7 +77,7 @@ pub(crate) fn query_bytes(uri: &Uri, name: &str) -> Bytes {
     query_value(uri, name).unwrap_or_default()
 }
 
-fn query_value(uri: &Uri, name: &str) -> Option<Bytes> {
+pub(crate) fn query_value(uri: &Uri, name: &str) -> Option<Bytes> {
     let decoded = |text: &str| decoded(&text.replace('+', " "));
     let pairs = uri.query().unwrap_or_default().split('&');
     let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
@@ -101,6 +101,11 @@ pub(crate) fn encoded(key: &[u8]) -> String {
 
 pub(crate) fn percent_encoded(bytes: &[u8]) -> String {
     percent_encode(bytes, RESERVED).to_string()
+}
+
+/// Returns a key as plain text; `None` if it is not UTF-8.
+pub(crate) fn as_text(key: &[u8]) -> Option<String> {
+    str::from_utf8(key).ok().map(str::to_owned)
 }
 
 /// The query parameter for keys that a path cannot express.

@@ -1,8 +1,9 @@
 //! The parts that the reads and writes of clients pass through.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use dynamokv_coordinator::{PauseDetector, Replica};
+use dynamokv_coordinator::{Options, PauseDetector, Replica};
 
 use crate::base::{Base, deref_to_base};
 use crate::cluster_settings::Features;
@@ -18,3 +19,11 @@ pub(crate) struct DataPath<T> {
     pub(crate) pauses: Arc<PauseDetector>,
 }
 deref_to_base!(DataPath);
+
+impl<T> DataPath<T> {
+    /// The timeout of a request, or else that of the node.
+    pub(crate) fn timeout(&self, options: &Options) -> Duration {
+        let usual = Duration::from_millis(self.config.timeout_ms);
+        options.timeout.unwrap_or(usual)
+    }
+}

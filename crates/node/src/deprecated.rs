@@ -72,6 +72,7 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
         let listing = Listing {
             keyspace: request.keyspace,
             prefix: Default::default(),
+            partition_keys: false,
             after: request.after,
             limit: Some(request.limit.max(1)),
             options: Default::default(),

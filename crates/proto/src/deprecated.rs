@@ -75,6 +75,9 @@ async fn serve(store: &impl KeyValue, mut request: Request) -> Outcome {
         KvRequest::Delete(delete) => Values::from(store.delete(delete).await?).into(),
         KvRequest::Range(range) => Items::from(store.range(range).await?).into(),
         KvRequest::ListKeys(list) => Keys::from(store.list_keys(list).await?).into(),
+        KvRequest::DeleteRange(_) | KvRequest::ListPartitionKeys(_) => {
+            return Err(Failure::malformed("operation: not supported here"));
+        }
     })
 }
 

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Failure, Get, ListKeys, Operation, QuorumMode, Range, Request, Write};
+use dynamokv_api::{
+    DeleteRange, Failure, Get, ListKeys, Operation, QuorumMode, Range, Request, Write,
+};
 
 use crate::pb;
 
-/// A [`Request`] as the message of the matching call of `Kv`.
+/// A [`Request`] as the message of the matching call of `Kv` or `Items`.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum KvRequest {
@@ -21,6 +23,10 @@ pub enum KvRequest {
     Range(pb::RangeRequest),
     /// Of `ListKeys`.
     ListKeys(pb::ListKeysRequest),
+    /// Of `DeleteRange`.
+    DeleteRange(pb::DeleteRangeRequest),
+    /// Of `ListPartitionKeys`.
+    ListPartitionKeys(pb::ListKeysRequest),
 }
 
 impl TryFrom<Request> for KvRequest {
@@ -88,12 +94,31 @@ impl TryFrom<Request> for KvRequest {
                 r: quorum,
                 timeout_ms,
             }),
-            Operation::ListKeys(list) => Self::ListKeys(pb::ListKeysRequest {
+            Operation::ListKeys(list) => {
+                let call = match list.partition_keys {
+                    true => Self::ListPartitionKeys,
+                    false => Self::ListKeys,
+                };
+                call(pb::ListKeysRequest {
+                    keyspace,
+                    cursor: list.cursor,
+                    limit: list.limit,
+                    prefix: item.map_or(key, |item| item.key),
+                    r: quorum,
+                    timeout_ms,
+                })
+            }
+            // Without its sort key, the request would delete all items.
+            Operation::DeleteRange(_) if item.is_some() => {
+                return Err(Failure::malformed("sort: a range has none"));
+            }
+            Operation::DeleteRange(range) => Self::DeleteRange(pb::DeleteRangeRequest {
                 keyspace,
-                cursor: list.cursor,
-                limit: list.limit,
-                prefix: item.map_or(key, |item| item.key),
-                r: quorum,
+                key,
+                from: range.from,
+                to: range.to,
+                r: range.read_quorum,
+                w: quorum,
                 timeout_ms,
             }),
             _ => return Err(Failure::malformed("operation: gRPC has no call for it")),
@@ -181,6 +206,15 @@ impl From<pb::ListKeysRequest> for Request {
         (list.cursor, list.limit) = (message.cursor, message.limit);
         let request = Self::new(message.keyspace, message.prefix, list);
         with_limits(request, message.r, message.timeout_ms)
+    }
+}
+
+impl From<pb::DeleteRangeRequest> for Request {
+    fn from(message: pb::DeleteRangeRequest) -> Self {
+        let mut range = DeleteRange::default();
+        (range.from, range.to, range.read_quorum) = (message.from, message.to, message.r);
+        let request = Self::new(message.keyspace, message.key, range);
+        with_limits(request, message.w, message.timeout_ms)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Converts the responses of a store to those of `Kv`, and back.
 
-use dynamokv_api::{HybridTime, Item, Items, Keys, NodeId, Value, Values};
+use dynamokv_api::{Deleted, HybridTime, Item, Items, Keys, NodeId, Value, Values};
 
 use crate::convert::known_answers;
 use crate::pb;
@@ -106,5 +106,21 @@ impl From<pb::ListKeysResponse> for Keys {
     fn from(page: pb::ListKeysResponse) -> Self {
         let cursor = Some(page.cursor).filter(|cursor| !cursor.is_empty());
         Self::new(page.keys, cursor)
+    }
+}
+
+impl From<Deleted> for pb::DeleteRangeResponse {
+    fn from(deleted: Deleted) -> Self {
+        Self {
+            deleted: deleted.count,
+            next: deleted.next.unwrap_or_default(),
+        }
+    }
+}
+
+impl From<pb::DeleteRangeResponse> for Deleted {
+    fn from(message: pb::DeleteRangeResponse) -> Self {
+        let next = Some(message.next).filter(|next| !next.is_empty());
+        Self::new(message.deleted, next)
     }
 }

@@ -906,7 +906,8 @@ pub mod fetch_keys_response {
 /// Keys in key order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeyStates {
-    /// The keys, including deleted ones.
+    /// The keys, including deleted ones. Once the cluster setting `write-order` is on, an item with the
+    /// sort key 0x00 stands for a partition key that may have live items.
     #[prost(message, repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<KeyState>,
     /// Start of the next page; unset at the end.
@@ -986,7 +987,8 @@ pub mod fetch_items_response {
 /// Items in the requested order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ItemStates {
-    /// The items, including deleted ones.
+    /// The items. Once the cluster setting `write-order` is on, deleted and expired ones are left out,
+    /// except for a repair and as the last one before `more`.
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<ItemState>,
     /// Whether more follow.

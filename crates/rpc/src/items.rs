@@ -44,7 +44,8 @@ pub struct ItemScan {
 /// The items that an owner has of a partition key, in the order of the range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ItemStates {
-    /// The items, including deleted ones.
+    /// The items. Once the cluster setting `write-order` is on, deleted and expired ones are left
+    /// out, except for a repair and as the last one before `more`.
     pub items: Vec<ItemState>,
     /// Whether more follow.
     pub more: bool,

@@ -42,7 +42,8 @@ pub struct KeyScan {
 /// The keys that an owner has of a partition, in key order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyStates {
-    /// The keys, including deleted ones.
+    /// The keys, including deleted ones. Once the cluster setting `write-order` is on, an item with
+    /// the sort key 0x00 stands for a partition key that may have live items.
     pub keys: Vec<KeyState>,
     /// Continue after this key, which is not before any of `keys`; `None` at the end of the
     /// partition.

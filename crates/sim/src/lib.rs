@@ -35,6 +35,7 @@ mod orders;
 mod panics;
 mod phone;
 pub mod plan;
+mod ranges;
 pub mod record;
 mod registers;
 pub mod rest;

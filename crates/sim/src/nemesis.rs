@@ -223,6 +223,7 @@ impl Nemesis {
             | Fault::BlindWrites
             | Fault::ManyPartitions
             | Fault::Expiry
+            | Fault::Ranges
             | Fault::Registers
             | Fault::Orders
             | Fault::Upgrade

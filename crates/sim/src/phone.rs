@@ -7,9 +7,12 @@ use std::time::Duration;
 use dynamokv::Parts;
 use dynamokv::api::Trusted;
 use dynamokv::rpc::KvFrontEnd;
+use dynamokv::rpc::pb::items_server::Items as _;
 use dynamokv::rpc::pb::kv_server::Kv as _;
 use dynamokv::rpc::pb::{
-    DeleteRequest, DeleteResponse, GetRequest, GetResponse, ItemKey, PutRequest, PutResponse,
+    DeleteRangeRequest, DeleteRangeResponse, DeleteRequest, DeleteResponse, GetRequest,
+    GetResponse, ItemKey, ListKeysRequest, ListKeysResponse, PutRequest, PutResponse, RangeRequest,
+    RangeResponse,
 };
 use prost::Message;
 use tonic::{Request, Response, Status};
@@ -62,6 +65,32 @@ impl Phone {
             Ok(Err(Failure::AnswerTooLarge(_) | Failure::Cut)) | Err(_) => Err(Unanswered::Silence),
         }
     }
+}
+
+/// The calls for items, which only this way has.
+macro_rules! item_calls {
+    ($($call:ident($request:ty) -> $response:ty;)*) => {
+        impl Phone {$(
+            pub(crate) async fn $call(
+                &self,
+                place: usize,
+                request: $request,
+            ) -> Result<$response, Unanswered> {
+                let what = (stringify!($call).to_owned(), request.encoded_len());
+                self.call(place, what, move |kv| {
+                    let request = request.clone();
+                    async move { kv.$call(Request::new(request)).await }
+                })
+                .await
+            }
+        )*}
+    };
+}
+
+item_calls! {
+    range(RangeRequest) -> RangeResponse;
+    delete_range(DeleteRangeRequest) -> DeleteRangeResponse;
+    list_partition_keys(ListKeysRequest) -> ListKeysResponse;
 }
 
 impl Kv for Phone {

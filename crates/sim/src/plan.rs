@@ -106,6 +106,8 @@ pub enum Fault {
     Orders,
     /// The cluster begins without the catalog, which the operator switches on at some time.
     Upgrade,
+    /// A further client writes items, reads them by ranges, and deletes ranges.
+    Ranges,
 }
 
 impl Fault {
@@ -189,6 +191,7 @@ impl Fault {
                 Self::KeyspaceDrop,
                 Self::Registers,
                 Self::Orders,
+                Self::Ranges,
             ]
             .contains(&self)
         {

@@ -23,6 +23,7 @@ use crate::orders::Orders;
 use crate::panics;
 use crate::phone::Phone;
 use crate::plan::Plan;
+use crate::ranges::Ranges;
 use crate::record::Record;
 use crate::registers::Registers;
 use crate::workload::Client;
@@ -75,6 +76,7 @@ struct Beside {
     dropping: Dropping,
     incarnations: Incarnations,
     orders: Orders,
+    ranges: Ranges,
     registers: Registers,
 }
 
@@ -88,6 +90,7 @@ async fn play(world: &Arc<World>) -> Report {
                 dropping: Dropping::new(world),
                 incarnations: Incarnations::new(world),
                 orders: Orders::new(world),
+                ranges: Ranges::new(world),
                 registers: Registers::new(world).await,
             };
             work(world, &mut nemesis, &mut beside).await;
@@ -172,6 +175,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.registers.work() => {}
         () = beside.incarnations.work() => {}
         () = beside.orders.work() => {}
+        () = beside.ranges.work() => {}
         () = gauge => {}
     }
 }
@@ -197,6 +201,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     beside.registers.end().await;
     beside.orders.end().await;
     beside.incarnations.end().await;
+    beside.ranges.end().await;
     let merged = merge(world).await;
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;
     failed_probes.extend(merged.err());

@@ -5,7 +5,7 @@ use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
-const CATCHING: [(Bug, [u64; 3]); 31] = [
+const CATCHING: [(Bug, [u64; 3]); 34] = [
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),
     (Bug::ContextIgnored, [1, 2, 3]),
@@ -37,6 +37,9 @@ const CATCHING: [(Bug, [u64; 3]); 31] = [
     (Bug::RivalOrderIgnored, [1, 2, 3]),
     (Bug::OrderNotAwaited, [1, 2, 3]),
     (Bug::OldIncarnationTaken, [1, 2, 3]),
+    (Bug::DeadRunKept, [1, 2, 3]),
+    (Bug::LoneItemTrusted, [1, 2, 3]),
+    (Bug::FailedDeletePassed, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -61,6 +64,13 @@ const OF_THE_LOG: [Bug; 3] = [
     Bug::LogSyncForgotten,
     Bug::LogChecksumIgnored,
     Bug::LogRemovedEarly,
+];
+
+/// The bugs of ranges. An owner with a full disk misses deletes, and still answers reads.
+const OF_RANGES: [Bug; 3] = [
+    Bug::DeadRunKept,
+    Bug::LoneItemTrusted,
+    Bug::FailedDeletePassed,
 ];
 
 /// Whether a run of the seed breaks a promise.
@@ -103,6 +113,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::OrderConfirmedAlone => &[Fault::Orders, Fault::Partition],
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
+        bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::RegisterCopied => &[Fault::Registers, Fault::Partition],
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
@@ -115,13 +126,17 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     } else {
         EngineKind::Memory
     };
+    if OF_RANGES.contains(&bug) {
+        // The client of the ranges works for as long as the others, and few take long.
+        plan.clients = 2;
+    }
     if !alone.is_empty() {
         let mut others = Fault::value_variants().to_vec();
         others.retain(|fault| !alone.contains(fault));
         return plan.with(alone).without(&others);
     }
     let plan = plan
-        .without(&[Fault::Registers])
+        .without(&[Fault::Registers, Fault::Ranges])
         .without(&Fault::EXTREMES)
         .without(&Fault::IDENTITY);
     if OF_CHANGES.contains(&bug) {

@@ -19,6 +19,15 @@ pub fn next_expiry(state: &State) -> Option<u64> {
     expiries.min()
 }
 
+/// Returns when the last value of the state expires, in milliseconds since the Unix epoch:
+/// `u64::MAX` if one never does, and 0 if it has only tombstones.
+#[must_use]
+pub fn lives_until(state: &State) -> u64 {
+    let values = state.values().filter(|(_, value)| !value.is_tombstone());
+    let ends = values.map(|(_, value)| value.expires_ms.unwrap_or(u64::MAX));
+    ends.max().unwrap_or(0)
+}
+
 /// Returns the state as readers get it at `now_ms`: with a tombstone in place of each expired
 /// value. The context stays, so a write with it replaces the expired values too.
 #[must_use]

@@ -29,7 +29,7 @@ pub use engine::{Failing, FaultEngine, FaultPoint};
 #[cfg(feature = "rocksdb")]
 pub use engine::{RocksEngine, RocksOptions};
 pub use error::{Damage, Error, Result};
-pub use expiry::{hide_expired, next_expiry};
+pub use expiry::{hide_expired, lives_until, next_expiry};
 pub use hash::StateHash;
 pub use key::{KEY_BYTES_MAX, ObjectKey};
 pub use keyspace::{DEFAULT_KEYSPACE, Keyspace};

@@ -129,6 +129,12 @@ bugs! {
     OldIncarnationTaken = "old-incarnation-taken",
     /// The guard of linearizable keys checks each removal alone, where it is ordered.
     RemovalsCheckedApart = "removals-checked-apart",
+    /// Ranges go on skipping a run of deleted items after an item was written into it.
+    DeadRunKept = "dead-run-kept",
+    /// A range returns an item that only some owners list, without a question to the others.
+    LoneItemTrusted = "lone-item-trusted",
+    /// The cursor of a range delete passes items whose delete has failed.
+    FailedDeletePassed = "failed-delete-passed",
 }
 
 thread_local! {

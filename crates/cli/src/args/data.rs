@@ -119,9 +119,21 @@ pub(crate) struct DeleteArgs {
     /// Delete the values that this context of an earlier response covers, instead of reading first
     #[arg(long, value_name = "BASE64")]
     pub(crate) context: Option<String>,
+    /// Delete the items of the key instead of its value: all of them, or those of --from and --to
+    #[arg(long, conflicts_with_all = ONE_VALUE)]
+    pub(crate) items: bool,
+    /// Only items with this sort key or a greater one
+    #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
+    pub(crate) from: Option<String>,
+    /// Only items with a lesser sort key
+    #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
+    pub(crate) to: Option<String>,
     #[command(flatten)]
     pub(crate) quorum: Quorum,
 }
+
+/// The options of `delete` that a range cannot have.
+const ONE_VALUE: [&str; 3] = ["sort", "context", "if_version"];
 
 #[derive(Debug, Args)]
 pub(crate) struct RangeArgs {
@@ -151,6 +163,9 @@ pub(crate) struct KeysArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
+    /// List the keys that have items, instead of those that have a value
+    #[arg(long)]
+    pub(crate) items: bool,
     /// List only keys that start with this text
     #[arg(long, value_name = "TEXT")]
     pub(crate) prefix: Option<KeyBytes>,

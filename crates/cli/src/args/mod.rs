@@ -73,7 +73,7 @@ pub(crate) enum Command {
     Get(GetArgs),
     /// Writes a value; replaces the values that the key has now
     Put(PutArgs),
-    /// Deletes the values that a key has now
+    /// Deletes the values that a key has now, or its items
     Delete(DeleteArgs),
     /// Lists the keys of a keyspace
     Keys(KeysArgs),

@@ -10,7 +10,7 @@ use dynamokv_client::{
 };
 use futures_util::StreamExt;
 
-use super::printed;
+use super::{delete_items, printed};
 use crate::args::{DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs};
 use crate::content::{Content, from_base64};
 use crate::error::{Error, Result};
@@ -80,12 +80,19 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
+    if args.items {
+        return delete_items::run(args, screen).await;
+    }
     let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
         None if args.if_version.is_some() => (Context::new(), None),
         None => {
             let seen = seen(&client, &args.quorum, key).await?;
+            if seen.values == 0 && has_items(&client, &args.key).await {
+                let message = format!("key {key:?} has no value, only items");
+                return Err(Error::NotFound(message).with_hint(ITEMS_LEFT));
+            }
             if seen.values == 0 {
                 return Err(not_found(&args.key, &args.quorum));
             }
@@ -97,6 +104,9 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         None => client.delete_with(key.to_owned(), &context).await,
     };
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
+    if written.version.is_none() && has_items(&client, &args.key).await {
+        eprintln!("{}", screen.error_ink.paint(Tone::Dim, ITEMS_LEFT));
+    }
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
         "deleted",
@@ -108,14 +118,32 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     )))
 }
 
+const ITEMS_LEFT: &str =
+    "the items of the key are left: `dynamokv delete KEY --items` deletes them";
+
+/// Returns whether an ordinary key is known to have items too.
+async fn has_items(client: &Client, Key { key, sort }: &Key) -> bool {
+    let (items, all) = (client.items_of(key.clone()), ItemRange::default());
+    sort.is_none()
+        && items
+            .range_page(&all, 1)
+            .await
+            .is_ok_and(|page| !page.items.is_empty())
+}
+
 pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
     let name = &args.keyspace.name;
     let client = connected(&args.connect).await?.in_keyspace(name);
     let prefix = args.prefix.clone().unwrap_or_default();
     let limit = args.limit.unwrap_or(usize::MAX);
-    let mut found = std::pin::pin!(client.keys_with_prefix(prefix).take(limit));
-    let mut keys = Vec::new();
+    let found = match args.items {
+        true => client.partition_keys(prefix).boxed(),
+        false => client.keys_with_prefix(prefix).boxed(),
+    };
+    let mut found = found.take(limit);
+    let (mut keys, mut is_empty) = (Vec::new(), true);
     while let Some(key) = found.next().await {
+        is_empty = false;
         let key = Content::of(&key.map_err(|error| failure("keys", &error))?);
         match screen.format {
             // Printed as they arrive: they may not fit into memory.
@@ -125,6 +153,14 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
             }
             Format::Json => keys.push(key),
         }
+    }
+    if is_empty
+        && !args.items
+        && let Ok(page) = client.partition_keys_page(None, 1).await
+        && !page.keys.is_empty()
+    {
+        let note = "the keyspace has items: `dynamokv keys --items` lists their keys";
+        eprintln!("{}", screen.error_ink.paint(Tone::Dim, note));
     }
     match screen.format {
         Format::Table => Ok(()),
@@ -248,7 +284,7 @@ async fn seen(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Seen> 
 }
 
 /// Like [`failure`], but explains a cluster with too few nodes.
-fn failed(
+pub(super) fn failed(
     client: &Client,
     quorum: &Quorum,
     key: &KeyBytes,

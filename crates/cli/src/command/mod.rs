@@ -4,6 +4,7 @@ mod bench;
 mod certs;
 mod change;
 mod data;
+mod delete_items;
 mod drop_keyspace;
 mod folder;
 mod keyspace;

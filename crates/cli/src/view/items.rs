@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
+use super::counted;
 use super::value::Shown;
 use crate::content::{Content, to_base64};
 use crate::output::{Ink, View};
@@ -62,6 +63,31 @@ impl Items {
 impl View for Items {
     fn human(&self, _: Ink) -> String {
         self.items.iter().map(Item::lines).collect()
+    }
+}
+
+/// The result of a delete of items.
+#[derive(Debug, Serialize)]
+pub(crate) struct DeletedItems {
+    keyspace: String,
+    key: Content,
+    /// Number of items that were deleted.
+    deleted: u64,
+}
+
+impl DeletedItems {
+    pub(crate) fn new(keyspace: &str, key: &[u8], deleted: u64) -> Self {
+        Self {
+            keyspace: keyspace.to_owned(),
+            key: Content::of(key),
+            deleted,
+        }
+    }
+}
+
+impl View for DeletedItems {
+    fn human(&self, _: Ink) -> String {
+        format!("{} deleted\n", counted(self.deleted, "item", "items"))
     }
 }
 

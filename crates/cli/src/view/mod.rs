@@ -24,7 +24,7 @@ pub(crate) use dropped::DroppedKeyspace;
 pub(crate) use exchanges::Exchanges;
 pub(crate) use folder::{Rejoins, Restored, Verified};
 pub(crate) use hints::Hints;
-pub(crate) use items::{Item, Items};
+pub(crate) use items::{DeletedItems, Item, Items};
 pub(crate) use keyspaces::Keyspaces;
 pub(crate) use load::Load;
 pub(crate) use locate::{Copies, Located};

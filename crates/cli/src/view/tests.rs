@@ -485,6 +485,8 @@ fn examples() -> Vec<(String, String)> {
     let keys = [&b"cart"[..], b"\xff\x00"].map(Content::of).to_vec();
     examples.extend(both("keys", &Keys::new("default", keys)));
     examples.extend(both("range", &Items::example()));
+    let deleted = super::DeletedItems::new("default", b"room:42", 2);
+    examples.extend(both("delete --items", &deleted));
     examples.extend(both("put", &Wrote::example()));
     examples.extend(both("bench", &load()));
     examples.extend(both("status", &Statuses::one(status(0))));

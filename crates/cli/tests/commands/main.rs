@@ -3,6 +3,7 @@
 
 mod certs;
 mod first_steps;
+mod items;
 mod keyspaces;
 mod names;
 mod operators;

@@ -11,7 +11,7 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::objects::{Call, Reply};
 use dynamokv_storage::Error as StorageError;
 
-use super::{Gate, items, keys, room};
+use super::{Gate, delete_range, items, keys, room};
 use crate::data_path::DataPath;
 use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
@@ -84,10 +84,16 @@ impl<T: Transport> Gate<T> {
     fn keyspace(&self, keyspace: &KeyspaceSettings, call: &mut Call) -> Result<(), Error> {
         let features = &self.core.features;
         let of_items = match call {
-            Call::Range(_) => Some("range"),
+            Call::Range(_) | Call::DeleteRange(..) => Some("range"),
+            Call::List(listing) if listing.partition_keys => Some("items"),
             _ => call.key().and_then(|key| key.sort()).map(|_| "item"),
         };
         if of_items.is_some() && !features.is_on(Feature::Items) {
+            return Err(Error::ItemsOff);
+        }
+        if matches!(call, Call::List(listing) if listing.partition_keys)
+            && !features.is_on(items::LIVE_ITEMS)
+        {
             return Err(Error::ItemsOff);
         }
         let quorum = if call.method().is_write() { "w" } else { "r" };
@@ -114,6 +120,9 @@ impl<T: Transport> Gate<T> {
         keyspace: &KeyspaceSettings,
         call: &mut Call,
     ) -> Result<(), Error> {
+        if let Call::DeleteRange(read, _) = call {
+            complete(&mut read.options, keyspace.read_quorum, keyspace.strict);
+        }
         let (is_write, options) = (call.method().is_write(), call.options());
         let of_keyspace = if is_write {
             keyspace.write_quorum
@@ -165,8 +174,13 @@ impl<T: Transport> Admitted<'_, T> {
             Call::Range(request) => {
                 Reply::Range(Box::pin(items::range(core, request, keyspace)).await?)
             }
-            Call::List(listing) => {
-                let scan = |scan| keys::list(core, scan, keyspace, listing.options);
+            Call::DeleteRange(read, options) => {
+                let deleted = delete_range::run(core, keyspace, read, options);
+                Reply::DeleteRange(Box::pin(deleted).await?)
+            }
+            Call::List(mut listing) => {
+                listing.options.timeout = Some(core.timeout(&listing.options));
+                let scan = |scan| keys::list(core, scan, keyspace, &listing);
                 Reply::List(Box::pin(listing.page(scan)).await?)
             }
         })

@@ -1,5 +1,6 @@
-//! Reads ranges of items. As many owners of the partition key as a read asks send what they have,
-//! and their copies are merged item by item.
+//! Reads ranges of items. As many owners of the partition key as a read asks send their live items,
+//! and their copies are merged item by item. An item that only some of them list may be deleted on
+//! the others, so it is read on its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -8,19 +9,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, GetRequest, Refusal, ReplicaError, Scan, ScanAsk, View};
-use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
-use dynamokv_storage::{ItemRange, ObjectKey, State, StateHash, visible_values};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{
+    ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
+};
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use crate::data_path::DataPath;
 use crate::transport::Transport;
 use crate::{anti_entropy, expiry, keyspaces};
 
-/// Returns a page of the items that have a value. It ends early if many items were deleted, so that
-/// it is sent in time.
+/// Once this is on, owners leave dead items out of ranges, and add partition keys to listings.
+pub(super) const LIVE_ITEMS: Feature = Feature::Items;
+
+/// Returns a page of the items that have a value. It is empty only at the end, or after half of the
+/// timeout.
 ///
 /// # Errors
 /// As for a read.
@@ -39,7 +47,7 @@ pub(super) async fn range<T: Transport>(
         items: Vec::new(),
         rest: Some(request.range),
     };
-    let mut bytes = 0;
+    let (mut bytes, time_max) = (0, core.timeout(&options) / 2);
     while let Some(range) = page.rest.take() {
         let missing = request.limit.saturating_sub(page.items.len());
         let reading = Reading {
@@ -52,33 +60,40 @@ pub(super) async fn range<T: Transport>(
         let answers = scanned.answers.into_iter().map(|(_, states)| states);
         let merged = Merged::of(&range, answers.collect());
         page.rest = merged.rest;
-        let mut items = merged.items.into_iter();
-        while let Some((sort, state)) = items.next() {
-            let key = request.key.with_sort(sort.clone())?;
+        let mut unread = merged.items.len();
+        let complete = |(sort, state): (Bytes, Option<State>)| async {
+            let key = request.key.with_sort(sort)?;
+            let was_read = state.is_none();
             let state = match state {
                 Some(state) => state,
                 None => {
                     let key = key.clone();
-                    core.coordinator
-                        .get(GetRequest { key, options })
-                        .await?
-                        .state
+                    let read = Box::pin(core.coordinator.get(GetRequest { key, options }));
+                    read.await?.state
                 }
             };
+            Ok::<_, Error>((key, state, was_read))
+        };
+        let mut items = stream::iter(merged.items).map(complete).buffered(AT_ONCE);
+        while let Some((key, state, was_read)) = items.try_next().await? {
+            unread -= 1;
+            let sort = key.sort().cloned().unwrap_or_default();
             let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
-            if visible_values(&state).is_empty() {
-                continue;
+            if !visible_values(&state).is_empty() {
+                bytes += state_bytes(&state);
+                page.items.push((key, state));
             }
-            bytes += state_bytes(&state);
-            page.items.push((key, state));
-            if page.items.len() >= request.limit || bytes >= PAGE_BYTES_MAX {
-                if items.len() > 0 {
+            let is_full = page.items.len() >= request.limit || bytes >= PAGE_BYTES_MAX;
+            // Each read of a single item takes time, and an owner that was away lists many.
+            if is_full || began.elapsed() >= time_max && was_read {
+                if unread > 0 {
                     page.rest = Some(range.behind(&sort));
                 }
                 return Ok(page);
             }
         }
-        if began.elapsed() >= PAGE_TIME_MAX {
+        let is_due = !page.items.is_empty() && began.elapsed() >= PAGE_TIME_MAX;
+        if is_due || began.elapsed() >= time_max {
             break;
         }
     }
@@ -108,11 +123,22 @@ pub(crate) fn scan<T: Transport>(
     } else {
         return Err(Refusal::NotOwner.into());
     }
+    // Coordinators of earlier releases take an item that is left out for one that was never written.
+    let lists_all = scan.repair || !core.features.is_on(LIVE_ITEMS);
+    let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
     let known: BTreeSet<StateHash> = scan.known.iter().copied().collect();
     let limit = scan.limit.clamp(1, SCAN_ITEMS_MAX);
     let (mut found, mut bytes) = (ItemStates::default(), 0);
-    let snapshot = core.store.snapshot();
-    let damaged = snapshot.walk_items(&scan.key, &scan.range, |record| {
+    let (mut dead, mut dead_bytes) = (0, 0);
+    let look = |record: ScannedRecord| {
+        if !lists_all && lives_until(&record.state) <= now_ms {
+            (dead, dead_bytes) = (dead + 1, dead_bytes + record.bytes);
+            if dead < DEAD_ITEMS_MAX && dead_bytes < DEAD_BYTES_MAX {
+                return ControlFlow::Continue(());
+            }
+            // This item tells the coordinator how far the walk has come.
+            found.more = true;
+        }
         if found.items.len() >= limit || bytes >= SCAN_BYTES_MAX {
             found.more = true;
             return ControlFlow::Break(());
@@ -124,13 +150,20 @@ pub(crate) fn scan<T: Transport>(
             hash: record.hash,
             state: is_sent.then_some(record.state),
         });
-        ControlFlow::Continue(())
-    })?;
+        match found.more {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    };
+    let (store, key, range) = (&core.store, &scan.key, &scan.range);
+    let damaged = if lists_all {
+        store.snapshot().walk_items(key, range, look)?
+    } else {
+        store.walk_live_items(key, range, now_ms, look)?
+    };
     if damaged > 0 && !scan.repair {
-        return Err(ReplicaError::Failed(format!(
-            "{damaged} items of {} are damaged here",
-            scan.key
-        )));
+        let message = format!("{damaged} items of {key} are damaged here");
+        return Err(ReplicaError::Failed(message));
     }
     Ok(found)
 }
@@ -180,7 +213,7 @@ impl<T: Transport> Scan for Reading<'_, T> {
 /// What several owners have of a range, as far as all of them have answered.
 #[derive(Debug, PartialEq, Eq)]
 struct Merged {
-    /// In the order of the range. Without a state if the item is too large for a page.
+    /// In the order of the range. Without a state if the item must be read on its own.
     items: Vec<(Bytes, Option<State>)>,
     rest: Option<ItemRange>,
 }
@@ -197,6 +230,7 @@ impl Merged {
             ends.min()
         };
         let rest = end.map(|end| range.behind(&end));
+        let owners = answers.len();
         let mut copies: BTreeMap<Bytes, Vec<ItemState>> = BTreeMap::new();
         for item in answers.into_iter().flat_map(|states| states.items) {
             let is_covered = rest.as_ref().is_none_or(|rest| !rest.contains(&item.sort));
@@ -206,7 +240,7 @@ impl Merged {
         }
         let items = copies.into_iter();
         let mut items: Vec<_> = items
-            .map(|(sort, copies)| (sort, joined(&copies)))
+            .map(|(sort, copies)| (sort, joined(&copies, owners)))
             .collect();
         if range.reverse {
             items.reverse();
@@ -215,24 +249,31 @@ impl Merged {
     }
 }
 
-/// Joins the copies of one item; `None` if a state is missing. Equal states are sent once.
-fn joined(copies: &[ItemState]) -> Option<State> {
+/// Joins the copies of one item. Equal states are sent once. Returns `None` if a state is too large
+/// for a page, or if one of the `owners` may have deleted a value.
+fn joined(copies: &[ItemState], owners: usize) -> Option<State> {
     let mut whole = State::new();
     for copy in copies {
         let mut equal = copies.iter().filter(|other| other.hash == copy.hash);
         dynamokv_storage::join_states(&mut whole, equal.find_map(|copy| copy.state.as_ref())?);
     }
-    Some(whole)
+    let is_sure = copies.len() == owners || lives_until(&whole) == 0;
+    (is_sure || planted::is(Bug::LoneItemTrusted)).then_some(whole)
 }
 
 /// Limits of what one owner reads at once.
 const SCAN_ITEMS_MAX: usize = 1_000;
 const SCAN_BYTES_MAX: usize = 1 << 20;
+/// Limits of the dead items that one owner passes at once, where it has not met them before.
+const DEAD_ITEMS_MAX: usize = 4_096;
+const DEAD_BYTES_MAX: usize = 32 << 20;
+/// Reads of single items in progress at the same time.
+const AT_ONCE: usize = 16;
 /// Some of the items may be deleted.
 const SCAN_ITEMS_MIN: usize = 16;
 /// A page ends behind the item that reaches it. Most gRPC clients accept messages of 4 MiB.
 const PAGE_BYTES_MAX: usize = 1 << 20;
-/// A page is sent after this time even if it has few items, before its client gives up.
+/// After this time a page is sent as soon as it has an item.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
@@ -256,10 +297,11 @@ mod tests {
     }
 
     proptest! {
-        /// Owners with different copies and limits. All pages together have the join of all copies.
+        /// Owners with different copies and limits. All pages together have the join of all copies
+        /// of the items that every owner lists, and no state of the others.
         #[test]
         fn pages_have_each_item_once_with_all_values(
-            copies in vec(btree_map(any::<u8>(), 1_u8.., 0..12), 1..4),
+            copies in vec(btree_map(0_u8..16, 1_u8.., 0..12), 1..4),
             limits in vec(1_usize..5, 1..40),
             reverse in any::<bool>(),
         ) {
@@ -269,7 +311,10 @@ mod tests {
             }
             let mut expected: Vec<_> = expected
                 .into_iter()
-                .map(|(sort, writers)| (sort, Some(state(writers))))
+                .map(|(sort, writers)| {
+                    let is_shared = copies.iter().all(|copy| copy.contains_key(&sort[0]));
+                    (sort, is_shared.then(|| state(writers)))
+                })
                 .collect();
             if reverse {
                 expected.reverse();

@@ -1,4 +1,7 @@
 //! Lists the keys of a keyspace. Each partition is listed by as many owners as a read asks.
+//!
+//! Beside its keys, an owner lists one [representative] item for each partition key, with the hash
+//! of its first live item. A listing takes either these or the ordinary keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
@@ -7,15 +10,19 @@ use std::time::Duration;
 
 use dynamokv_antientropy::Ranges;
 use dynamokv_coordinator::{
-    Error, GetRequest, Membership, Options, Refusal, ReplicaError, Scan, ScanAsk, View,
+    Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan, ScanAsk, View,
 };
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
-use dynamokv_rpc::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
-use dynamokv_storage::{ObjectKey, StateHash, visible_values};
+use dynamokv_rpc::objects;
+use dynamokv_rpc::{ItemsRequest, KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
+use dynamokv_storage::{
+    ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
+};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
+use super::items;
 use crate::data_path::DataPath;
 use crate::rebalance::stream_out;
 use crate::transport::Transport;
@@ -31,8 +38,9 @@ pub(super) async fn list<T: Transport>(
     core: &DataPath<T>,
     request: KeysRequest,
     settings: &KeyspaceSettings,
-    mut options: Options,
+    asked: &objects::Listing,
 ) -> Result<KeyPage, Error> {
+    let mut options = asked.options;
     let view = core.cluster.view();
     let ring = view.read_ring();
     // Earlier clients cannot lower R for a listing, so in a smaller cluster all members suffice.
@@ -50,6 +58,7 @@ pub(super) async fn list<T: Transport>(
         request,
         settings,
         options,
+        partition_keys: asked.partition_keys,
     };
     let mut page = KeyPage::default();
     // Doubled from step to step while the partitions hold few keys.
@@ -125,27 +134,21 @@ pub(crate) fn scan<T: Transport>(
     let items_max = scan.limit.clamp(1, SCAN_ITEMS_MAX);
     let snapshot = core.store.snapshot();
     let mut states = KeyStates::default();
-    let (mut items, mut bytes, mut last, mut end) = (0, 0, None, Token::MIN);
+    let (mut read, mut last, mut end) = (Read::default(), None, Token::MIN);
     let mut failure = None;
     // Values may be large: each is dropped as soon as its hash is known.
     for range in Ranges::union(partitions.iter().map(|id| ring.range_of(*id)).collect()).iter() {
         snapshot.walk_first_items(range, scan.after.as_ref(), |record| {
-            if items >= items_max || bytes >= SCAN_BYTES_MAX {
+            if read.exceeds(items_max) {
                 states.next = last.take();
                 return ControlFlow::Break(());
             }
-            items += 1;
-            bytes += record.bytes;
-            last = Some(record.key.clone());
-            // A damaged record is left out; other owners list the key. Items are not listed.
-            if *record.key.keyspace() == scan.keyspace && record.key.sort().is_none() {
-                let state = keyspaces::resolve(&settings, record.state);
-                match expiry::visible(&core.clock, state) {
-                    Ok(state) => states.keys.push(KeyState {
-                        live: !visible_values(&state).is_empty(),
-                        hash: record.hash,
-                        key: record.key,
-                    }),
+            read.add(&record);
+            last = Some(representative(&record.key));
+            // A damaged record is left out; other owners list the key.
+            if *record.key.keyspace() == scan.keyspace {
+                match key_state(core, &settings, record, &mut read) {
+                    Ok(state) => states.keys.extend(state),
                     Err(error) => {
                         failure = Some(error);
                         return ControlFlow::Break(());
@@ -166,11 +169,85 @@ pub(crate) fn scan<T: Transport>(
     Ok(states)
 }
 
+/// Returns the key by which a record is listed. All items of a partition key have the same one,
+/// whichever comes first on an owner.
+fn representative(key: &ObjectKey) -> ObjectKey {
+    let least = key.sort().and_then(|_| key.with_sort(&[0][..]).ok());
+    least.unwrap_or_else(|| key.clone())
+}
+
+/// Returns how this node lists a record; `None` for an item whose partition key has no live one.
+fn key_state<T: Transport>(
+    core: &DataPath<T>,
+    settings: &KeyspaceSettings,
+    record: ScannedRecord,
+    read: &mut Read,
+) -> Result<Option<KeyState>, Error> {
+    let (key, hash) = (representative(&record.key), record.hash);
+    if key.sort().is_none() {
+        let live = is_live(core, settings, record.state)?;
+        return Ok(Some(KeyState { key, hash, live }));
+    }
+    // Coordinators of earlier releases would take the item for a key.
+    if !core.features.is_on(items::LIVE_ITEMS) {
+        return Ok(None);
+    }
+    let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
+    let mut first = Some(record).filter(|record| lives_until(&record.state) > now_ms);
+    if first.is_none() {
+        let look = |record: ScannedRecord| {
+            read.add(&record);
+            if lives_until(&record.state) <= now_ms && !read.exceeds(SCAN_ITEMS_MAX) {
+                return ControlFlow::Continue(());
+            }
+            first = Some(record);
+            ControlFlow::Break(())
+        };
+        let all = ItemRange::default();
+        core.store.walk_live_items(&key, &all, now_ms, look)?;
+    }
+    Ok(first.map(|first| KeyState {
+        key,
+        hash: first.hash,
+        // Otherwise the coordinator reads the range, and only a listing of partition keys fails.
+        live: is_live(core, settings, first.state).unwrap_or(false),
+    }))
+}
+
+/// What a scan has read.
+#[derive(Default)]
+struct Read {
+    records: usize,
+    bytes: usize,
+}
+
+impl Read {
+    fn add(&mut self, record: &ScannedRecord) {
+        self.records += 1;
+        self.bytes += record.bytes;
+    }
+
+    fn exceeds(&self, records_max: usize) -> bool {
+        self.records >= records_max || self.bytes >= SCAN_BYTES_MAX
+    }
+}
+
+/// Returns whether a reader gets a value of the state.
+fn is_live<T: Transport>(
+    core: &DataPath<T>,
+    settings: &KeyspaceSettings,
+    state: State,
+) -> Result<bool, Error> {
+    let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
+    Ok(!visible_values(&state).is_empty())
+}
+
 struct Listing<'a, T> {
     core: &'a DataPath<T>,
     request: KeysRequest,
     settings: &'a KeyspaceSettings,
     options: Options,
+    partition_keys: bool,
 }
 
 /// Keys of consecutive partitions.
@@ -235,9 +312,11 @@ impl<T: Transport> Listing<'_, T> {
             .scan(tokens, &self.options, self)
             .await?;
         let end = PartitionId(partitions.start + scanned.partitions as u32);
-        let told = scanned.answers.into_iter().map(|(ask, states)| Told {
-            partitions: ask.partitions,
-            states,
+        let told = scanned.answers.into_iter().map(|(ask, mut states)| {
+            let is_wanted = |state: &KeyState| state.key.sort().is_some() == self.partition_keys;
+            states.keys.retain(is_wanted);
+            let partitions = ask.partitions;
+            Told { partitions, states }
         });
         let merged = Merged::of(told.collect(), end, |key| ring.partition_of(key.token()));
         let conflicting: BTreeSet<ObjectKey> =
@@ -258,6 +337,9 @@ impl<T: Transport> Listing<'_, T> {
     }
 
     async fn read(&self, key: ObjectKey) -> Result<(ObjectKey, bool), Error> {
+        if self.partition_keys {
+            return Ok((key.clone(), Box::pin(self.has_items(key)).await?));
+        }
         let request = GetRequest {
             key: key.clone(),
             options: self.options,
@@ -267,9 +349,28 @@ impl<T: Transport> Listing<'_, T> {
         } else {
             self.core.coordinator.get(request).await?
         };
-        let state = keyspaces::resolve(self.settings, reply.state);
-        let state = expiry::visible(&self.core.clock, state)?;
-        Ok((key, !visible_values(&state).is_empty()))
+        Ok((key, is_live(self.core, self.settings, reply.state)?))
+    }
+
+    async fn has_items(&self, key: ObjectKey) -> Result<bool, Error> {
+        let mut rest = Some(ItemRange::default());
+        while let Some(range) = rest {
+            let request = ItemsRequest {
+                key: key.clone(),
+                range,
+                limit: 1,
+                options: Options {
+                    mode: QuorumMode::Strict,
+                    ..self.options
+                },
+            };
+            let page = items::range(self.core, request, self.settings).await?;
+            if !page.items.is_empty() {
+                return Ok(true);
+            }
+            rest = page.rest;
+        }
+        Ok(false)
     }
 }
 
@@ -335,10 +436,12 @@ impl Merged {
         Self { keys, until }
     }
 
-    /// Returns the keys whose states differ, or that fewer than `owners` have.
+    /// Returns the keys whose states differ, or that fewer than `owners` have, and the partition
+    /// keys in which the owners have not found a live item yet.
     fn conflicting(&self, owners: usize) -> impl Iterator<Item = &ObjectKey> {
-        let conflicting =
-            move |(_, seen): &(&ObjectKey, &KeySummary)| seen.owners < owners || !seen.equal;
+        let conflicting = move |(key, seen): &(&ObjectKey, &KeySummary)| {
+            seen.owners < owners || !seen.equal || key.sort().is_some() && !seen.live
+        };
         self.keys.iter().filter(conflicting).map(|(key, _)| key)
     }
 }

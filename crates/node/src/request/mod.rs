@@ -18,6 +18,7 @@
 //!
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes data.
 
+mod delete_range;
 mod gate;
 pub(crate) mod items;
 pub(crate) mod keys;

@@ -11,7 +11,7 @@ use futures_util::TryStreamExt;
 use crate::support::http::{self, Answer, sample};
 use crate::support::{TestNode, bodies, cluster, config, eventually, grow, reserved_address};
 
-async fn gateway(nodes: &[TestNode]) -> Gateway {
+pub(crate) async fn gateway(nodes: &[TestNode]) -> Gateway {
     let mut config = GatewayConfig::default();
     config.seeds = nodes.iter().map(|node| node.address().to_owned()).collect();
     config.http_listen = "127.0.0.1:0".to_owned();

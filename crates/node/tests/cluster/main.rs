@@ -15,6 +15,7 @@ mod linearizable;
 mod progress;
 mod quorums;
 mod quotas;
+mod ranges;
 mod refused_nodes;
 mod restarts;
 mod siblings;

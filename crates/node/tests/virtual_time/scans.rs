@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dynamokv::Parts;
+use dynamokv::api::{DeleteRange, Deleted, Keys, ListKeys, Request, Store, Trusted};
 use dynamokv::coordinator::{AnswerKind, Error, Options};
 use dynamokv::rpc::{ItemPage, ItemsRequest, KeysRequest, KvService};
-use dynamokv::storage::{ItemRange, Keyspace, ObjectKey};
-use dynamokv::vclock::CausalContext;
+use dynamokv::storage::{ItemRange, Keyspace, ObjectKey, Value};
+use dynamokv::vclock::{CausalContext, HybridTime};
 use tokio::time::Instant;
 
 use crate::network::{Network, members, put, set_keyspace, until};
@@ -128,4 +129,78 @@ async fn a_range_refuses_a_quorum_above_n() {
     };
     let error = range(&nodes[0], options).await.unwrap_err();
     assert!(matches!(error, Error::Quorum { limit: 3, .. }), "{error}");
+}
+
+fn item(number: usize) -> ObjectKey {
+    ObjectKey::item("shop", "room", format!("{number:05}")).unwrap()
+}
+
+async fn delete_range(through: &Parts<Network>, range: DeleteRange, timeout_ms: u64) -> Deleted {
+    let mut request = Request::new("shop", "room", range);
+    request.timeout = Some(Duration::from_millis(timeout_ms));
+    through.service().send(&Trusted, request).await.unwrap()
+}
+
+async fn partition_keys(through: &Parts<Network>) -> Keys {
+    let mut list = ListKeys::default();
+    list.partition_keys = true;
+    let request = Request::new("shop", "", list);
+    through.service().send(&Trusted, request).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_one_owner_still_has_stay_deleted() {
+    let network = Network::default();
+    let nodes = cluster(&network, 2).await;
+    for number in 0..40 {
+        put(&nodes[0], &item(number), Some("v"), CausalContext::new()).await;
+    }
+    until(async || nodes[1].store().get(&item(39)).unwrap().is_some()).await;
+    network.keeps_hints.store(true, Ordering::Relaxed);
+    network.apart.lock().insert(nodes[0].id());
+    let deleted = delete_range(&nodes[1], DeleteRange::default(), 2_000).await;
+    assert_eq!(deleted, Deleted::new(40, None));
+    network.apart.lock().clear();
+    until(async || nodes[0].view().live.len() == 3).await;
+    assert_eq!(partition_keys(&nodes[0]).await, Keys::new(Vec::new(), None));
+    let page = range(&nodes[0], Options::default()).await.unwrap();
+    assert_eq!(page, ItemPage::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_is_not_empty_behind_more_expired_items_than_an_owner_reads_at_once() {
+    let nodes = cluster(&Network::default(), 1).await;
+    let expired = Value {
+        expires_ms: Some(1),
+        ..Value::new(HybridTime(1), "v")
+    };
+    let live = item(9_000);
+    put(&nodes[0], &live, Some("v"), CausalContext::new()).await;
+    for number in 0..9_000 {
+        let (store, nothing) = (nodes[0].store(), CausalContext::new());
+        store
+            .put(&item(number), expired.clone(), &nothing, |_| {})
+            .unwrap();
+    }
+    assert_eq!(partition_keys(&nodes[0]).await.keys, ["room"]);
+    let page = range(&nodes[0], Options::default()).await.unwrap();
+    assert_eq!((&page.items[0].0, page.rest), (&live, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_delete_whose_time_ends_says_where_to_continue() {
+    let network = Network::default();
+    let nodes = cluster(&network, 3).await;
+    for number in 0..100 {
+        put(&nodes[0], &item(number), Some("v"), CausalContext::new()).await;
+    }
+    // The read takes more than half of the time.
+    let delay = Duration::from_millis(600);
+    network.delays.lock().insert(nodes[1].id(), delay);
+    let first = delete_range(&nodes[0], DeleteRange::default(), 1_000).await;
+    let mut rest = DeleteRange::default();
+    rest.from = first.next.unwrap();
+    assert_eq!(Some(&rest.from), item(first.count as usize).sort());
+    let second = delete_range(&nodes[0], rest, 1_000).await;
+    assert_eq!(second, Deleted::new(100 - first.count, None));
 }

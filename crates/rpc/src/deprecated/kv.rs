@@ -76,6 +76,8 @@ impl<S: KvService> Store for ServiceStore<S> {
                 Call::Get(get) => Reply::Get(service.get(get).await?),
                 Call::Put(put, condition) => Reply::Put(service.put_if(put, condition).await?),
                 Call::Range(range) => Reply::Range(service.range(range).await?),
+                Call::DeleteRange(..) => return Err(Error::ItemsOff),
+                Call::List(list) if list.partition_keys => return Err(Error::ItemsOff),
                 Call::List(list) => Reply::List(list.page(|scan| service.list_keys(scan)).await?),
             })
         };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::Method;
 use dynamokv_coordinator::{Error, Options};
 use dynamokv_storage::{Keyspace, ObjectKey};
 use tokio::time::Instant;
@@ -17,6 +18,8 @@ pub struct Listing {
     pub keyspace: Keyspace,
     /// Only keys that start with these bytes.
     pub prefix: Bytes,
+    /// Whether the keys that have items are listed. Each is then represented by an item.
+    pub partition_keys: bool,
     /// Where the last page ended.
     pub after: Option<ObjectKey>,
     /// The greatest number of keys.
@@ -27,7 +30,8 @@ pub struct Listing {
 
 impl Listing {
     /// Returns at most `limit` and about 1,000 keys, from as many calls of `scan` as that takes. A
-    /// page has fewer keys if few have the prefix.
+    /// page has fewer keys if few have the prefix. It has none only at the end, or after half of the
+    /// timeout.
     ///
     /// # Errors
     /// Those of `scan`.
@@ -45,6 +49,7 @@ impl Listing {
         // Without a limit, a page is sent as soon as it has a key.
         let enough = self.limit.map_or(1, |limit| limit.min(PAGE_KEYS));
         let began = Instant::now();
+        let time_max = self.options.timeout.unwrap_or(Method::TIMEOUT_MAX) / 2;
         let mut found: Vec<ObjectKey> = Vec::new();
         let (mut after, mut scans) = (start.clone(), 0);
         let next = loop {
@@ -63,7 +68,9 @@ impl Listing {
             }
             let Some(end) = page.next else { break None };
             scans += 1;
-            if (found.len() >= enough || scans >= SCANS_MAX || began.elapsed() >= SCAN_TIME_MAX)
+            let is_due = scans >= SCANS_MAX || began.elapsed() >= SCAN_TIME_MAX;
+            let enough = if is_due { 1 } else { enough };
+            if (found.len() >= enough || began.elapsed() >= time_max)
                 && let Some(next) =
                     cursor::resume_after(keyspace, start.as_ref(), found.last(), &end)
             {
@@ -78,7 +85,6 @@ impl Listing {
 }
 
 const PAGE_KEYS: usize = 1_000;
-/// Limits the scans for one page, so that it is sent in time even if few keys have the prefix.
+/// After so many scans, or this time, a page is sent as soon as it has a key.
 const SCANS_MAX: usize = 10;
-/// A page is sent after this time even if it has few keys or none, before its client gives up.
 const SCAN_TIME_MAX: Duration = Duration::from_millis(250);

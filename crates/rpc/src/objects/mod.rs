@@ -7,7 +7,7 @@ mod cursor;
 mod listing;
 mod parse;
 
-use dynamokv_api::{Item, Items, Keys, Method, Outcome, Request, Values};
+use dynamokv_api::{Deleted, Item, Items, Keys, Method, Outcome, Request, Values};
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest};
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, Part, State};
 use dynamokv_vclock::CausalContext;
@@ -29,6 +29,8 @@ pub enum Call {
     Range(ItemsRequest),
     /// Lists keys.
     List(Listing),
+    /// Deletes the items that a range finds. The options are those of the deletes.
+    DeleteRange(ItemsRequest, Options),
 }
 
 /// The reply to the [`Call`] of the same name.
@@ -42,6 +44,8 @@ pub enum Reply {
     Range(ItemPage),
     /// The keys.
     List(KeyPage),
+    /// How far the delete has come.
+    DeleteRange(Deleted),
 }
 
 impl Call {
@@ -53,6 +57,7 @@ impl Call {
             Self::Put(..) => Method::Delete,
             Self::Range(_) => Method::Range,
             Self::List(_) => Method::ListKeys,
+            Self::DeleteRange(..) => Method::DeleteRange,
         }
     }
 
@@ -61,7 +66,8 @@ impl Call {
         match self {
             Self::Get(GetRequest { key, .. })
             | Self::Put(PutRequest { key, .. }, _)
-            | Self::Range(ItemsRequest { key, .. }) => Some(key),
+            | Self::Range(ItemsRequest { key, .. })
+            | Self::DeleteRange(ItemsRequest { key, .. }, _) => Some(key),
             Self::List(_) => None,
         }
     }
@@ -71,7 +77,8 @@ impl Call {
         match self {
             Self::Get(GetRequest { key, .. })
             | Self::Put(PutRequest { key, .. }, _)
-            | Self::Range(ItemsRequest { key, .. }) => key.keyspace(),
+            | Self::Range(ItemsRequest { key, .. })
+            | Self::DeleteRange(ItemsRequest { key, .. }, _) => key.keyspace(),
             Self::List(listing) => &listing.keyspace,
         }
     }
@@ -96,6 +103,10 @@ impl Call {
                 key: moved(range.key),
                 ..range
             }),
+            Self::DeleteRange(range, options) => {
+                let key = moved(range.key);
+                Self::DeleteRange(ItemsRequest { key, ..range }, options)
+            }
             Self::List(listing) => Self::List(Listing {
                 // The cursor of an older release may be a key of any keyspace.
                 after: listing.after.map(|after| match after.keyspace() {
@@ -114,6 +125,7 @@ impl Call {
             Self::Get(GetRequest { options, .. })
             | Self::Put(PutRequest { options, .. }, _)
             | Self::Range(ItemsRequest { options, .. })
+            | Self::DeleteRange(_, options)
             | Self::List(Listing { options, .. }) => options,
         }
     }
@@ -153,6 +165,7 @@ where
             let items = page.items.into_iter().map(item).collect();
             Items::new(items, page.rest.map(next)).into()
         }
+        Reply::DeleteRange(deleted) => deleted.into(),
         Reply::List(page) => {
             let keys = page.keys.iter().map(|key| key.key().clone()).collect();
             Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()

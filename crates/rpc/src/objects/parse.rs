@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Failure, Operation, QuorumMode, Range, Reason, Request, Write};
+use dynamokv_api::{DeleteRange, Failure, Operation, QuorumMode, Range, Reason, Request, Write};
 use dynamokv_coordinator::{GetRequest, Options, PutRequest};
 use dynamokv_storage::{Error as StorageError, ItemRange, Keyspace, ObjectKey};
 use dynamokv_vclock::{CausalContext, ContextToken};
@@ -38,10 +38,15 @@ pub(super) fn call(
             options,
             value_bytes_max,
         )?,
-        Operation::Range(_) | Operation::ListKeys(_) if sort.is_some() => {
+        Operation::Range(_) | Operation::ListKeys(_) | Operation::DeleteRange(_)
+            if sort.is_some() =>
+        {
             return Err(Failure::malformed("sort: a range or listing has none"));
         }
         Operation::Range(range) => items(ObjectKey::within(keyspace, key)?, range, options)?,
+        Operation::DeleteRange(range) => {
+            delete_range(ObjectKey::within(keyspace, key)?, range, options)
+        }
         Operation::ListKeys(list) if list.limit == Some(0) => {
             let message = "limit: 0, but must be at least 1; leave it unset to list all keys";
             return Err(Failure::beyond(Reason::Count, 1, message));
@@ -50,6 +55,7 @@ pub(super) fn call(
             after: cursor::decode(&list.cursor, &keyspace).map_err(Failure::malformed)?,
             keyspace,
             prefix: key,
+            partition_keys: list.partition_keys,
             limit: list.limit.map(|limit| limit as usize),
             options,
         }),
@@ -108,6 +114,25 @@ fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure
             ..options
         },
     }))
+}
+
+fn delete_range(key: ObjectKey, range: DeleteRange, mut options: Options) -> Call {
+    // A range would not see a delete that only stand-ins have.
+    options.mode = QuorumMode::Strict;
+    let read = ItemsRequest {
+        key,
+        range: ItemRange {
+            from: range.from,
+            to: range.to,
+            reverse: false,
+        },
+        limit: ITEMS_MAX as usize,
+        options: Options {
+            quorum: range.read_quorum.map(|quorum| quorum as usize),
+            ..options
+        },
+    };
+    Call::DeleteRange(read, options)
 }
 
 fn object_key(keyspace: Keyspace, key: Bytes, sort: Option<Bytes>) -> Result<ObjectKey, Failure> {

@@ -11,9 +11,8 @@ use tonic::service::Routes;
 
 use super::Load;
 use super::codec::Answer;
-use super::traced::serves;
+use super::traced::{serves, serves_clients};
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
-use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::status_of;
 
@@ -31,7 +30,7 @@ pub(super) async fn admitted(
     mut request: Request<Body>,
 ) -> Answer {
     let path = request.uri().path();
-    let of_client = serves(path, CLIENTS) || serves(path, RAW);
+    let of_client = serves_clients(path) || serves(path, RAW);
     let limit = if of_client {
         &load.clients
     } else if serves(path, PEERS) && !EXEMPT.iter().any(|end| path.ends_with(end)) {

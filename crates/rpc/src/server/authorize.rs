@@ -15,11 +15,10 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 
 use super::Stopping;
 use super::codec::Answer;
-use super::traced::serves;
+use super::traced::{serves, serves_clients};
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
-use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::pb::workers_server::SERVICE_NAME as WORKERS;
 use crate::{RequestId, status_of};
@@ -54,7 +53,7 @@ fn need(path: &str) -> Need {
     let method = || path.rsplit('/').next().unwrap_or_default();
     if serves(path, PEERS) {
         Need::Role(Role::Node)
-    } else if serves(path, CLIENTS) || serves(path, WORKERS) {
+    } else if serves_clients(path) || serves(path, WORKERS) {
         Need::Identity
     } else if serves(path, KEYSPACES) {
         Need::Role(Role::Maintain)

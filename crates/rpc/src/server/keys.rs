@@ -1,25 +1,28 @@
 //! Lists the keys of a keyspace as a stream of pages.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv_api::{Caller, Failure, Keys, Store};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::Status;
 
 use super::admission::Permit;
+use super::kv::within;
 use crate::{pb, status_of};
 
 /// Returns the pages of a listing. Each is read when the client has room for it.
 pub(super) async fn list(
     store: Arc<dyn Store>,
     caller: Arc<dyn Caller>,
-    asked: pb::ListKeysRequest,
+    (asked, carried): (pb::ListKeysRequest, Option<Duration>),
     permit: Option<Permit>,
 ) -> Result<BoxStream<'static, Result<pb::ListKeysResponse, Status>>, Failure> {
     let mut listing = Listing {
         store,
         caller,
         next: Some(asked),
+        carried,
         _permit: permit,
     };
     // Read the first page now: a faulty request must fail the call, not the stream.
@@ -37,6 +40,8 @@ struct Listing {
     caller: Arc<dyn Caller>,
     /// The request for the next page; `None` at the end.
     next: Option<pb::ListKeysRequest>,
+    /// The timeout of the call, which limits that of each page.
+    carried: Option<Duration>,
     _permit: Option<Permit>,
 }
 
@@ -45,9 +50,9 @@ impl Listing {
         let Some(asked) = self.next.take() else {
             return Ok(None);
         };
-        let page = self
-            .store
-            .send::<Keys>(self.caller.as_ref(), asked.clone().into());
+        let mut request = asked.clone().into();
+        within(&mut request, self.carried);
+        let page = self.store.send::<Keys>(self.caller.as_ref(), request);
         let page = pb::ListKeysResponse::from(page.await?);
         let count = u32::try_from(page.keys.len()).unwrap_or(u32::MAX);
         let limit = asked.limit.map(|limit| limit.saturating_sub(count));

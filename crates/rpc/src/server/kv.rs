@@ -1,10 +1,12 @@
-//! Serves `Kv` from a [`Store`]. It only translates: the store checks each request.
+//! Serves `Kv` and `Items` from a [`Store`]. It only translates: the store checks each request.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Caller, ErrorKind, Failure, Items, Method, Reason, Store, Values};
+use dynamokv_api::{
+    Caller, Deleted, ErrorKind, Failure, Items, Keys, Method, Operation, Reason, Store, Values,
+};
 use dynamokv_security::Access;
 use futures_util::stream::{BoxStream, StreamExt};
 use tonic::metadata::MetadataMap;
@@ -17,7 +19,7 @@ use super::read_only::ReadOnly;
 use super::{batch, keys, stopping_of};
 use crate::{Topology, deadline, pb, status_of};
 
-/// Implements the gRPC service `Kv` for a [`Store`].
+/// Implements the gRPC services `Kv` and `Items` for a [`Store`].
 /// [`ServerBuilder::store`](crate::ServerBuilder::store) serves it.
 #[derive(Clone)]
 pub struct KvFrontEnd {
@@ -222,8 +224,31 @@ impl pb::kv_server::Kv for KvFrontEnd {
         let permit = request.extensions().get::<Permit>().cloned();
         let pages = async {
             let (store, caller) = (Arc::clone(&self.store), self.caller(&mut request)?);
-            keys::list(store, caller, request.into_inner(), permit).await
+            let carried = self.carried(&request);
+            keys::list(store, caller, (request.into_inner(), carried), permit).await
         };
         self.answer(pages.await)
+    }
+}
+
+#[tonic::async_trait]
+impl pb::items_server::Items for KvFrontEnd {
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        stop_if_cancelled().await;
+        self.single::<_, Deleted, _>(request).await
+    }
+
+    async fn list_partition_keys(
+        &self,
+        request: Request<pb::ListKeysRequest>,
+    ) -> Result<Response<pb::ListKeysResponse>, Status> {
+        let mut request = request.map(dynamokv_api::Request::from);
+        if let Operation::ListKeys(list) = &mut request.get_mut().operation {
+            list.partition_keys = true;
+        }
+        self.single::<_, Keys, _>(request).await
     }
 }

@@ -150,14 +150,16 @@ impl ServerBuilder {
         }
     }
 
-    /// Serves `Kv`.
+    /// Serves `Kv` and `Items`.
     #[must_use]
     pub fn store(mut self, mut front_end: KvFrontEnd) -> Self {
         front_end.timeout_max = self.config.timeout_max;
+        let items = pb::items_server::ItemsServer::new(front_end.clone());
         let server = KvServer::new(front_end)
             .max_decoding_message_size(self.config.client_message_bytes_max());
-        self.routes.add_service(server);
-        self.services.push(pb::kv_server::SERVICE_NAME);
+        self.routes.add_service(server).add_service(items);
+        self.services
+            .extend([pb::kv_server::SERVICE_NAME, pb::items_server::SERVICE_NAME]);
         self
     }
 

@@ -7,6 +7,7 @@ use tracing::Instrument;
 use super::codec::Answer;
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
+use crate::pb::items_server::SERVICE_NAME as ITEMS;
 use crate::pb::kv_server::SERVICE_NAME as CLIENTS;
 use crate::{REQUEST_ID_HEADER, RequestId, RequestIds, request_id};
 
@@ -18,7 +19,7 @@ pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(
     call: impl FnOnce(Request<B>) -> F,
 ) -> BoxFuture<'static, Answer> {
     let path = request.uri().path();
-    let of_client = serves(path, CLIENTS) || serves(path, OPERATORS);
+    let of_client = serves_clients(path) || serves(path, OPERATORS);
     let id = match request_id(request.headers()) {
         Some(id) if of_client || serves(path, PEERS) => id,
         None if of_client => ids.draw(),
@@ -59,6 +60,11 @@ pub(super) fn serves(path: &str, service: &str) -> bool {
     path.strip_prefix('/')
         .and_then(|path| path.strip_prefix(service))
         .is_some_and(|method| method.starts_with('/'))
+}
+
+/// Returns whether `path` belongs to a service for the keys of a cluster.
+pub(super) fn serves_clients(path: &str) -> bool {
+    serves(path, CLIENTS) || serves(path, ITEMS)
 }
 
 #[cfg(test)]

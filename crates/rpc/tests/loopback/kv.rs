@@ -728,7 +728,7 @@ async fn listing_by_prefix_returns_only_matching_keys() {
         found.sort();
         let wanted = names.iter().filter(|name| name.starts_with(prefix));
         assert_eq!(found, Vec::from_iter(wanted), "{prefix} {limit:?}");
-        assert!(pages > 1, "no page looks at all of them");
+        assert!(pages <= found.len() + 1, "only the last page is empty");
     }
 }
 

@@ -43,6 +43,17 @@ impl ItemRange {
             ..self.clone()
         }
     }
+
+    /// Returns the first engine key of the range under a partition key, and the first one after it.
+    pub(super) fn engine_keys(&self, of: &ObjectKey) -> (Bytes, Bytes) {
+        let prefix = of.items_prefix();
+        let end = if self.to.is_empty() {
+            successor(&prefix)
+        } else {
+            [prefix.as_ref(), &self.to].concat()
+        };
+        ([prefix.as_ref(), &self.from].concat().into(), end.into())
+    }
 }
 
 impl StoreSnapshot<'_> {
@@ -58,18 +69,22 @@ impl StoreSnapshot<'_> {
         range: &ItemRange,
         look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
-        let prefix = of.items_prefix();
-        let start = [prefix.as_ref(), &range.from].concat();
-        let end = if range.to.is_empty() {
-            successor(&prefix)
-        } else {
-            [prefix.as_ref(), &range.to].concat()
-        };
-        let keys = (
-            Bound::Included(start.as_slice()),
-            Bound::Excluded(end.as_slice()),
-        );
-        let entries = if range.reverse {
+        let (start, end) = range.engine_keys(of);
+        self.walk_between((&start, &end), range.reverse, look)
+    }
+
+    /// As [`walk_items`](Self::walk_items), from one engine key to another, which is excluded.
+    pub(super) fn walk_between(
+        &self,
+        (start, end): (&Bytes, &Bytes),
+        reverse: bool,
+        look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+    ) -> Result<u64> {
+        if start >= end {
+            return Ok(0);
+        }
+        let keys = (Bound::Included(&**start), Bound::Excluded(&**end));
+        let entries = if reverse {
             self.snapshot.range_reversed(&Family::OBJECTS, keys)?
         } else {
             self.snapshot.range(&Family::OBJECTS, keys)?

@@ -3,6 +3,7 @@
 mod cache;
 mod check;
 mod counters;
+mod dead_runs;
 mod dropped;
 mod epochs;
 mod expiry;
@@ -10,6 +11,7 @@ mod identity;
 mod index;
 mod items;
 mod join;
+mod live_items;
 mod meta;
 mod observer;
 mod options;
@@ -48,6 +50,7 @@ pub use write::{Applied, LockedUpdate, UpdateOutcome};
 
 use cache::RecordCache;
 use counters::Meters;
+use dead_runs::DeadRuns;
 use dropped::DroppedKeyspaces;
 use epochs::Epochs;
 use meta::Owner;
@@ -85,6 +88,7 @@ pub struct ObjectStore {
     sync: GroupCommit,
     stripes: Stripes,
     cache: RecordCache,
+    dead_runs: DeadRuns,
     epochs: Epochs,
     observer: Option<Box<dyn Observer>>,
     opened: Opened,
@@ -148,6 +152,7 @@ impl ObjectStore {
         let sync = GroupCommit::new(engine, options.durability, options.sync_mode)?;
         let mut batch = Batch::new();
         let identity = identity::advance(sync.engine().as_ref(), options.node, &mut batch)?;
+        let dead_runs = DeadRuns::open(sync.engine().as_ref(), &identity, &mut batch);
         sync.write(batch)?;
         sync.sync_now()?;
         let epochs = Epochs::open(&sync, options.random_seed)?;
@@ -161,6 +166,7 @@ impl ObjectStore {
         );
         Ok(Arc::new(Self {
             cache: RecordCache::new(options.cache_bytes),
+            dead_runs,
             options,
             sync,
             stripes: Stripes::new(),
@@ -464,6 +470,10 @@ impl ObjectStore {
         let mut batch = Batch::new();
         if self.in_doubt() {
             identity::stage_incarnation(&mut batch, self.incarnation.load(Ordering::Acquire) + 1);
+        }
+        // A failed write may be visible after the next opening, in the middle of a run.
+        if !self.has_failed_writes() {
+            self.dead_runs.save(self.generation + 1, &mut batch);
         }
         last(&mut batch);
         identity::stage_clean_stop(&mut batch);

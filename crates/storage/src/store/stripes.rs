@@ -7,7 +7,7 @@ pub(super) struct Stripes {
 }
 
 /// Far more than cores, so that writers seldom wait for each other.
-const STRIPES: usize = 256;
+pub(super) const STRIPES: usize = 256;
 
 impl Stripes {
     pub(super) fn new() -> Self {
@@ -46,6 +46,6 @@ impl Stripes {
 }
 
 /// Uses the low bits, since keys of one partition have the same high ones.
-fn stripe(token: Token) -> usize {
+pub(super) fn stripe(token: Token) -> usize {
     token.0 as usize % STRIPES
 }

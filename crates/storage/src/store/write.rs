@@ -75,6 +75,8 @@ pub(super) struct Staged {
     pub(super) engine_key: bytes::Bytes,
     encoded: Encoded,
     pub(super) hash: StateHash,
+    /// The key if it is an item, and whether that is deleted.
+    item: Option<(ObjectKey, bool)>,
 }
 
 impl ObjectStore {
@@ -325,6 +327,7 @@ impl ObjectStore {
             engine_key,
             hash: encoded.hash,
             encoded,
+            item: key.sort().map(|_| (key.clone(), indexed.is_deleted)),
         })
     }
 
@@ -339,8 +342,12 @@ impl ObjectStore {
             engine_key,
             encoded,
             hash,
+            item,
         } in staged
         {
+            if let Some((item, is_deleted)) = item.filter(|_| written.is_ok()) {
+                self.note_item(&item, &engine_key, is_deleted);
+            }
             match written {
                 _ if !self.cache.is_on() => {}
                 Ok(_) => {

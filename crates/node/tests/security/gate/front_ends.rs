@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dynamokv::api::{
     Caller, ErrorKind, Failure, Method, Operation, Reason, Request, Response, Store, Trusted,
 };
+use dynamokv::rpc::pb::items_client::ItemsClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{self, operation, operation_result};
 use dynamokv::rpc::{endpoint, failure_in};
@@ -44,7 +45,10 @@ impl FrontEnd {
     /// The protocol has no ranges and listings in batches and pipelines.
     pub(super) fn has(&self, method: Method) -> bool {
         !matches!(self, Self::Batch(_) | Self::Pipeline(_))
-            || !matches!(method, Method::Range | Method::ListKeys)
+            || !matches!(
+                method,
+                Method::Range | Method::ListKeys | Method::DeleteRange
+            )
     }
 
     /// With a token, the caller is one that may not use the key.
@@ -74,19 +78,24 @@ impl FrontEnd {
         bearer: Option<String>,
     ) -> Result<Option<pb::Failure>, tonic::Status> {
         let channel = endpoint(address).unwrap().connect_lazy();
-        let mut kv = KvClient::with_interceptor(channel, |mut call: tonic::Request<()>| {
+        let identify = |mut call: tonic::Request<()>| {
             if let Some(bearer) = &bearer {
                 call.metadata_mut()
                     .insert("authorization", bearer.parse().unwrap());
             }
             Ok(call)
-        });
+        };
+        let mut items = ItemsClient::with_interceptor(channel.clone(), identify);
+        let mut kv = KvClient::with_interceptor(channel, identify);
         let operation = match (self, request) {
             (Self::Unary(_), KvRequest::Get(get)) => return kv.get(get).await.map(|_| None),
             (Self::Unary(_), KvRequest::Put(put)) => return kv.put(put).await.map(|_| None),
             (Self::Unary(_), KvRequest::Delete(del)) => return kv.delete(del).await.map(|_| None),
             (_, KvRequest::Range(range)) => return kv.range(range).await.map(|_| None),
             (_, KvRequest::ListKeys(list)) => return kv.list_keys(list).await.map(|_| None),
+            (_, KvRequest::DeleteRange(range)) => {
+                return items.delete_range(range).await.map(|_| None);
+            }
             (_, KvRequest::Get(get)) => operation::Operation::Get(get),
             (_, KvRequest::Put(put)) => operation::Operation::Put(put),
             (_, KvRequest::Delete(delete)) => operation::Operation::Delete(delete),
@@ -122,6 +131,7 @@ async fn by_http(address: &str, request: Request, bearer: Option<String>) -> Ver
         Method::Delete => ("DELETE", format!("keys/{key}?"), "w"),
         Method::Range => ("GET", format!("items/{key}?"), "r"),
         Method::ListKeys => ("GET", format!("keys?prefix={key}"), "r"),
+        Method::DeleteRange => ("DELETE", format!("items/{key}?"), "w"),
         other => panic!("add {other:?}"),
     };
     let mut path = format!("/v1/keyspaces/{}/{path}", request.keyspace());

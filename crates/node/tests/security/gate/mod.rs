@@ -4,7 +4,8 @@ mod front_ends;
 
 use dynamokv::NodeConfig;
 use dynamokv::api::{
-    Get, Keys, ListKeys, Method, Operation, Range, Reason, Request, Response, Store, Trusted, Write,
+    DeleteRange, Get, Keys, ListKeys, Method, Operation, Range, Reason, Request, Response, Store,
+    Trusted, Write,
 };
 use dynamokv::rpc::pb::CreateTokenRequest;
 use dynamokv::vclock::{ActorId, CausalContext, ContextToken, Dot, Epoch};
@@ -44,7 +45,7 @@ const KEYSPACES: [(&str, &str); 4] = [
 /// Each case breaks one rule and all later ones, so the verdict shows their order too.
 #[rustfmt::skip]
 fn rules(method: Method) -> [(Case, Verdict); 8] {
-    let is_paged = matches!(method, Method::Range | Method::ListKeys);
+    let is_paged = matches!(method, Method::Range | Method::ListKeys | Method::DeleteRange);
     let of_put = |reason, limit| if method == Method::Put { Err((reason, Some(limit))) } else { Ok(()) };
     let quota = Case { keyspace: "small", ..PLAIN };
     let ttl = Case { ttl_s: Some(61), ..quota };
@@ -81,6 +82,7 @@ impl Case {
             Method::Delete => write.into(),
             Method::Range => Range::default().into(),
             Method::ListKeys => ListKeys::default().into(),
+            Method::DeleteRange => DeleteRange::default().into(),
             other => panic!("add {other:?}"),
         };
         let mut request = Request::new(self.keyspace, "key", operation);

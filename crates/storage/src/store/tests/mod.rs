@@ -4,6 +4,7 @@ mod check;
 mod expiry;
 mod faults;
 mod items;
+mod live_items;
 mod model;
 mod observer;
 mod ranges;

@@ -1,0 +1,47 @@
+//! Deletes the items of a key.
+
+use bytes::Bytes;
+use dynamokv_client::ItemRange;
+
+use super::data::{client, failed};
+use super::printed;
+use crate::args::DeleteArgs;
+use crate::error::{Error, Result};
+use crate::output::{Screen, Tone};
+use crate::view::DeletedItems;
+
+pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
+    let range = ItemRange {
+        from: bound("--from", args.from.clone())?,
+        to: bound("--to", args.to.clone())?,
+        reverse: false,
+    };
+    let is_whole = range == ItemRange::default();
+    let (client, key) = (client(&args.connect, &args.quorum).await?, &args.key.key);
+    let deleted = client.items_of(key.clone()).delete_range(range).await;
+    let deleted = deleted.map_err(|error| match failed(&client, &args.quorum, key, &error) {
+        error @ Error::Unknown(_) => error.with_hint("repeat the command to delete the rest"),
+        error => error,
+    })?;
+    if is_whole
+        && client
+            .seen(key.clone())
+            .await
+            .is_ok_and(|seen| seen.values > 0)
+    {
+        let note = "the key still has a value: `dynamokv delete KEY` deletes it";
+        eprintln!("{}", screen.error_ink.paint(Tone::Dim, note));
+    }
+    let keyspace = &args.quorum.keyspace.name;
+    printed(screen.show(&DeletedItems::new(keyspace, key.as_bytes(), deleted)))
+}
+
+/// An empty bound is refused, because a variable without a value would otherwise delete all items.
+fn bound(option: &str, sort: Option<impl Into<Bytes>>) -> Result<Bytes> {
+    match sort.map(Into::into) {
+        Some(sort) if sort.is_empty() => Err(Error::Usage(format!(
+            "{option}: empty; give a sort key, or leave it out for a range that is open at this end"
+        ))),
+        sort => Ok(sort.unwrap_or_default()),
+    }
+}

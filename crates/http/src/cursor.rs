@@ -1,0 +1,72 @@
+//! Cursors as text that needs no encoding in a URL.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use bytes::Bytes;
+
+use crate::problem::Problem;
+
+/// Starts the cursor of a range, by whether it is reversed.
+const DIRECTIONS: [u8; 2] = *b"><";
+
+pub(crate) fn text(cursor: &[u8]) -> String {
+    BASE64.encode(cursor)
+}
+
+/// Decodes the cursor in the query parameter `name`.
+pub(crate) fn bytes(name: &str, text: &str) -> Result<Bytes, Problem> {
+    let bytes = BASE64.decode(text).map_err(|error| {
+        Problem::bad_request(format!(
+            "{name}: {error}; send the `cursor` of a page unchanged"
+        ))
+    })?;
+    Ok(bytes.into())
+}
+
+/// Returns the cursor of a range that continues at the sort key `next`.
+pub(crate) fn of_range(next: &[u8], reverse: bool) -> String {
+    text(&[&[DIRECTIONS[usize::from(reverse)]], next].concat())
+}
+
+/// Returns the bounds of the rest of a range. A cursor never widens them.
+pub(crate) fn rest_of_range(
+    (from, to): (Bytes, Bytes),
+    reverse: bool,
+    cursor: &str,
+) -> Result<(Bytes, Bytes), Problem> {
+    let cursor = bytes("cursor", cursor)?;
+    let next = match cursor.as_ref() {
+        [] => return Ok((from, to)),
+        [direction, _, ..] if *direction == DIRECTIONS[usize::from(reverse)] => cursor.slice(1..),
+        _ => {
+            return Err(Problem::bad_request(
+                "cursor: not one of a range in this direction; send the request of the last page with its `cursor`",
+            ));
+        }
+    };
+    Ok(match reverse {
+        false => (from.max(next), to),
+        true if to.is_empty() => (from, next),
+        true => (from, to.min(next)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_narrows_a_range_of_its_own_direction() {
+        let rest = |next: &str, made_reversed, reverse| {
+            let cursor = of_range(next.as_bytes(), made_reversed);
+            let rest = rest_of_range(("b".into(), "y".into()), reverse, &cursor);
+            rest.ok().map(|(from, to)| [from, to].concat())
+        };
+        assert_eq!(rest("m", false, false).unwrap(), b"my");
+        assert_eq!(rest("m", true, true).unwrap(), b"bm");
+        assert_eq!(rest("a", false, false).unwrap(), b"by");
+        assert_eq!(rest("z", true, true).unwrap(), b"by");
+        assert_eq!(rest("m", true, false), None);
+        assert_eq!(rest("", true, true), None);
+    }
+}

@@ -1,0 +1,156 @@
+//! Deletes a range of items: reads it page by page, and deletes each item with the context read.
+
+use std::future::ready;
+use std::time::Duration;
+
+use dynamokv_api::Deleted;
+use dynamokv_coordinator::{Error, ErrorKind, Options, PutRequest};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_rpc::ItemsRequest;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, State};
+use futures_util::stream::{self, StreamExt};
+use tokio::time::Instant;
+
+use super::items;
+use crate::data_path::DataPath;
+use crate::transport::Transport;
+
+/// Deletes in progress at the same time. They share messages and syncs.
+const AT_ONCE: usize = 64;
+
+/// Deletes until the range ends, half of the time has passed, or a read or a delete fails. The other
+/// half is for the deletes in progress.
+///
+/// # Errors
+/// As for a read or a delete, if no item was deleted. Otherwise the next request meets the cause.
+pub(super) async fn run<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut read: ItemsRequest,
+    options: Options,
+) -> Result<Deleted, Error> {
+    let timeout = core.timeout(&options);
+    let deletion = Deletion {
+        core,
+        options,
+        began: Instant::now(),
+        timeout: timeout.saturating_sub(core.pauses.lag()),
+    };
+    let mut count = 0;
+    loop {
+        let page = match deletion.time_left() {
+            Ok(left) => {
+                read.options.timeout = Some(left);
+                items::range(core, read.clone(), keyspace).await
+            }
+            Err(late) => Err(late),
+        };
+        let page = match page {
+            Ok(page) => page,
+            Err(error) if count == 0 => return Err(error),
+            Err(_) => break,
+        };
+        let done = deletion.delete_all(page.items).await;
+        count += done.count;
+        if let Some(error) = done.failure.filter(|_| count == 0) {
+            return Err(error);
+        }
+        if let Some(left) = done.first_left {
+            read.range.from = left.sort().cloned().unwrap_or_default();
+            break;
+        }
+        let Some(rest) = page.rest else {
+            return Ok(Deleted::new(count, None));
+        };
+        read.range = rest;
+        if deletion.is_ending() {
+            break;
+        }
+    }
+    Ok(Deleted::new(count, Some(read.range.from)))
+}
+
+struct Deletion<'a, T> {
+    core: &'a DataPath<T>,
+    options: Options,
+    began: Instant,
+    timeout: Duration,
+}
+
+/// The outcome of the deletes of a page.
+#[derive(Default)]
+struct Done {
+    count: u64,
+    /// The first item that may still be there.
+    first_left: Option<ObjectKey>,
+    failure: Option<Error>,
+}
+
+impl<T: Transport> Deletion<'_, T> {
+    fn is_ending(&self) -> bool {
+        self.began.elapsed() >= self.timeout / 2
+    }
+
+    /// No delete may begin after the client has given up.
+    fn time_left(&self) -> Result<Duration, Error> {
+        let left = self.timeout.saturating_sub(self.began.elapsed());
+        (!left.is_zero()).then_some(left).ok_or(Error::TooLate)
+    }
+
+    /// Deletes the first items in any case, so that each request makes progress.
+    async fn delete_all(&self, items: Vec<(ObjectKey, State)>) -> Done {
+        let mut done = Done::default();
+        let mut items = items.into_iter();
+        while done.first_left.is_none() && items.len() > 0 {
+            let deletes: Vec<_> = items.by_ref().take(AT_ONCE).collect();
+            let deletes = stream::iter(deletes).map(|(key, state)| self.delete(key, state));
+            let noted = deletes.buffered(AT_ONCE).for_each(|(key, outcome)| {
+                done.note(key, outcome);
+                ready(())
+            });
+            noted.await;
+            if self.is_ending() {
+                done.first_left = done.first_left.or(items.next().map(|(key, _)| key));
+            }
+        }
+        done
+    }
+
+    async fn delete(&self, key: ObjectKey, state: State) -> (ObjectKey, Result<(), Error>) {
+        let deleted = async {
+            let request = PutRequest {
+                key: key.clone(),
+                value: None,
+                content_type: None,
+                context: state.context().clone(),
+                return_values: false,
+                idempotency_key: None,
+                options: Options {
+                    timeout: Some(self.time_left()?),
+                    ..self.options
+                },
+            };
+            self.core.coordinator.put(request).await.map(drop)
+        };
+        let outcome = deleted.await;
+        (key, outcome)
+    }
+}
+
+impl Done {
+    fn note(&mut self, key: ObjectKey, outcome: Result<(), Error>) {
+        let Err(error) = outcome else {
+            self.count += 1;
+            return;
+        };
+        if planted::is(Bug::FailedDeletePassed) {
+            return;
+        }
+        self.first_left.get_or_insert(key);
+        // The request may say "not applied" only if no delete was.
+        if self.failure.is_none() || error.kind() == ErrorKind::Unknown {
+            self.failure = Some(error);
+        }
+    }
+}
