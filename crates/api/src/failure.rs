@@ -73,7 +73,7 @@ reasons! {
     KeyspaceDropped "keyspace_dropped"
     /// The kind of the keyspace does not support the request.
     KeyspaceKind "keyspace_kind"
-    /// The cluster setting `items` or `expiry` is off.
+    /// A cluster setting such as `items` or `expiry` is off.
     FeatureOff "feature_off"
     /// R or W is out of range. Limit: N.
     Quorum "quorum"
@@ -101,6 +101,8 @@ reasons! {
     SiblingsTooLarge "siblings_too_large"
     /// The key has another version than the condition names.
     VersionDiffers "version_differs"
+    /// The write would keep a part of the key's value, but the key has none.
+    NotFound "not_found"
     /// Too few replicas were reachable to begin.
     Unavailable "unavailable"
     /// Too few replicas acknowledged the write.
@@ -230,11 +232,15 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::Unreadable { .. } => (Reason::Unreadable, None),
         Error::Refused(_) => (Reason::Refused, None),
         Error::ClockDiffers => (Reason::ClockDiffers, None),
-        Error::ExpiryOff | Error::ItemsOff => (Reason::FeatureOff, None),
+        Error::ExpiryOff | Error::ItemsOff | Error::WriteOrderOff { .. } => {
+            (Reason::FeatureOff, None)
+        }
         Error::KeyspaceUnknown => (Reason::KeyspaceUnknown, None),
         Error::NotMember | Error::NoCatalog => (Reason::NotMember, None),
         Error::VersionDiffers { .. } => (Reason::VersionDiffers, None),
         Error::NotLinearizable | Error::Linearizable { .. } => (Reason::KeyspaceKind, None),
+        Error::Malformed { .. } => (Reason::Malformed, None),
+        Error::NotFound => (Reason::NotFound, None),
         Error::KeyspacePending => (Reason::KeyspacePending, None),
         #[cfg(feature = "storage")]
         Error::Storage(error) => storage_cause(error),

@@ -71,6 +71,13 @@ pub struct Write {
     pub if_version: Option<u64>,
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
     pub repeated: bool,
+    /// Whether the write replaces all values that the key has, without a context.
+    pub replace: bool,
+    /// Whether the new value expires when the present one does. Without a context the put replaces
+    /// all values. A key without a value is created only if the put has a `ttl` for it.
+    pub keep_ttl: bool,
+    /// Whether the present values get the `ttl` and otherwise stay; see [`touch`](Self::touch).
+    pub touch: bool,
 }
 
 /// A read of a page of items.
@@ -191,6 +198,15 @@ impl Write {
         Self {
             value: Some(value.into()),
             ..Self::default()
+        }
+    }
+
+    /// Creates a write that gives all values of a key a new ttl. It is a put with an empty value,
+    /// which is not stored. It fails for a key without a value.
+    pub fn touch() -> Self {
+        Self {
+            touch: true,
+            ..Self::put(Bytes::new())
         }
     }
 }

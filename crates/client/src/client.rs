@@ -28,6 +28,7 @@ pub struct Client<T = Grpc> {
     pub(crate) partition_key: Option<Bytes>,
     pub(crate) options: Options,
     pub(crate) ttl: Option<Duration>,
+    pub(crate) keeps_ttl: bool,
     pub(crate) resolver: Arc<dyn Resolver>,
 }
 
@@ -112,6 +113,7 @@ impl<T: Transport> Client<T> {
             partition_key: None,
             options: Options::default(),
             ttl: None,
+            keeps_ttl: false,
             resolver: Arc::new(KeepSiblings),
         })
     }
@@ -142,6 +144,20 @@ impl<T: Transport> Client<T> {
     pub fn expiring_after(&self, ttl: Duration) -> Self {
         Self {
             ttl: Some(ttl),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle whose writes change the value alone: the new one expires when the present
+    /// one does, or the last of several. A write with an empty context replaces all values.
+    ///
+    /// A key without a value is created only with the ttl of
+    /// [`expiring_after`](Self::expiring_after). Otherwise the write fails with
+    /// [`Reason::NotFound`](dynamokv_api::Reason::NotFound).
+    #[must_use]
+    pub fn keeping_ttl(&self) -> Self {
+        Self {
+            keeps_ttl: true,
             ..self.clone()
         }
     }
@@ -184,6 +200,11 @@ impl<T: Transport> Client<T> {
         loop {
             let page = self.read_page(key.clone(), &seen.context).await?;
             seen.values += page.values.len();
+            seen.expiring += page
+                .values
+                .iter()
+                .filter_map(|value| value.expires_ms)
+                .count();
             seen.context = page.context;
             if !page.more {
                 return Ok(seen);
@@ -288,6 +309,7 @@ impl<T> Clone for Client<T> {
             partition_key: self.partition_key.clone(),
             options: self.options.clone(),
             ttl: self.ttl,
+            keeps_ttl: self.keeps_ttl,
             resolver: Arc::clone(&self.resolver),
         }
     }

@@ -1,9 +1,9 @@
-//! Writes that only one client can win, in linearizable keyspaces.
+//! Writes that depend on what the key has: its version in a linearizable keyspace, or a value.
 
 use bytes::Bytes;
 
 use crate::prepare::{Prepared, written};
-use crate::{Client, Context, Error, NewValue, Request, Result, Transport, Written};
+use crate::{Client, Context, Error, NewValue, Reason, Request, Result, Transport, Written};
 
 impl<T: Transport> Client<T> {
     /// Writes a key if it does not exist.
@@ -53,6 +53,39 @@ impl<T: Transport> Client<T> {
             .call(prepared, &self.options)
             .await
             .map_err(refusal)?;
+        written(completed.reply, completed.attempts)
+    }
+
+    /// Gives all values of a key the ttl of [`expiring_after`](Self::expiring_after), or else that
+    /// of the keyspace, without sending them. Returns `None` if the key has no value.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if neither has a ttl, and those of [`put_with`](Self::put_with).
+    pub async fn touch(&self, key: impl Into<Bytes>) -> Result<Option<Written>> {
+        match self.renew(key.into(), None).await {
+            Err(Error::Precondition(details)) if details.reason == Reason::NotFound => Ok(None),
+            written => written.map(Some),
+        }
+    }
+
+    /// As [`touch`](Self::touch), if the key has this version. The result has the new one.
+    ///
+    /// # Errors
+    /// As for [`compare_and_set`](Self::compare_and_set).
+    pub async fn touch_if(&self, key: impl Into<Bytes>, version: u64) -> Result<Written> {
+        self.renew(key.into(), Some(version)).await
+    }
+
+    async fn renew(&self, key: Bytes, if_version: Option<u64>) -> Result<Written> {
+        let mut client = self.clone();
+        client.keeps_ttl = false;
+        let mut prepared = client.prepare_put(key, NewValue::default(), &Context::new(), false);
+        if let Request::Put(put) = &mut prepared.request {
+            *put = std::mem::take(put).touching_if(true);
+            put.if_version = if_version;
+        }
+        let completed = self.shared.call(prepared, &self.options).await;
+        let completed = completed.map_err(refusal)?;
         written(completed.reply, completed.attempts)
     }
 }

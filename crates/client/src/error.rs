@@ -28,7 +28,8 @@ pub enum Error {
     #[error("{0}")]
     Invalid(Details),
     /// The key has too many or too large siblings, or too large a context. Nothing was done: read,
-    /// merge, then write with the context of the read.
+    /// merge, then write with the context of the read. [`Details::reason`] names other causes, such
+    /// as a quota or a key that does not exist.
     #[error("{0}")]
     Precondition(Details),
     /// Too few replicas answered. Nothing was written or read: retry later.

@@ -51,7 +51,7 @@ impl<T: Transport> Client<T> {
         Prepared {
             token,
             kind,
-            request: Request::Put(pb::PutRequest {
+            request: Request::Put(pb::PutRequest::guarded(pb::PutRequest {
                 keyspace: self.keyspace().to_owned(),
                 key,
                 value: value.bytes,
@@ -59,16 +59,15 @@ impl<T: Transport> Client<T> {
                 context: context.as_bytes().clone(),
                 w: self.options.w,
                 mode: mode(self.options.mode),
-                timeout_ms: None,
                 return_values,
                 idempotency_key,
-                if_version: None,
-                repeated: false,
                 ttl_ms: self
                     .ttl
                     .map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+                keep_ttl: self.keeps_ttl,
                 item,
-            }),
+                ..pb::PutRequest::default()
+            })),
         }
     }
 
@@ -85,11 +84,9 @@ impl<T: Transport> Client<T> {
                 context: context.as_bytes().clone(),
                 w: self.options.w,
                 mode: mode(self.options.mode),
-                timeout_ms: None,
                 idempotency_key,
-                if_version: None,
-                repeated: false,
                 item,
+                ..pb::DeleteRequest::default()
             }),
         }
     }

@@ -146,6 +146,8 @@ pub struct Seen {
     pub context: Context,
     /// The number of values.
     pub values: usize,
+    /// The number of those that expire.
+    pub expiring: usize,
 }
 
 /// The result of a write.

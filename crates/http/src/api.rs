@@ -16,7 +16,7 @@ use crate::backend::Shared;
 use crate::batch::batch;
 use crate::codec::admit;
 use crate::items::{delete_range, range};
-use crate::key::{delete_key, get_key, put_key};
+use crate::key::{delete_key, get_key, put_key, touch_key};
 use crate::keys::{list_keys, list_partition_keys};
 use crate::problem::Problem;
 use crate::request_ids;
@@ -47,7 +47,10 @@ impl Default for Limits {
 pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
     let admission = Limit::new(limits.requests_max, "requests are in progress");
     let shared = Arc::new(Shared { store, limits });
-    let key = get(get_key).put(put_key).delete(delete_key);
+    let key = get(get_key)
+        .put(put_key)
+        .patch(touch_key)
+        .delete(delete_key);
     let items = get(range).delete(delete_range);
     Router::new()
         .route("/v1/keyspaces/{keyspace}/keys", get(list_keys))

@@ -61,11 +61,17 @@ pub(crate) struct WriteOptions {
     mode: Mode,
     /// Longest wait in milliseconds; by default that of the nodes.
     timeout_ms: Option<u32>,
-    /// For a `PUT`: after so many milliseconds the value expires; by default that of the keyspace.
+    /// For a `PUT` or `PATCH`: after so many milliseconds the value expires; by default that of the keyspace.
     ttl_ms: Option<u64>,
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
     #[serde(default, deserialize_with = "crate::flag::parse")]
     repeated: bool,
+    /// Whether the write replaces all values that the key has, without a context.
+    #[serde(default)]
+    replace: bool,
+    /// For a `PUT`: whether the new value expires when the present one does.
+    #[serde(default)]
+    keep_ttl: bool,
     /// See [`KeyPath`].
     #[serde(rename = "key")]
     _key: Option<IgnoredAny>,
@@ -135,7 +141,7 @@ async fn siblings_response(headers: &HeaderMap, reply: Values) -> Result<Respons
 /// Write a key.
 ///
 /// The value replaces the values that the context covers, and is concurrent with all others.
-/// Without a context, it replaces nothing.
+/// Without a context, it replaces nothing; with `replace`, all that the key has.
 pub(crate) async fn put_key(
     backend: Backend,
     uri: Uri,
@@ -161,6 +167,29 @@ pub(crate) async fn put_key(
     Ok(etag::tagged(written(&reply.context), reply.version))
 }
 
+/// Renew a key.
+///
+/// All its values get the ttl, and otherwise stay.
+pub(crate) async fn touch_key(
+    backend: Backend,
+    uri: Uri,
+    options: Result<Query<WriteOptions>, QueryRejection>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let options = query(options)?;
+    let path = KeyPath::of_object(&uri)?;
+    if !body.is_end_stream() {
+        let detail =
+            "body: PATCH changes only the ttl; PUT with `?keep_ttl=true` changes only the value";
+        return Err(Problem::bad_request(detail));
+    }
+    let mut write = options.write(&headers)?;
+    (write.touch, write.value) = (true, Some(Bytes::new()));
+    let reply: Values = backend.send(options.request(path, write)).await?;
+    Ok(etag::tagged(written(&reply.context), reply.version))
+}
+
 /// Delete a key.
 ///
 /// Deletes the values that the context covers; others stay.
@@ -174,10 +203,13 @@ pub(crate) async fn delete_key(
     if options.ttl_ms.is_some() {
         return Err(Problem::bad_request("ttl_ms: a delete has none"));
     }
+    if options.keep_ttl {
+        return Err(Problem::bad_request("keep_ttl: a delete has no ttl"));
+    }
     let path = KeyPath::of_object(&uri)?;
     let write = options.write(&headers)?;
     let conditions = Conditions::of_write(&headers)?;
-    let is_blind = write.context.is_empty() && conditions.is_empty();
+    let is_blind = write.context.is_empty() && conditions.is_empty() && !write.replace;
     match conditions
         .write(&backend, options.request(path, write))
         .await
@@ -197,7 +229,7 @@ pub(crate) async fn delete_key(
 
 /// The failure of a delete without a context, in the terms of HTTP.
 pub(crate) fn context_required() -> Failure {
-    let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read";
+    let detail = "dynamokv-context: missing; a delete needs the context of a read, so that it only deletes values that were read, or `?replace=true` to delete all";
     Failure::new(ErrorKind::Invalid, Reason::ContextRequired, detail)
 }
 
@@ -209,6 +241,7 @@ impl WriteOptions {
         write.idempotency_key = idempotency_key(headers)?;
         write.ttl = self.ttl_ms.map(Duration::from_millis);
         write.repeated = self.repeated;
+        (write.replace, write.keep_ttl) = (self.replace, self.keep_ttl);
         Ok(write)
     }
 

@@ -94,6 +94,7 @@ impl From<Failure> for Problem {
             _ if failure.reason == Reason::VersionDiffers => StatusCode::PRECONDITION_FAILED,
             _ if failure.reason == Reason::ContextRequired => StatusCode::PRECONDITION_REQUIRED,
             _ if failure.reason == Reason::Unauthenticated => StatusCode::UNAUTHORIZED,
+            _ if failure.reason == Reason::NotFound => StatusCode::NOT_FOUND,
             Kind::Invalid => StatusCode::BAD_REQUEST,
             Kind::Precondition => StatusCode::CONFLICT,
             Kind::NotApplied => StatusCode::SERVICE_UNAVAILABLE,

@@ -119,6 +119,31 @@ pub struct PutRequest {
     /// keyspace then answers UNKNOWN if it cannot tell whether that attempt was applied.
     #[prost(bool, tag = "14")]
     pub repeated: bool,
+    /// Replaces all values that the key has, without a context: the node reads the key first where it
+    /// must, from `w` replicas if that is set. Earlier releases ignore this field and the next one,
+    /// unless `context` begins with the bytes `if`: those make them refuse the write.
+    #[prost(bool, tag = "15")]
+    pub replace: bool,
+    /// Changes the value alone: the new one expires when the present one does, or the last of several.
+    /// Implies `replace` if `context` is empty. For a key without a value the error is NOT_FOUND,
+    /// unless `ttl_ms` is set: it is then created with that.
+    #[prost(bool, tag = "16")]
+    pub keep_ttl: bool,
+    /// Changes the ttl alone: all values of this key get `ttl_ms`, or the ttl of the keyspace. `key`,
+    /// `item`, `value`, `content_type` and `context` are then empty, so earlier releases refuse the
+    /// write. For a key without a value the error is NOT_FOUND.
+    #[prost(message, optional, tag = "17")]
+    pub touch: ::core::option::Option<TouchKey>,
+}
+/// Names the key or item whose ttl a write changes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TouchKey {
+    /// The key, or the partition key of an item.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The sort key of an item.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub sort: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// The response to a write that was applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -153,8 +178,8 @@ pub struct DeleteRequest {
     /// 1 to 65,536 bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// The context of the last read or write of the key. Required, so that only values that were read
-    /// are deleted.
+    /// The context of the last read or write of the key. Required unless `replace` is set, so that only
+    /// values that were read are deleted.
     #[prost(bytes = "bytes", tag = "3")]
     pub context: ::prost::bytes::Bytes,
     /// Number of replicas that must have stored the delete, as for a put, 1 to N; by default that of
@@ -179,6 +204,9 @@ pub struct DeleteRequest {
     /// As for a put.
     #[prost(bool, tag = "10")]
     pub repeated: bool,
+    /// As for a put. Succeeds also if the key has no value.
+    #[prost(bool, tag = "11")]
+    pub replace: bool,
 }
 /// The response to a delete that was applied.
 #[derive(Clone, PartialEq, ::prost::Message)]

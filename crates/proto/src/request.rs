@@ -55,26 +55,35 @@ impl TryFrom<Request> for KvRequest {
                 item,
             }),
             Operation::Write(write) => match write.value {
-                Some(value) => Self::Put(pb::PutRequest {
-                    keyspace,
-                    key,
-                    value,
-                    content_type: write.content_type,
-                    context: write.context,
-                    w: quorum,
-                    mode,
-                    timeout_ms,
-                    return_values: write.return_values,
-                    idempotency_key: write.idempotency_key,
-                    ttl_ms: write.ttl.map(millis),
-                    item,
-                    if_version: write.if_version,
-                    repeated: write.repeated,
-                }),
+                Some(value) => Self::Put(pb::PutRequest::guarded(
+                    pb::PutRequest {
+                        keyspace,
+                        key,
+                        value,
+                        content_type: write.content_type,
+                        context: write.context,
+                        w: quorum,
+                        mode,
+                        timeout_ms,
+                        return_values: write.return_values,
+                        idempotency_key: write.idempotency_key,
+                        ttl_ms: write.ttl.map(millis),
+                        item,
+                        if_version: write.if_version,
+                        repeated: write.repeated,
+                        replace: write.replace,
+                        keep_ttl: write.keep_ttl,
+                        touch: None,
+                    }
+                    .touching_if(write.touch),
+                )),
+                None if write.touch => {
+                    return Err(Failure::malformed("touch: a delete has no ttl"));
+                }
                 None => Self::Delete(pb::DeleteRequest {
                     keyspace,
                     key,
-                    context: write.context,
+                    context: guard(write.context, write.replace),
                     w: quorum,
                     mode,
                     timeout_ms,
@@ -82,6 +91,7 @@ impl TryFrom<Request> for KvRequest {
                     item,
                     if_version: write.if_version,
                     repeated: write.repeated,
+                    replace: write.replace,
                 }),
             },
             Operation::Range(range) => Self::Range(pb::RangeRequest {
@@ -126,6 +136,41 @@ impl TryFrom<Request> for KvRequest {
     }
 }
 
+impl pb::PutRequest {
+    /// Returns the put as a touch of its key or item, if `is_touch`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn touching_if(mut self, is_touch: bool) -> Self {
+        if is_touch {
+            let (key, sort) = match self.item.take() {
+                Some(item) => (item.key, Some(item.sort)),
+                None => (std::mem::take(&mut self.key), None),
+            };
+            self.touch = Some(pb::TouchKey { key, sort });
+        }
+        self
+    }
+
+    /// Returns the put in a form that earlier releases refuse, if they would ignore a part of it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn guarded(mut self) -> Self {
+        self.context = guard(self.context, self.replace || self.keep_ttl);
+        self
+    }
+}
+
+fn guard(context: Bytes, is_needed: bool) -> Bytes {
+    if is_needed {
+        [GUARD, &context].concat().into()
+    } else {
+        context
+    }
+}
+
+/// No valid context begins with these bytes.
+const GUARD: &[u8] = b"if";
+
 /// Rounds up, since zero has a meaning of its own.
 fn millis(time: Duration) -> u64 {
     let millis = time.as_nanos().div_ceil(1_000_000);
@@ -149,6 +194,10 @@ macro_rules! write_request {
     ($write:ident, $message:ident) => {{
         ($write.context, $write.idempotency_key) = ($message.context, $message.idempotency_key);
         ($write.if_version, $write.repeated) = ($message.if_version, $message.repeated);
+        $write.replace = $message.replace;
+        if ($write.replace || $write.keep_ttl) && $write.context.starts_with(GUARD) {
+            $write.context = $write.context.slice(GUARD.len()..);
+        }
         let request = Request::new($message.keyspace, $message.key, $write);
         let request = with_limits(request, $message.w, $message.timeout_ms);
         of_object(request, $message.item, $message.mode)
@@ -158,10 +207,22 @@ macro_rules! write_request {
 impl TryFrom<pb::PutRequest> for Request {
     type Error = Failure;
 
-    fn try_from(message: pb::PutRequest) -> Result<Self, Failure> {
+    fn try_from(mut message: pb::PutRequest) -> Result<Self, Failure> {
         let mut write = Write::put(message.value);
+        if let Some(pb::TouchKey { key, sort }) = message.touch {
+            if !message.key.is_empty() || message.item.is_some() {
+                let message = "touch: the request has a `key` or an `item` too; send one of them";
+                return Err(Failure::malformed(message));
+            }
+            write.touch = true;
+            match sort {
+                Some(sort) => message.item = Some(pb::ItemKey { key, sort }),
+                None => message.key = key,
+            }
+        }
         (write.content_type, write.return_values) = (message.content_type, message.return_values);
         write.ttl = message.ttl_ms.map(Duration::from_millis);
+        write.keep_ttl = message.keep_ttl;
         write_request!(write, message)
     }
 }

@@ -52,10 +52,10 @@ impl From<pb::Failure> for Failure {
 /// Returns the status of a failed read or write. UNKNOWN means that the write may be applied. The
 /// metadata contains the failure without its message, which the status has.
 pub fn status_of(mut failure: pb::Failure) -> Status {
-    let code = if failure.reason == Reason::Unauthenticated.name() {
-        Code::Unauthenticated
-    } else {
-        code_of(failure.kind().into())
+    let code = match Reason::named(&failure.reason) {
+        Reason::Unauthenticated => Code::Unauthenticated,
+        Reason::NotFound => Code::NotFound,
+        _ => code_of(failure.kind().into()),
     };
     let message = std::mem::take(&mut failure.message);
     let mut metadata = MetadataMap::new();

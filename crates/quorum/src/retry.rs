@@ -50,6 +50,9 @@ mod tests {
             | Error::QuotaReached { .. }
             | Error::TtlTooLong { .. }
             | Error::KeyspaceUnknown
+            | Error::NotFound
+            | Error::WriteOrderOff { .. }
+            | Error::Malformed { .. }
             | Error::ItemsOff => Retry::Never,
             Error::TooLate
             | Error::Unavailable { .. }

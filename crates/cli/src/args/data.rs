@@ -103,6 +103,27 @@ pub(crate) struct PutArgs {
     /// keyspace]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
+    /// Keep the ttl: the value expires when the present one does; a key that does not exist is
+    /// created only with --ttl
+    #[arg(long, conflicts_with = "blind")]
+    pub(crate) keep_ttl: bool,
+    #[command(flatten)]
+    pub(crate) quorum: Quorum,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TouchArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    #[command(flatten)]
+    pub(crate) key: Key,
+    /// Let the values expire after this time, such as `30m`, or `never` [default: that of the
+    /// keyspace]
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    pub(crate) ttl: Option<Duration>,
+    /// Renew only if the key has this version; needs a linearizable keyspace
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) if_version: Option<u64>,
     #[command(flatten)]
     pub(crate) quorum: Quorum,
 }

@@ -19,7 +19,9 @@ pub(crate) use change::{
     ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, SetPlaceArgs,
     SetReplicasArgs, SettingsArgs,
 };
-pub(crate) use data::{DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs};
+pub(crate) use data::{
+    DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs, TouchArgs,
+};
 pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
 pub(crate) use key::KeyBytes;
 pub(crate) use keyspace::{
@@ -73,6 +75,8 @@ pub(crate) enum Command {
     Get(GetArgs),
     /// Writes a value; replaces the values that the key has now
     Put(PutArgs),
+    /// Gives the values of a key a new ttl, and leaves them as they are
+    Touch(TouchArgs),
     /// Deletes the values that a key has now, or its items
     Delete(DeleteArgs),
     /// Lists the keys of a keyspace

@@ -6,16 +6,18 @@ use std::path::Path;
 use dynamokv::api::NodeNames;
 use dynamokv::ring::Placement;
 use dynamokv_client::{
-    Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Seen, Versions,
+    Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Reason, Seen, Versions,
 };
 use futures_util::StreamExt;
 
 use super::{delete_items, printed};
-use crate::args::{DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs};
+use crate::args::{
+    DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs, TouchArgs,
+};
 use crate::content::{Content, from_base64};
 use crate::error::{Error, Result};
 use crate::node::{Connect, NO_NODE, warn_if_exposed};
-use crate::output::{Destination, Format, Screen};
+use crate::output::{Destination, Format, Screen, note};
 use crate::view::{Item, Items, Keys, Read, Wrote, counted};
 
 pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
@@ -41,8 +43,8 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     printed(screen.show(&read))?;
     // Standard output has only the value, for scripts.
     if let Format::Table = screen.format {
-        for note in read.notes(Destination::of_output()) {
-            screen.remark(&note);
+        for remark in read.notes(Destination::of_output()) {
+            screen.remark(&remark);
         }
     }
     Ok(())
@@ -54,20 +56,40 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
     if let Some(ttl) = args.ttl {
         client = client.expiring_after(ttl);
     }
+    if args.keep_ttl {
+        client = client.keeping_ttl();
+    }
     let condition = args.if_version.or(args.if_absent.then_some(0));
+    let may_lose_ttl = args.ttl.is_none() && !args.keep_ttl && !args.blind && condition != Some(0);
+    let mut had_ttl = None;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
         None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
             let seen = seen(&client, &args.quorum, key).await?;
+            had_ttl = Some(seen.expiring > 0);
             (seen.context, Some(seen.values))
         }
     };
+    // The reads for the warning may fail: the write does not need them.
+    let look = async || client.seen(key.to_owned()).await.unwrap_or_default();
+    let had_ttl = may_lose_ttl
+        && match had_ttl {
+            Some(had_ttl) => had_ttl,
+            None => look().await.expiring > 0,
+        };
     let written = match condition {
         Some(version) => client.replace(key.to_owned(), version, value).await,
         None => client.put_with(key.to_owned(), value, &context).await,
     };
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
+    // The keyspace may have given the new value a ttl.
+    if had_ttl {
+        let now = look().await;
+        if now.values > 0 && now.expiring == 0 {
+            note(TTL_LOST);
+        }
+    }
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
         "written",
@@ -77,6 +99,21 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         &written,
         names(&client),
     )))
+}
+
+pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
+    let (mut client, key) = object(&args.connect, &args.quorum, &args.key).await?;
+    if let Some(ttl) = args.ttl {
+        client = client.expiring_after(ttl);
+    }
+    let written = match args.if_version {
+        Some(version) => client.touch_if(key.to_owned(), version).await.map(Some),
+        None => client.touch(key.to_owned()).await,
+    };
+    let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
+    let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
+    let keyspace = &args.quorum.keyspace.name;
+    printed(screen.show(&Wrote::new("renewed", keyspace, &args.key, None, &written)))
 }
 
 pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
@@ -314,6 +351,9 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     let message = format!("{what}: {error}");
     match error {
         Cause::Config { .. } | Cause::Invalid(_) => Error::Usage(message),
+        Cause::Precondition(details) if details.reason == Reason::NotFound => {
+            Error::NotFound(message)
+        }
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
         ),
@@ -375,6 +415,9 @@ fn value(args: &PutArgs) -> Result<NewValue> {
             let mut bytes = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut bytes);
             read.map_err(Error::io("standard input"))?;
+            if bytes.is_empty() {
+                note(NO_INPUT);
+            }
             bytes
         }
     };
@@ -387,3 +430,7 @@ fn value(args: &PutArgs) -> Result<NewValue> {
 
 /// Most items that a node returns at once.
 const PAGE_ITEMS: u32 = 1_000;
+const TTL_LOST: &str = "warning: the key had a ttl, and now never expires; \
+    `dynamokv touch KEY --ttl TIME` sets one again, and `put --keep-ttl` keeps it";
+const NO_INPUT: &str = "warning: standard input is empty, so the value is too; \
+    `dynamokv touch KEY --ttl TIME` changes only the ttl, and `put --keep-ttl` only the value";

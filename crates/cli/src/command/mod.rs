@@ -23,6 +23,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
     match command {
         Command::Get(args) => data::get(&args, screen).await,
         Command::Put(args) => data::put(&args, screen).await,
+        Command::Touch(args) => data::touch(&args, screen).await,
         Command::Delete(args) => data::delete(&args, screen).await,
         Command::Keys(args) => data::keys(&args, screen).await,
         Command::Range(args) => data::range(&args, screen).await,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod certs;
+mod expiry;
 mod first_steps;
 mod items;
 mod keyspaces;

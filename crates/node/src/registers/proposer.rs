@@ -25,6 +25,9 @@ use crate::transport::Transport;
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(128);
 
+/// Completes a write from the value that it replaces.
+pub(crate) type Amend = fn(Write, &Register) -> Write;
+
 /// A quorum has accepted this node's ballot, and so has promised it the next one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Promise {
@@ -132,10 +135,15 @@ impl<'a, T: Transport> Proposer<'a, T> {
         }
     }
 
-    /// Applies a write, and returns its version.
-    pub(super) async fn write(&mut self, write: &Write) -> Result<u64, Error> {
+    /// Applies a write, and returns its version. In each round `amend` completes it from the value
+    /// that the round has found.
+    pub(super) async fn write(
+        &mut self,
+        write: &Write,
+        amend: Option<Amend>,
+    ) -> Result<u64, Error> {
         let mut proposed = None;
-        match self.write_in_rounds(write, &mut proposed).await {
+        match self.write_in_rounds(write, amend, &mut proposed).await {
             Ok(decided) => decided,
             Err(_) if proposed.is_some() => Err(Error::Interrupted),
             Err(error) => Err(error),
@@ -146,6 +154,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
     async fn write_in_rounds(
         &mut self,
         write: &Write,
+        amend: Option<Amend>,
         proposed: &mut Option<u64>,
     ) -> Result<Result<u64, Error>, Error> {
         let is_refused = |found: &Register| write.decide(found, 0, None) == Decision::Refuse;
@@ -169,6 +178,8 @@ impl<'a, T: Transport> Proposer<'a, T> {
             };
             if let Some((ballot, mut register)) = prepared {
                 self.expire(&mut register)?;
+                let amended = amend.map(|amend| amend(write.clone(), &register));
+                let write = amended.as_ref().unwrap_or(write);
                 let outcome = match write.decide(&register, ballot, *proposed) {
                     Decision::Apply(new) => {
                         register = new;

@@ -8,6 +8,7 @@ use dynamokv_vclock::{CausalContext, HybridTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Registers;
+pub(crate) use super::proposer::Amend;
 use super::proposer::Proposer;
 use crate::transport::Transport;
 
@@ -30,6 +31,7 @@ pub(crate) async fn put<T: Transport>(
     registers: &Registers<T>,
     request: PutRequest,
     condition: Condition,
+    amend: Option<Amend>,
 ) -> Result<PutReply, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
     check_copies(registers)?;
@@ -55,10 +57,10 @@ pub(crate) async fn put<T: Transport>(
         is_repeated: condition.repeated,
     };
     let mut proposer = Proposer::new(registers, &request.key, deadline);
-    let state = state(proposer.write(&write).await?, value);
+    let state = state(proposer.write(&write, amend).await?, value);
     Ok(PutReply {
         context: state.context().clone(),
-        state: request.return_values.then_some(state),
+        state: (request.return_values && amend.is_none()).then_some(state),
         answers: proposer.answers,
         coordinator: registers.me,
     })

@@ -8,10 +8,10 @@ use dynamokv_coordinator::{
     Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
-use dynamokv_rpc::objects::{Call, Reply};
+use dynamokv_rpc::objects::{Amendment, Call, Reply};
 use dynamokv_storage::Error as StorageError;
 
-use super::{Gate, delete_range, items, keys, room};
+use super::{Gate, amend, delete_range, items, keys, room};
 use crate::data_path::DataPath;
 use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
@@ -21,6 +21,8 @@ pub(super) struct Admitted<'a, T> {
     core: &'a DataPath<T>,
     keyspace: KeyspaceSettings,
     call: Call,
+    /// R or W of the request itself. It holds for the read of an [`Amendment`] too.
+    asked_quorum: Option<usize>,
 }
 
 impl<T: Transport> Gate<T> {
@@ -31,6 +33,7 @@ impl<T: Transport> Gate<T> {
     pub(super) async fn admit(&self, mut call: Call) -> Result<Admitted<'_, T>, Error> {
         let core = self.core.as_ref();
         self.await_start().await?;
+        let asked_quorum = call.options().quorum;
         let keyspace = {
             let view = core.cluster.view();
             if !view.has_member(core.me) {
@@ -45,25 +48,32 @@ impl<T: Transport> Gate<T> {
             keyspace
         };
         call.options().timeout = call.method().timeout(call.options().timeout)?;
-        if let Call::Put(write, _) = &mut call {
+        if let Call::Put(write, _, amendment) = &mut call {
             keyspaces::complete_ttl(&keyspace, write)?;
+            if *amendment == Some(Amendment::Touch) && write.options.ttl.is_none() {
+                let rule = "a touch needs one, since the keyspace has no default";
+                return Err(Error::Malformed { field: "ttl", rule });
+            }
             expiry::admit(&core.clock, &core.features, write)?;
         }
         // Pages follow each other without a pause, so a long listing would never end.
         if !matches!(&call, Call::List(listing) if listing.after.is_some()) {
             core.features.quotas.admit(&keyspace, call.keyspace())?;
         }
-        if let Call::Put(write, _) = &mut call
+        if let Call::Put(write, _, amendment) = &mut call
+            && *amendment != Some(Amendment::Touch)
             && keyspace.keys_max.or(keyspace.bytes_max).is_some()
         {
             let read = |read| self::read(core, &keyspace, read);
+            let replaces_all = amendment.is_some_and(Amendment::replaces);
             // Rare work is boxed, so that the future of an ordinary request stays small.
-            Box::pin(room::check(core, &keyspace, write, read)).await?;
+            Box::pin(room::check(core, &keyspace, write, replaces_all, read)).await?;
         }
         Ok(Admitted {
             core,
             keyspace,
             call,
+            asked_quorum,
         })
     }
 
@@ -101,7 +111,13 @@ impl<T: Transport> Gate<T> {
         if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
             return Err(Error::Linearizable { field });
         }
-        if let Call::Put(write, condition) = call {
+        if let Call::Put(write, condition, amendment) = call {
+            if let Some(keeping) = amendment.filter(|amendment| *amendment != Amendment::Replace)
+                && !features.is_on(Feature::WriteOrder)
+            {
+                let field = keeping.field();
+                return Err(Error::WriteOrderOff { field });
+            }
             if condition.if_version.is_some() && !keyspace.linearizable {
                 return Err(Error::NotLinearizable);
             }
@@ -145,23 +161,14 @@ impl<T: Transport> Admitted<'_, T> {
     pub(super) async fn run(self) -> Result<Reply, Error> {
         let (core, keyspace) = (self.core, &self.keyspace);
         Ok(match self.call {
-            Call::Get(request) => {
-                let mut reply = read(core, keyspace, request).await?;
-                if !keyspace.linearizable {
-                    // The last value may have expired: an older one does not come back.
-                    let state = keyspaces::resolve(keyspace, reply.state);
-                    reply.state = expiry::visible(&core.clock, state)?;
-                }
-                Reply::Get(reply)
-            }
-            Call::Put(request, condition) => {
+            Call::Get(request) => Reply::Get(read_visible(core, keyspace, request).await?),
+            Call::Put(request, condition, amendment) => {
                 let reply = if keyspace.linearizable {
-                    Box::pin(registers::requests::put(
-                        &core.registers,
-                        request,
-                        condition,
-                    ))
-                    .await?
+                    let registers = &core.registers;
+                    Box::pin(amend::register(registers, request, condition, amendment)).await?
+                } else if let Some(amendment) = amendment {
+                    let r = self.asked_quorum;
+                    Box::pin(amend::object(core, keyspace, request, amendment, r)).await?
                 } else {
                     let terms = terms(core, keyspace, condition.repeated);
                     core.coordinator.write(request, terms).await?
@@ -196,8 +203,23 @@ fn terms<T>(core: &DataPath<T>, keyspace: &KeyspaceSettings, repeated: bool) -> 
     terms
 }
 
+/// Returns the state as a client gets it.
+pub(super) async fn read_visible<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    request: GetRequest,
+) -> Result<GetReply, Error> {
+    let mut reply = read(core, keyspace, request).await?;
+    if !keyspace.linearizable {
+        // The last value may have expired: an older one does not come back.
+        let state = keyspaces::resolve(keyspace, reply.state);
+        reply.state = expiry::visible(&core.clock, state)?;
+    }
+    Ok(reply)
+}
+
 /// Returns the stored state, with values that have expired or that a resolver hides.
-async fn read<T: Transport>(
+pub(super) async fn read<T: Transport>(
     core: &DataPath<T>,
     keyspace: &KeyspaceSettings,
     mut request: GetRequest,

@@ -18,11 +18,13 @@
 //!
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes data.
 
+mod amend;
 mod delete_range;
 mod gate;
 pub(crate) mod items;
 pub(crate) mod keys;
 mod room;
+mod time_left;
 
 use std::sync::Arc;
 

@@ -1,12 +1,10 @@
 //! Checks a write against the quotas of keys and bytes.
 
-use std::time::Duration;
-
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutRequest};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{Usage, Value};
-use tokio::time::Instant;
 
+use super::time_left::TimeLeft;
 use crate::data_path::DataPath;
 
 /// Only if the write would not fit as a new key, the key is `read` to see what the write replaces.
@@ -17,38 +15,30 @@ pub(super) async fn check<T, F>(
     core: &DataPath<T>,
     keyspace: &KeyspaceSettings,
     write: &mut PutRequest,
+    replaces_all: bool,
     read: impl FnOnce(GetRequest) -> F,
 ) -> Result<(), Error>
 where
     F: Future<Output = Result<GetReply, Error>>,
 {
-    let (key, quotas, pauses) = (write.key.clone(), &core.features.quotas, &core.pauses);
+    let (key, quotas) = (write.key.clone(), &core.features.quotas);
     let fits = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
     if fits(Usage::of_values(&key, &write.value)).is_ok() {
         return Ok(());
     }
 
-    let (began, period, waited) = (Instant::now(), pauses.period(), pauses.lag());
-    let usual = Duration::from_millis(core.config.timeout_ms);
-    let timeout = write.options.timeout.unwrap_or(usual);
+    let time = TimeLeft::of(core, &write.options);
     let request = GetRequest {
         key: key.clone(),
-        options: Options {
-            timeout: Some(timeout),
-            ..Options::default()
-        },
+        options: time.limit(Options::default())?,
     };
     let state = read(request).await?.state;
-    // No write may begin after its client has given up.
-    let left = timeout.saturating_sub(waited + began.elapsed());
-    if left.is_zero() || !pauses.is_current(period) {
-        return Err(Error::TooLate);
-    }
-    write.options.timeout = Some(left);
+    write.options = time.limit(write.options)?;
 
     // The first attempt of a repeated write takes no further room.
     let is_replaced = |dot, value: &Value| {
-        keyspace.linearizable
+        replaces_all
+            || keyspace.linearizable
             || write.context.covers(dot)
             || (write.idempotency_key.is_some() && value.body == write.value)
     };

@@ -71,6 +71,7 @@ async fn one_story(address: &str) {
     assert_eq!(deleted.status, 204);
     assert_eq!(get(address, "cart").await.status, 404);
     the_keys(address).await;
+    a_session(address).await;
     let wrong = http::send(address, "GET", &(path("cart") + "?r=9"), &[], "").await;
     assert!(
         wrong.status == 400 && wrong.body.contains("1..="),
@@ -79,6 +80,41 @@ async fn one_story(address: &str) {
     );
     let never = http::send(address, "GET", &(path("cart") + "?timeout_ms=0"), &[], "").await;
     assert_eq!(never.status, 400, "{}", never.body);
+}
+
+/// Writes, renews and deletes a key and an item without a context.
+async fn a_session(address: &str) {
+    for name in ["session?", "session?sort=1&"] {
+        let send = async |method: &str, query: &str, body: &str| {
+            http::send(address, method, &(path(name) + query), &[], body).await
+        };
+        let shown = async || {
+            let read = send("GET", "", "").await;
+            let expires_ms: u64 = read.header("dynamokv-expires-ms").parse().unwrap();
+            (read.body, expires_ms)
+        };
+        eventually("the features are on", async || {
+            send("PATCH", "ttl_ms=60000", "").await.status == 404
+        })
+        .await;
+        assert_eq!(send("PUT", "keep_ttl=true", "a").await.status, 404);
+        send("PUT", "", "a").await;
+        assert_eq!(
+            send("PUT", "replace=true&ttl_ms=60000", "b").await.status,
+            204
+        );
+        let (_, first) = shown().await;
+        assert_eq!(send("PATCH", "ttl_ms=3600000", "c").await.status, 400);
+        assert_eq!(send("PATCH", "ttl_ms=3600000", "").await.status, 204);
+        let (value, renewed) = shown().await;
+        assert!(value == "b" && renewed > first);
+        assert_eq!(send("PUT", "keep_ttl=true", "c").await.status, 204);
+        assert_eq!(shown().await, ("c".to_owned(), renewed));
+        for _ in 0..2 {
+            assert_eq!(send("DELETE", "replace=true", "").await.status, 204);
+            assert_eq!(send("GET", "", "").await.status, 404);
+        }
+    }
 }
 
 /// Writes keys, and lists them page by page.

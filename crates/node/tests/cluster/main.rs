@@ -1,6 +1,7 @@
 //! Clusters of real nodes over loopback, in this process. Each file proves one promise of the store.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod amendments;
 mod anti_entropy;
 mod bad_input;
 mod catalog;

@@ -192,6 +192,25 @@ pub enum Error {
         /// The longest ttl, in seconds.
         limit_s: u64,
     },
+    /// The write would keep the value or the ttl of a key that has no value. Nothing was done.
+    #[error("not applied: the key does not exist, or has expired; write it with a value and a ttl")]
+    NotFound,
+    /// The cluster feature `write-order` is off. Nothing was done. Upgrade all members first.
+    #[error(
+        "{field}: the cluster setting `write-order` is off; `dynamokv settings` names members that do not support it"
+    )]
+    WriteOrderOff {
+        /// The field that needs it.
+        field: &'static str,
+    },
+    /// A field does not suit the server or the keyspace. Nothing was done; correct the request.
+    #[error("{field}: {rule}")]
+    Malformed {
+        /// The field.
+        field: &'static str,
+        /// What is wrong, and what to do.
+        rule: &'static str,
+    },
 }
 
 impl From<QuorumError> for Error {
@@ -234,6 +253,7 @@ impl Error {
             | Self::NotLinearizable
             | Self::Linearizable { .. }
             | Self::TtlTooLong { .. }
+            | Self::Malformed { .. }
             | Self::IdempotencyKeyReused => ErrorKind::Invalid,
             Self::TooLate
             | Self::Unavailable { .. }
@@ -246,6 +266,8 @@ impl Error {
             | Self::Refused(_) => ErrorKind::NotApplied,
             Self::ExpiryOff
             | Self::ItemsOff
+            | Self::WriteOrderOff { .. }
+            | Self::NotFound
             | Self::KeyspaceUnknown
             | Self::VersionDiffers { .. }
             | Self::QuotaReached { .. } => ErrorKind::Precondition,

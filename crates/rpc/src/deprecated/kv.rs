@@ -74,7 +74,13 @@ impl<S: KvService> Store for ServiceStore<S> {
         let run = move |call| async move {
             Ok(match call {
                 Call::Get(get) => Reply::Get(service.get(get).await?),
-                Call::Put(put, condition) => Reply::Put(service.put_if(put, condition).await?),
+                Call::Put(put, condition, None) => {
+                    Reply::Put(service.put_if(put, condition).await?)
+                }
+                Call::Put(_, _, Some(amendment)) => {
+                    let (field, rule) = (amendment.field(), "not supported here; leave it out");
+                    return Err(Error::Malformed { field, rule });
+                }
                 Call::Range(range) => Reply::Range(service.range(range).await?),
                 Call::DeleteRange(..) => return Err(Error::ItemsOff),
                 Call::List(list) if list.partition_keys => return Err(Error::ItemsOff),

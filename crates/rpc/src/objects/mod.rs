@@ -3,6 +3,7 @@
 //!
 //! The node and the adapter of [`KvService`](crate::KvService) share it. It is no public interface.
 
+mod amendment;
 mod cursor;
 mod listing;
 mod parse;
@@ -12,6 +13,7 @@ use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRe
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, Part, State};
 use dynamokv_vclock::CausalContext;
 
+pub use self::amendment::Amendment;
 pub use self::listing::Listing;
 use crate::condition::{Condition, read_version, written_version};
 use crate::convert::saturating_u32;
@@ -24,7 +26,7 @@ pub enum Call {
     /// Reads a key.
     Get(GetRequest),
     /// Writes or deletes a key.
-    Put(PutRequest, Condition),
+    Put(PutRequest, Condition, Option<Amendment>),
     /// Reads items.
     Range(ItemsRequest),
     /// Lists keys.
@@ -53,7 +55,7 @@ impl Call {
     pub fn method(&self) -> Method {
         match self {
             Self::Get(_) => Method::Get,
-            Self::Put(put, _) if put.value.is_some() => Method::Put,
+            Self::Put(put, ..) if put.value.is_some() => Method::Put,
             Self::Put(..) => Method::Delete,
             Self::Range(_) => Method::Range,
             Self::List(_) => Method::ListKeys,
@@ -65,7 +67,7 @@ impl Call {
     pub fn key(&self) -> Option<&ObjectKey> {
         match self {
             Self::Get(GetRequest { key, .. })
-            | Self::Put(PutRequest { key, .. }, _)
+            | Self::Put(PutRequest { key, .. }, ..)
             | Self::Range(ItemsRequest { key, .. })
             | Self::DeleteRange(ItemsRequest { key, .. }, _) => Some(key),
             Self::List(_) => None,
@@ -76,7 +78,7 @@ impl Call {
     pub fn keyspace(&self) -> &Keyspace {
         match self {
             Self::Get(GetRequest { key, .. })
-            | Self::Put(PutRequest { key, .. }, _)
+            | Self::Put(PutRequest { key, .. }, ..)
             | Self::Range(ItemsRequest { key, .. })
             | Self::DeleteRange(ItemsRequest { key, .. }, _) => key.keyspace(),
             Self::List(listing) => &listing.keyspace,
@@ -92,12 +94,13 @@ impl Call {
                 key: moved(get.key),
                 ..get
             }),
-            Self::Put(put, condition) => Self::Put(
+            Self::Put(put, condition, amendment) => Self::Put(
                 PutRequest {
                     key: moved(put.key),
                     ..put
                 },
                 condition,
+                amendment,
             ),
             Self::Range(range) => Self::Range(ItemsRequest {
                 key: moved(range.key),
@@ -123,7 +126,7 @@ impl Call {
     pub fn options(&mut self) -> &mut Options {
         match self {
             Self::Get(GetRequest { options, .. })
-            | Self::Put(PutRequest { options, .. }, _)
+            | Self::Put(PutRequest { options, .. }, ..)
             | Self::Range(ItemsRequest { options, .. })
             | Self::DeleteRange(_, options)
             | Self::List(Listing { options, .. }) => options,

@@ -8,7 +8,7 @@ use dynamokv_coordinator::{GetRequest, Options, PutRequest};
 use dynamokv_storage::{Error as StorageError, ItemRange, Keyspace, ObjectKey};
 use dynamokv_vclock::{CausalContext, ContextToken};
 
-use super::{Call, Listing, cursor};
+use super::{Amendment, Call, Listing, cursor};
 use crate::convert::some_bytes;
 use crate::{Condition, ItemsRequest};
 
@@ -69,6 +69,7 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
     if bytes > limit {
         return Err(StorageError::ValueLength { bytes, limit }.into());
     }
+    let amendment = Amendment::of(&write)?;
     let is_put = write.value.is_some();
     let ttl = write.ttl.filter(|_| is_put).map(ttl).transpose()?;
     let request = PutRequest {
@@ -88,7 +89,7 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
         if_version: write.if_version,
         repeated: write.repeated,
     };
-    Ok(Call::Put(request, condition))
+    Ok(Call::Put(request, condition, amendment))
 }
 
 fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure> {

@@ -1,0 +1,233 @@
+//! Writes that depend on what their key has.
+//!
+//! An ordinary key is read, and then written with what the read has found. A linearizable key is
+//! changed in the round that finds its value, so that no other write comes in between.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest, Terms};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_register::{Register, Write};
+use dynamokv_rpc::Condition;
+use dynamokv_rpc::objects::Amendment;
+use dynamokv_storage::{State, Value, visible_values};
+use dynamokv_vclock::CausalContext;
+use futures_util::stream::{self, StreamExt};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
+use super::gate;
+use super::time_left::TimeLeft;
+use crate::data_path::DataPath;
+use crate::registers::Registers;
+use crate::registers::requests::{self, Amend};
+use crate::transport::Transport;
+
+/// Siblings that a touch writes at the same time.
+const AT_ONCE_MAX: usize = 16;
+
+/// Writes a key of an ordinary keyspace, after a read from `r` replicas.
+///
+/// # Errors
+/// Those of the read and of the write, or [`Error::NotFound`].
+pub(super) async fn object<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut request: PutRequest,
+    amendment: Amendment,
+    r: Option<usize>,
+) -> Result<PutReply, Error> {
+    let mut terms = gate::terms(core, keyspace);
+    if amendment == Amendment::Replace && terms.last_writer {
+        return core.coordinator.write(request, terms).await;
+    }
+    let time = TimeLeft::of(core, &request.options);
+    let read = GetRequest {
+        key: request.key.clone(),
+        options: time.limit(Options {
+            quorum: r,
+            mode: request.options.mode,
+            ..Options::default()
+        })?,
+    };
+    let found = match amendment {
+        // What has expired is replaced too, so this needs no clock.
+        Amendment::Replace => gate::read(core, keyspace, read).await?,
+        _ => gate::read_visible(core, keyspace, read).await?,
+    };
+    if amendment.replaces() {
+        request.context.merge(found.state.context());
+    }
+    match amendment {
+        Amendment::Replace if request.value.is_none() && request.context.is_empty() => {
+            return Ok(unwritten(&found));
+        }
+        Amendment::Replace => {}
+        Amendment::KeepTtl { creates, .. } => keep_ttl(&found, creates, &mut request, &mut terms)?,
+        Amendment::Touch => return touch(core, found, request, terms, &time).await,
+    }
+    request.options = time.limit(request.options)?;
+    core.coordinator.write(request, terms).await
+}
+
+/// Lets the new value expire with the last of the present ones.
+fn keep_ttl(
+    found: &GetReply,
+    creates: bool,
+    request: &mut PutRequest,
+    terms: &mut Terms,
+) -> Result<(), Error> {
+    let values = found.state.values().map(|(_, value)| value);
+    let live = values.filter(|value| !value.is_tombstone());
+    match live.map(|value| value.expires_ms.unwrap_or(u64::MAX)).max() {
+        None if creates => {}
+        None => return Err(Error::NotFound),
+        Some(u64::MAX) => request.options.ttl = Some(Duration::ZERO),
+        expires_ms => terms.expires_ms = expires_ms,
+    }
+    Ok(())
+}
+
+/// Writes each value again, with the ttl of the request and in its old place in the order of
+/// writes: a touch must not beat a later write.
+async fn touch<T: Transport>(
+    core: &DataPath<T>,
+    found: GetReply,
+    request: PutRequest,
+    terms: Terms,
+    time: &TimeLeft<'_>,
+) -> Result<PutReply, Error> {
+    let mut values = visible_values(&found.state);
+    values.sort_by_key(|value| value.time);
+    let (&last, others) = values.split_last().ok_or(Error::NotFound)?;
+    let renew = async |value: &Value, part: &[u8]| {
+        let mut terms = terms;
+        terms.time = Some(value.time);
+        let id = request.idempotency_key.as_deref();
+        let request = PutRequest {
+            value: value.body.clone(),
+            content_type: value.content_type.clone(),
+            context: match others {
+                [] => request.context.clone(),
+                _ => dots_of(&found.state, value),
+            },
+            idempotency_key: id.map(|id| idempotency_key(id, part)),
+            options: time.limit(request.options)?,
+            ..request.clone()
+        };
+        core.coordinator.write(request, terms).await
+    };
+    let mut renewals = Vec::new();
+    for &value in others {
+        let part = value.body.as_deref().unwrap_or_default();
+        let part = [value.time.0, xxh3_64(part)].map(u64::to_le_bytes);
+        renewals.push(async move { renew(value, part.as_flattened()).await });
+    }
+    let renewed: Vec<_> = stream::iter(renewals)
+        .buffer_unordered(AT_ONCE_MAX)
+        .collect()
+        .await;
+    // Once a value is renewed, no error may say that nothing was done.
+    let is_begun = renewed.iter().any(|reply| {
+        let kind = reply.as_ref().err().map(Error::kind);
+        matches!(kind, None | Some(ErrorKind::Unknown))
+    });
+    let failed = |error| if is_begun { Error::Interrupted } else { error };
+    let mut context = CausalContext::new();
+    for reply in renewed {
+        context.merge(&reply.map_err(failed)?.context);
+    }
+    // The last write has the same id whatever its value. So a repeat does not renew a value that
+    // was written after the first attempt.
+    let mut reply = match renew(last, &[]).await {
+        Err(error) if Failure::from(&error).reason == Reason::IdempotencyKeyReused => {
+            unwritten(&found)
+        }
+        reply => reply.map_err(failed)?,
+    };
+    reply.context.merge(&context);
+    Ok(reply)
+}
+
+/// Returns the dots of a value and of the siblings that readers cannot tell from it.
+fn dots_of(state: &State, value: &Value) -> CausalContext {
+    let is_equal =
+        |other: &Value| other.body == value.body && other.content_type == value.content_type;
+    let mut dots = CausalContext::new();
+    dots.extend(
+        state
+            .values()
+            .filter(|(_, other)| is_equal(other))
+            .map(|(dot, _)| *dot),
+    );
+    dots
+}
+
+/// Returns the idempotency key of one of the writes of a touch.
+fn idempotency_key(of_touch: &[u8], part: &[u8]) -> Bytes {
+    let hash = xxh3_128_with_seed(of_touch, xxh3_64(part));
+    Bytes::copy_from_slice(&hash.to_le_bytes())
+}
+
+/// The reply to a write for which the read has found nothing to do.
+fn unwritten(found: &GetReply) -> PutReply {
+    PutReply {
+        context: CausalContext::new(),
+        state: None,
+        answers: found.answers.clone(),
+        coordinator: found.coordinator,
+    }
+}
+
+/// Writes a key of a linearizable keyspace.
+///
+/// # Errors
+/// Those of the write, or [`Error::NotFound`].
+pub(super) async fn register<T: Transport>(
+    registers: &Registers<T>,
+    request: PutRequest,
+    condition: Condition,
+    amendment: Option<Amendment>,
+) -> Result<PutReply, Error> {
+    let amend: Option<Amend> = match amendment {
+        None | Some(Amendment::Replace) => None,
+        Some(Amendment::KeepTtl { creates: true, .. }) => Some(with_ttl_of),
+        Some(Amendment::KeepTtl { .. }) => {
+            Some(|write, found| if_exists(with_ttl_of(write, found), found))
+        }
+        Some(Amendment::Touch) => {
+            Some(|write, found| if_exists(with_value_of(write, found), found))
+        }
+    };
+    match requests::put(registers, request, condition, amend).await {
+        Err(Error::VersionDiffers { present: 0 }) if condition.if_version.unwrap_or(0) == 0 => {
+            Err(Error::NotFound)
+        }
+        reply => reply,
+    }
+}
+
+fn with_ttl_of(mut write: Write, found: &Register) -> Write {
+    if found.body.is_some() {
+        write.expires_ms = found.expires_ms;
+    }
+    write
+}
+
+fn with_value_of(write: Write, found: &Register) -> Write {
+    Write {
+        body: found.body.clone(),
+        content_type: found.content_type.clone(),
+        time_ms: found.time_ms,
+        ..write
+    }
+}
+
+/// For a key without a value, gives the write a condition that cannot hold.
+fn if_exists(mut write: Write, found: &Register) -> Write {
+    if found.body.is_none() {
+        write.if_version = Some(u64::MAX);
+    }
+    write
+}

@@ -1,0 +1,344 @@
+//! Writes that depend on what their key has: `replace`, `keep_ttl` and `touch`, in each kind of
+//! keyspace.
+
+use std::time::Duration;
+
+use dynamokv::rpc::pb::{DeleteRequest, PutRequest, TouchKey};
+use dynamokv_api::{Request, Write};
+use dynamokv_client::{Client, Context, Error, Idempotency, NewValue, Options, Reason, Value};
+use dynamokv_proto::KvRequest;
+use futures_util::future::{join, join_all};
+use tonic::Code;
+
+use crate::support::{TestNode, cluster, eventually, set_keyspace};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Returns a client once all nodes accept a touch.
+async fn connect(nodes: &[TestNode]) -> Client {
+    for node in nodes {
+        eventually("the features are on", async || {
+            let refused = node.client().put_request(touch("none")).await;
+            refused.is_err_and(|refused| refused.code() == Code::NotFound)
+        })
+        .await;
+    }
+    let addresses = nodes.iter().map(TestNode::address);
+    Client::connect(addresses).await.unwrap()
+}
+
+/// Returns a client for each kind of keyspace, and for items. Some of five nodes must forward.
+async fn each_kind(nodes: &[TestNode]) -> [Client; 5] {
+    set_keyspace(nodes, "last", "last-writer").await;
+    set_keyspace(nodes, "locks", "linearizable").await;
+    let client = connect(nodes).await;
+    let last = client.in_keyspace("last");
+    let (items, locks) = (client.items_of("room"), client.in_keyspace("locks"));
+    [client, items, last.items_of("room"), last, locks]
+}
+
+fn touch(key: &'static str) -> PutRequest {
+    let (key, sort) = (key.into(), None);
+    PutRequest {
+        touch: Some(TouchKey { key, sort }),
+        ttl_ms: Some(3_600_000),
+        ..PutRequest::default()
+    }
+}
+
+fn replace(keyspace: &str, value: &'static str, id: &'static str) -> PutRequest {
+    PutRequest {
+        keyspace: keyspace.to_owned(),
+        key: "k".into(),
+        value: value.into(),
+        idempotency_key: id.into(),
+        replace: true,
+        ..PutRequest::default()
+    }
+}
+
+async fn values(client: &Client) -> Vec<Value> {
+    let mut values = client.get("k").await.unwrap().values;
+    values.sort_by(|one, other| one.bytes.cmp(&other.bytes));
+    values
+}
+
+async fn one(client: &Client) -> Value {
+    let [value] = values(client).await.try_into().unwrap();
+    value
+}
+
+fn reason(error: &Error) -> Reason {
+    error.details().unwrap().reason
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn touch_changes_the_ttl_alone_and_keep_ttl_the_value() {
+    let nodes = cluster(3).await;
+    for client in each_kind(&nodes).await {
+        let value = NewValue::new("a").with_content_type("text/plain");
+        client.expiring_after(MINUTE).put("k", value).await.unwrap();
+        let first = one(&client).await;
+
+        let renewing = client.expiring_after(HOUR);
+        renewing.touch("k").await.unwrap().unwrap();
+        let renewed = one(&client).await;
+        assert!(renewed.expires_ms > first.expires_ms.map(|ms| ms + 3_000_000));
+        let rest = |value: &Value| {
+            (
+                value.bytes.clone(),
+                value.content_type.clone(),
+                value.time.millis(),
+            )
+        };
+        assert_eq!(rest(&renewed), rest(&first), "{client:?}");
+
+        // A ttl of its own is only for a key without a value.
+        let keeping = client.expiring_after(MINUTE).keeping_ttl();
+        keeping.put("k", "b").await.unwrap();
+        let blind = Context::new();
+        client
+            .keeping_ttl()
+            .put_with("k", "c", &blind)
+            .await
+            .unwrap();
+        let kept = one(&client).await;
+        assert_eq!(
+            (kept.bytes, kept.expires_ms),
+            ("c".into(), renewed.expires_ms)
+        );
+
+        let lasting = client.expiring_after(Duration::ZERO);
+        lasting.touch("k").await.unwrap().unwrap();
+        keeping.put("k", "d").await.unwrap();
+        assert_eq!(one(&client).await.expires_ms, None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
+    let nodes = cluster(3).await;
+    let check = async |client: Client| {
+        client.put("deleted", "a").await.unwrap();
+        client.delete("deleted").await.unwrap();
+        let brief = client.expiring_after(Duration::from_secs(5));
+        brief.put("expired", "a").await.unwrap();
+        let is_gone = async |key: &'static str| client.get(key).await.unwrap().is_empty();
+        eventually("the value expires", async || is_gone("expired").await).await;
+        for key in ["missing", "deleted", "expired"] {
+            assert_eq!(client.expiring_after(HOUR).touch(key).await, Ok(None));
+            let refused = client.keeping_ttl().put(key, "b").await.unwrap_err();
+            assert_eq!(reason(&refused), Reason::NotFound);
+            assert!(is_gone(key).await);
+        }
+        let creating = client.expiring_after(HOUR).keeping_ttl();
+        creating.put("k", "b").await.unwrap();
+        assert!(one(&client).await.expires_ms.is_some());
+    };
+    join_all(each_kind(&nodes).await.map(check)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
+    let nodes = cluster(5).await;
+    let client = connect(&nodes).await;
+    let (expiring, blind) = (client.expiring_after(MINUTE), Context::new());
+    for value in ["a", "b", "b"] {
+        expiring.put_with("k", value, &blind).await.unwrap();
+    }
+    client.put_with("k", "c", &blind).await.unwrap();
+    let before = values(&client).await;
+    for (number, node) in (0_u8..).zip(&nodes) {
+        let request = PutRequest {
+            idempotency_key: vec![number].into(),
+            ..touch("k")
+        };
+        node.client().put_request(request).await.unwrap();
+        assert_eq!(client.get("k").await.unwrap().siblings, 3);
+        for (now, then) in values(&client).await.iter().zip(&before) {
+            assert_eq!(
+                (&now.bytes, now.time.millis()),
+                (&then.bytes, then.time.millis())
+            );
+            assert!(now.expires_ms > Some(then.time.millis() + 3_000_000));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
+    let nodes = cluster(3).await;
+    let client = connect(&nodes).await;
+    let read = client.expiring_after(MINUTE).put("k", "a").await.unwrap();
+    let (expiring, blind) = (client.expiring_after(HOUR), Context::new());
+    expiring.put_with("k", "b", &blind).await.unwrap();
+    let keeping = client.keeping_ttl();
+    keeping.put_with("k", "c", &read.context).await.unwrap();
+    let [b, c] = values(&client).await.try_into().unwrap();
+    assert_eq!([b.bytes, c.bytes], ["b", "c"]);
+    assert_eq!(c.expires_ms, b.expires_ms);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
+    let nodes = cluster(3).await;
+    set_keyspace(&nodes, "sessions", "ttl-max-s=7200 keys-max=1").await;
+    let plain = connect(&nodes).await;
+    let client = plain.in_keyspace("sessions");
+    client.expiring_after(MINUTE).put("k", "a").await.unwrap();
+    for ttl in [Duration::ZERO, 3 * HOUR] {
+        let refused = client.expiring_after(ttl).touch("k").await.unwrap_err();
+        assert_eq!(reason(&refused), Reason::Ttl);
+    }
+    client.touch("k").await.unwrap().unwrap();
+    let renewed = one(&client).await;
+    assert!(renewed.expires_ms > Some(renewed.time.millis() + 7_000_000));
+    assert_eq!(client.touch("other").await, Ok(None));
+    for node in &nodes {
+        let request = PutRequest {
+            keep_ttl: true,
+            ..replace("sessions", "b", "")
+        };
+        node.client().put_request(request).await.unwrap();
+        assert_eq!(one(&client).await.expires_ms, renewed.expires_ms);
+    }
+
+    let refused = plain.touch("k").await.unwrap_err();
+    assert!(refused.to_string().contains("no default"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_touch_with_anything_else_to_write_is_refused() {
+    let nodes = cluster(3).await;
+    connect(&nodes).await.put("k", "a").await.unwrap();
+    let changes: [(&str, fn(&mut PutRequest)); 6] = [
+        ("touch", |put| put.key = "k".into()),
+        ("value", |put| put.value = "b".into()),
+        ("content_type", |put| put.content_type = Some("a/b".into())),
+        ("context", |put| put.context = "x".into()),
+        ("replace", |put| put.replace = true),
+        ("keep_ttl", |put| put.keep_ttl = true),
+    ];
+    for (field, change) in changes {
+        let mut request = touch("k");
+        change(&mut request);
+        let refused = nodes[0].client().put_request(request).await.unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+        assert!(refused.message().starts_with(field), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_touch_never_undoes_a_write_where_one_writer_wins() {
+    let nodes = cluster(3).await;
+    let [.., last, locks] = each_kind(&nodes).await;
+    for client in [last, locks] {
+        let client = client.expiring_after(HOUR);
+        for number in 0..20 {
+            let value = number.to_string();
+            let (put, _) = join(client.put("k", value.clone()), client.touch("k")).await;
+            put.unwrap();
+            assert_eq!(one(&client).await.bytes, value);
+            if number % 2 == 0 {
+                let (deleted, _) = join(client.delete("k"), client.touch("k")).await;
+                deleted.unwrap();
+                assert_eq!(values(&client).await, []);
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_holder_of_a_lock_renews_it() {
+    let nodes = cluster(3).await;
+    let [.., locks] = each_kind(&nodes).await;
+    let locks = locks.expiring_after(HOUR);
+    let absent = Err(Error::VersionDiffers { present: 0 });
+    assert_eq!(locks.touch_if("k", 7).await, absent);
+    let first = locks.create("k", "a").await.unwrap().version.unwrap();
+    let present = locks.touch_if("k", first).await.unwrap().version.unwrap();
+    assert!(present > first);
+    let refused = locks.touch_if("k", first).await;
+    assert_eq!(refused, Err(Error::VersionDiffers { present }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_touch_leaves_a_later_value_as_it_is() {
+    let nodes = cluster(3).await;
+    for client in each_kind(&nodes).await {
+        let once = client.expiring_after(HOUR).with(Options {
+            idempotency: Idempotency::Key("once".into()),
+            ..Options::default()
+        });
+        client.put("k", "a").await.unwrap();
+        for _ in 0..2 {
+            once.touch("k").await.unwrap().unwrap();
+            assert!(one(&client).await.expires_ms.is_some());
+        }
+        for value in ["a", "b"] {
+            client.put("k", value).await.unwrap();
+            once.touch("k").await.unwrap().unwrap();
+            let later = one(&client).await;
+            assert_eq!((later.bytes, later.expires_ms), (value.into(), None));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_needs_no_context_and_its_repeat_is_one_write() {
+    let nodes = cluster(5).await;
+    let [plain, _, _, last, locks] = each_kind(&nodes).await;
+    for client in [plain, last, locks] {
+        let keyspace = client.keyspace();
+        let delete = |id: &'static str| DeleteRequest {
+            keyspace: keyspace.to_owned(),
+            key: "k".into(),
+            idempotency_key: id.into(),
+            replace: true,
+            ..DeleteRequest::default()
+        };
+        nodes[0].client().delete_request(delete("")).await.unwrap();
+        for value in ["x", "y"] {
+            client.put_with("k", value, &Context::new()).await.unwrap();
+        }
+        let everywhere = async |request: PutRequest, expected: &str| {
+            for node in &nodes {
+                node.client().put_request(request.clone()).await.unwrap();
+                assert_eq!(one(&client).await.bytes, expected, "{keyspace}");
+            }
+        };
+        everywhere(replace(keyspace, "a", "first"), "a").await;
+        everywhere(replace(keyspace, "b", "second"), "b").await;
+        everywhere(replace(keyspace, "a", "first"), "b").await;
+
+        nodes[0]
+            .client()
+            .delete_request(delete("third"))
+            .await
+            .unwrap();
+        assert_eq!(values(&client).await, []);
+        client.put("k", "c").await.unwrap();
+        for node in &nodes {
+            node.client().delete_request(delete("third")).await.unwrap();
+            assert_eq!(one(&client).await.bytes, "c", "{keyspace}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_ignores_the_new_fields_refuses_the_write() {
+    let nodes = cluster(3).await;
+    let read = connect(&nodes).await.put("k", "a").await.unwrap();
+    let (mut replace, mut keep_ttl) = (Write::put("b"), Write::put("b"));
+    (replace.replace, keep_ttl.keep_ttl) = (true, true);
+    keep_ttl.context = read.context.as_bytes().clone();
+    for write in [replace, keep_ttl, Write::touch()] {
+        let Ok(KvRequest::Put(mut put)) = Request::new("", "k", write).try_into() else {
+            panic!("no put");
+        };
+        (put.replace, put.keep_ttl, put.touch) = (false, false, None);
+        let refused = nodes[0].client().put_request(put).await.unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidArgument);
+    }
+}
