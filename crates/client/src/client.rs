@@ -137,9 +137,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Returns a handle whose writes expire after `ttl`, 5 seconds to 10 years, or never if it is
-    /// zero, whatever the keyspace says. Each write begins it anew. Reads stop returning a value one
-    /// second early, since the clocks of nodes may differ.
+    /// Returns a handle whose writes expire after `ttl`, or never if it is zero, whatever the keyspace
+    /// says. It is rounded up to milliseconds, and at most 10 years. Each write begins it anew.
     #[must_use]
     pub fn expiring_after(&self, ttl: Duration) -> Self {
         Self {

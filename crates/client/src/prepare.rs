@@ -61,9 +61,9 @@ impl<T: Transport> Client<T> {
                 mode: mode(self.options.mode),
                 return_values,
                 idempotency_key,
-                ttl_ms: self
-                    .ttl
-                    .map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+                ttl_ms: self.ttl.map(|ttl| {
+                    u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+                }),
                 keep_ttl: self.keeps_ttl,
                 item,
                 ..pb::PutRequest::default()

@@ -1,6 +1,6 @@
 //! The coordinator of versioned objects.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynamokv_ring::{NodeId, TokenRange};
@@ -32,6 +32,7 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) membership: Arc<M>,
     pub(crate) replica: Arc<Replica<M, H>>,
     pub(crate) clock: Mutex<HybridClock>,
+    pub(crate) ttl_clock: OnceLock<WallClock>,
     pub(crate) wall_clock: WallClock,
     pub(crate) idempotency_window: Duration,
     pub(crate) pauses: Option<Arc<PauseDetector>>,
@@ -78,12 +79,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 general,
                 membership,
                 replica,
+                ttl_clock: OnceLock::new(),
                 clock: Mutex::default(),
                 wall_clock,
                 idempotency_window: config.idempotency_window,
                 pauses,
             }),
         }
+    }
+
+    /// Sets the clock from which a ttl is counted, in place of the wall clock. One that is ahead by
+    /// the uncertainty of the time lets no value expire early. Only the first call has an effect.
+    pub fn set_ttl_clock(&self, clock: WallClock) {
+        let _ = self.shared.ttl_clock.set(clock);
     }
 
     /// Reads a key. Answers with the join of R replicas, and repairs stale replicas in the

@@ -2,6 +2,7 @@
 //! hold the rounds, the message exchange and the failure detection.
 
 mod clock;
+mod cluster_time;
 mod compare;
 mod contacts;
 mod exchange;
@@ -40,6 +41,7 @@ use memory::RememberedNode;
 use probing::Probing;
 
 pub use clock::ClockCheck;
+pub use cluster_time::ClusterTime;
 pub use contacts::Contact;
 pub use memory::KnownNode;
 pub use rounds::Outgoing;

@@ -30,7 +30,7 @@ pub use deprecated::*;
 pub use error::{Error, Refusal};
 pub use event::Event;
 pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
-pub use gossip::{ClockCheck, Contact, Gossip, KnownNode, Outgoing};
+pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KnownNode, Outgoing};
 pub use ids::{format_ids, parse_ids};
 pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use dynamokv_gossip_core::{ClockCheck, ClusterFacts, Gossip};
 use dynamokv_ring::{Member, NodeId};
 use proptest::prelude::*;
-use support::{SECOND, address, exchange, machine};
+use support::{SECOND, address, exchange, machine, syn_of};
 
 const PERMITTED: Duration = Duration::from_secs(60);
 const NOON: i64 = 1_800_000_000_000;
@@ -101,4 +101,66 @@ fn only_members_that_send_their_clock_count() {
     }
     assert!(node.member(NodeId(9)).is_some(), "{} is known", address(9));
     assert_eq!(node.check_clock(now, NOON as u64, PERMITTED).heard, 1);
+}
+
+/// Lets `asking` measure the clock of `asked`, by messages that take `there` and `back`.
+fn measure(
+    nodes: &mut [Gossip],
+    [asking, asked]: [usize; 2],
+    sent: Instant,
+    [there, back]: [u64; 2],
+) {
+    let [from, to] = nodes.get_disjoint_mut([asking, asked]).unwrap();
+    let syn = syn_of(from, to.local().profile.address.clone(), sent);
+    let answered = sent + Duration::from_millis(there);
+    let response = to.handle(answered, syn).unwrap().unwrap();
+    let arrived = answered + Duration::from_millis(back);
+    from.measure_clock(sent, arrived, response.header());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn no_node_is_certain_of_a_time_that_another_one_knows_to_be_ahead(
+        ahead in prop::collection::vec(prop_oneof![-50i64..50, -100_000i64..100_000], 1..7),
+        delays in prop::collection::vec([0u64..400, 0u64..400], 36),
+    ) {
+        let start = Instant::now();
+        let mut nodes = members(&ahead, start);
+        let count = nodes.len();
+        for (nth, delays) in (0..count * count).zip(delays) {
+            let pair = [nth / count, nth % count];
+            if pair[0] != pair[1] {
+                measure(&mut nodes, pair, start + SECOND * nth as u32, delays);
+            }
+        }
+        let (now, noon) = (start + 40 * SECOND, NOON + 40_000);
+        let times = nodes.iter().zip(&ahead);
+        let times = times.map(|(node, own)| node.cluster_time(now, (noon + own) as u64));
+        let times: Vec<_> = times.collect();
+        let mut sorted = ahead.clone();
+        sorted.sort_unstable();
+        let median = (noon + sorted[(count - 1) / 2]) as u64;
+        for time in &times {
+            prop_assert!(time.now_ms.abs_diff(median) < 410, "{time:?}");
+            prop_assert!(times.iter().all(|other| time.earliest_ms < other.latest_ms));
+        }
+    }
+}
+
+#[test]
+fn a_slow_response_neither_moves_a_right_clock_nor_widens_what_is_known() {
+    let start = Instant::now();
+    let mut nodes = members(&[0, 0], start);
+    let time = |nodes: &[Gossip], second: u32| {
+        let ms = NOON as u64 + u64::from(second) * 1_000;
+        let time = nodes[0].cluster_time(start + SECOND * second, ms);
+        (time.now_ms - ms, time.uncertainty().as_millis())
+    };
+    measure(&mut nodes, [0, 1], start, [0, 900]);
+    assert!(matches!(time(&nodes, 1), (0, 900..910)));
+    measure(&mut nodes, [0, 1], start + SECOND, [1, 1]);
+    measure(&mut nodes, [0, 1], start + 2 * SECOND, [900, 0]);
+    assert!(matches!(time(&nodes, 3), (0, ..10)));
 }

@@ -17,14 +17,14 @@ pub use updates::{Update, Updates};
 
 pub use dynamokv_gossip_core::{
     Ack, Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClockCheck,
-    ClusterFacts, Config, Contact, Delta, Digest, Error, Event, FORMAT_OLDEST, FORMAT_VERSION,
-    FactsDigest, FactsPart, FactsState, Gossip, Header, Heartbeat, HeartbeatBlock, HeartbeatBucket,
-    IndirectAck, KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES,
-    KEY_STOPPING, KeySpan, KnownNode, LocalNode, Member, MembershipRequest, Message, News, NodeId,
-    NodeState, Outgoing, PartitionRing, PendingRequest, PingRequest, Placement, Profile, ReadRing,
-    Refusal, Result, RingError, RingMembers, Seen, Snapshot, Stage, StageMark, StageRefusal,
-    Status, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned, WaitReason, WriteRings, Zone,
-    format_ids, parse_ids,
+    ClusterFacts, ClusterTime, Config, Contact, Delta, Digest, Error, Event, FORMAT_OLDEST,
+    FORMAT_VERSION, FactsDigest, FactsPart, FactsState, Gossip, Header, Heartbeat, HeartbeatBlock,
+    HeartbeatBucket, IndirectAck, KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE,
+    KEY_REPLACES, KEY_STOPPING, KeySpan, KnownNode, LocalNode, Member, MembershipRequest, Message,
+    News, NodeId, NodeState, Outgoing, PartitionRing, PendingRequest, PingRequest, Placement,
+    Profile, ReadRing, Refusal, Result, RingError, RingMembers, Seen, Snapshot, Stage, StageMark,
+    StageRefusal, Status, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned, WaitReason,
+    WriteRings, Zone, format_ids, parse_ids,
 };
 
 pub use dynamokv_ring as ring;

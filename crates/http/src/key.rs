@@ -67,10 +67,10 @@ pub(crate) struct WriteOptions {
     #[serde(default, deserialize_with = "crate::flag::parse")]
     repeated: bool,
     /// Whether the write replaces all values that the key has, without a context.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::flag::parse")]
     replace: bool,
     /// For a `PUT`: whether the new value expires when the present one does.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::flag::parse")]
     keep_ttl: bool,
     /// See [`KeyPath`].
     #[serde(rename = "key")]

@@ -3,6 +3,7 @@
 // The modules by floor, from the lowest up; an empty line begins the next floor. A module imports
 // only from lower floors, which `tests/floors.rs` checks.
 
+mod agenda; // the tombstones that are due soon
 mod blocking; // runs work that reads the disk outside of the runtime
 mod config; // settings of a node
 mod metrics; // names of the metrics, and counters of requests
@@ -10,7 +11,7 @@ mod problems; // what does not work, and items that are retried
 mod seed; // the seed of all randomness
 mod transport; // calls to other nodes, and the network below them
 
-mod clock; // the time of day, and whether the other members agree
+mod clock; // the time of day, corrected by the other members
 mod error; // why a node does not start, or stops
 mod keyspaces; // the settings of keyspaces
 
@@ -28,7 +29,7 @@ mod recipients; // sends entries to the nodes that must have them
 
 mod cluster_settings; // settings, keyspaces and tokens: what the catalog means
 mod hint_delivery; // sends hints to their targets
-mod observers; // passes changes of the store to hash trees and quotas
+mod observers; // passes changes of the store to hash trees, quotas and the agenda
 
 mod anti_entropy; // compares replicas by hash trees, and repairs them
 mod expiry; // hides and deletes expired values

@@ -6,18 +6,23 @@ use dynamokv_antientropy::HashTrees;
 use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
 
+use crate::agenda::Agenda;
 use crate::quotas::Quotas;
 
 #[derive(Clone)]
 pub(crate) struct Observers {
     pub(crate) trees: Arc<HashTrees>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) agenda: Arc<Agenda>,
 }
 
 impl Observers {
-    pub(crate) fn new(trees: Arc<HashTrees>) -> Self {
-        let quotas = Arc::default();
-        Self { trees, quotas }
+    pub(crate) fn new(trees: Arc<HashTrees>, agenda: Agenda) -> Self {
+        Self {
+            trees,
+            quotas: Arc::default(),
+            agenda: Arc::new(agenda),
+        }
     }
 }
 
@@ -34,5 +39,9 @@ impl Observer for Observers {
 
     fn resized(&self, key: &ObjectKey, change: Usage) {
         self.quotas.resized(key, change);
+    }
+
+    fn deleted(&self, key: &ObjectKey, hash: StateHash) {
+        self.agenda.offer(key, hash);
     }
 }

@@ -5,7 +5,7 @@ use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
-const CATCHING: [(Bug, [u64; 3]); 34] = [
+const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::HintLostBeforeAck, [1, 2, 3]),
     (Bug::NodeCountedTwice, [1, 2, 3]),
     (Bug::ContextIgnored, [1, 2, 3]),
@@ -22,6 +22,11 @@ const CATCHING: [(Bug, [u64; 3]); 34] = [
     (Bug::HintsStartAgain, [1, 7, 10]),
     (Bug::ExpiredShown, [10, 13, 22]),
     (Bug::RenewalDeleted, [1, 2, 4]),
+    (Bug::ClockNotCorrected, [1, 2, 3]),
+    (Bug::UncertaintyIgnored, [1, 2, 3]),
+    (Bug::LeapTrusted, [1, 2, 3]),
+    (Bug::ExpiredTombstoneKept, [1, 2, 3]),
+    (Bug::ExpiryNotAwaited, [1, 2, 3]),
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
     (Bug::LogRemovedEarly, [10, 13, 15]),
@@ -86,7 +91,13 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::PageCoversUnread | Bug::HintsStartAgain => {
             &[Fault::LongAbsence, Fault::LargeValues, Fault::BlindWrites]
         }
-        Bug::ExpiredShown | Bug::RenewalDeleted => &[Fault::Expiry],
+        Bug::ExpiredShown
+        | Bug::RenewalDeleted
+        | Bug::ClockNotCorrected
+        | Bug::UncertaintyIgnored
+        | Bug::LeapTrusted
+        | Bug::ExpiredTombstoneKept
+        | Bug::ExpiryNotAwaited => &[Fault::Expiry],
         Bug::VoteNotSynced => &[Fault::Registers, Fault::ClusterRestart, Fault::SlowNode],
         Bug::LearnerCounted => &[
             Fault::Registers,
@@ -129,6 +140,9 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     if OF_RANGES.contains(&bug) {
         // The client of the ranges works for as long as the others, and few take long.
         plan.clients = 2;
+    }
+    if matches!(bug, Bug::ExpiredTombstoneKept | Bug::ExpiryNotAwaited) {
+        plan.grace = None;
     }
     if !alone.is_empty() {
         let mut others = Fault::value_variants().to_vec();

@@ -91,6 +91,16 @@ bugs! {
     ClockTrusted = "clock-trusted",
     /// A record does not say which request has written a value.
     AttemptNotMarked = "attempt-not-marked",
+    /// A node takes its own clock for the time of the cluster.
+    ClockNotCorrected = "clock-not-corrected",
+    /// A node takes the median of the clocks for exact, however late the responses are.
+    UncertaintyIgnored = "uncertainty-ignored",
+    /// Expired values are deleted at once after a leap of the time.
+    LeapTrusted = "leap-trusted",
+    /// The tombstone of values that have all expired stays for the whole grace time.
+    ExpiredTombstoneKept = "expired-tombstone-kept",
+    /// The tombstone of values that expire goes before they have expired.
+    ExpiryNotAwaited = "expiry-not-awaited",
     /// A sync of the log engine skips all files but the newest.
     LogSyncForgotten = "log-sync-forgotten",
     /// The log engine does not verify the checksums of values.

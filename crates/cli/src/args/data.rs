@@ -198,6 +198,10 @@ pub(crate) struct KeysArgs {
 fn ttl(text: &str) -> Result<Duration, String> {
     match text {
         "never" => Ok(Duration::ZERO),
-        text => time(text),
+        text => match text.strip_suffix("ms").map(str::parse) {
+            Some(Ok(0)) => Err("must be more than 0, or `never`".to_owned()),
+            Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
+            _ => time(text),
+        },
     }
 }

@@ -113,7 +113,7 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
     let keyspace = &args.quorum.keyspace.name;
-    printed(screen.show(&Wrote::new("renewed", keyspace, &args.key, None, &written)))
+    printed(screen.show(&Wrote::new("renewed", keyspace, &args.key, None, &written, names(&client))))
 }
 
 pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {

@@ -103,7 +103,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     ) -> Result<Applied, Error> {
         let now_ms = (self.shared.wall_clock)();
         let ttl = request.options.ttl.filter(|ttl| !ttl.is_zero());
-        let expires_ms = ttl.map(|ttl| now_ms.saturating_add(milliseconds(ttl)));
+        let from_ms = || self.shared.ttl_clock.get().map_or(now_ms, |clock| clock());
+        let expires_ms = ttl.map(|ttl| from_ms().saturating_add(milliseconds(ttl)));
         let value = Value {
             time: self.shared.clock.lock().now(now_ms),
             body: request.value.clone(),

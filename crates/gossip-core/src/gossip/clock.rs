@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use dynamokv_ring::NodeId;
 
+use super::cluster_time::Measurement;
 use super::{Gossip, Outgoing};
 use crate::timestamp::Timestamp;
 use crate::{Header, Message};
@@ -15,11 +16,13 @@ use crate::{Header, Message};
 pub(super) struct Clocks {
     own: Option<Reading>,
     heard: BTreeMap<NodeId, Reading>,
+    pub(super) measured: BTreeMap<NodeId, Measurement>,
 }
 
 impl Clocks {
     pub(super) fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {
         self.heard.retain(|id, _| keep(id));
+        self.measured.retain(|id, _| keep(id));
     }
 }
 

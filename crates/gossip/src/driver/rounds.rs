@@ -155,9 +155,14 @@ async fn exchange<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>, o
     // Each response may require one more message; an exchange has at most three.
     let mut message = Some(message);
     while let Some(sent) = message.take() {
+        let began = now();
         if let Some(answer) = send(&handle, &*transport, &to, to_node, sent).await {
+            let (header, arrived) = (answer.header().clone(), now());
             // `receive` logs errors itself.
-            message = handle.receive(answer).ok().flatten();
+            if let Ok(next) = handle.receive(answer) {
+                handle.with(|gossip| gossip.measure_clock(began, arrived, &header));
+                message = next;
+            }
         }
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn has_room(gossip: &Gossip) -> bool {
 pub(super) async fn follow<T: Transport>(base: &Base<T>, features: &Features) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     let (own, mut known) = gossip.with(|gossip| (own(gossip), known(gossip)));
-    let oldest = (base.clock.now_ms() / 1_000).saturating_sub(KEPT_S);
+    let oldest = (base.clock.machine_ms() / 1_000).saturating_sub(KEPT_S);
     known.retain(|_, record| record.expires_s >= oldest);
     if known != own {
         save(base, features, &known).await

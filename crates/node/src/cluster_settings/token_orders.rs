@@ -32,7 +32,7 @@ pub(crate) async fn create<T: Transport>(
     let mut order = features.order(base, within).await?;
     let token = Token::create(base.cluster.fence().cluster);
     let token = token.map_err(|error| AdminError::Precondition(error.to_string()))?;
-    let now_s = base.clock.now_ms() / 1_000;
+    let now_s = base.clock.machine_ms() / 1_000;
     let record = TokenRecord {
         id: token.id(),
         identity,

@@ -211,7 +211,7 @@ pub struct NodeConfig {
     /// Greatest rate in bytes per second at which this node sends and receives objects to repair
     /// replicas, and reads its disk to rebuild hash trees. Requests of other nodes do not count.
     pub exchange_bytes_per_second: NonZeroU64,
-    /// Milliseconds between scans for tombstones that can be deleted.
+    /// Milliseconds until members are asked again about a tombstone that one did not confirm.
     #[schemars(range(min = 1, max = 60_000))]
     pub tombstone_interval_ms: u64,
     /// Seconds for which a tombstone is kept after all members have confirmed that they hold

@@ -14,8 +14,8 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Cursor, ObjectKey, State, Value};
 use dynamokv_vclock::CausalContext;
 use futures_util::stream::{self, StreamExt};
+use tokio::time::Instant;
 
-use super::SKEW;
 use crate::base::Base;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
@@ -24,7 +24,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Greatest number of objects in one step.
 const PAGE_ITEMS: usize = 1_024;
 /// Deletes in progress at the same time.
-const AT_ONCE: usize = 32;
+const AT_ONCE: usize = 128;
 /// After this time, the next replica does what the one before it has not done.
 const TURN_MS: u64 = 60_000;
 
@@ -36,24 +36,28 @@ pub(crate) async fn run<T: Transport>(
 ) -> Ended {
     let mut after = None;
     loop {
-        let (deleted, next) = step(base, after.as_ref(), worker).await?;
+        let began = Instant::now();
+        let (deleted, overdue) = step(base, &mut after, worker).await?;
         worker.did(deleted as u64, "keys");
         expired.fetch_add(deleted as u64, Relaxed);
-        after = next;
-        // Objects that are not for this node must not keep it busy.
-        if deleted == 0 || after.is_none() {
+        // Deletes that fail must not keep the node busy.
+        if after.is_none() || (deleted == 0 && overdue.is_some()) {
             worker.rest(EVERY).await;
+        } else {
+            worker.pace(began, overdue.unwrap_or_default()).await;
         }
     }
 }
 
-/// Returns how many objects had expired values that this node deleted, and where to continue.
+/// Takes the objects behind `after`, and moves that on. Returns of how many this node has deleted
+/// expired values, and since when the first was due, if it had any to delete.
 async fn step<T: Transport>(
     base: &Base<T>,
-    after: Option<&Cursor>,
+    after: &mut Option<Cursor>,
     worker: &Worker,
-) -> Result<(usize, Option<Cursor>), crate::Error> {
-    let Some(now_ms) = base.clock.confirmed_within(SKEW) else {
+) -> Result<(usize, Option<Duration>), crate::Error> {
+    let from = after.take();
+    let Some(now_ms) = base.clock.confirmed_ms() else {
         return Ok((0, None));
     };
     let view = base.cluster.view();
@@ -61,14 +65,22 @@ async fn step<T: Transport>(
     let is_wanted = |token, expired_ms| {
         is_turn(&view, token, now_ms - expired_ms) || !view.stores(view.me, token)
     };
-    let (found, next) = base.store.expired(now_ms, after, PAGE_ITEMS, is_wanted)?;
-    let due = found
+    let (mut due, next) = base
+        .store
+        .expired(now_ms, from.as_ref(), PAGE_ITEMS, is_wanted)?;
+    *after = next;
+    due.retain(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
+    let overdue = due
+        .first()
+        .map(|first| Duration::from_millis(now_ms - first.expires_ms));
+    let deletes = due
         .into_iter()
-        .filter(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
-    let deletes = due.map(|expired| delete(base, expired.key, now_ms, worker));
-    let deleted = stream::iter(deletes).buffer_unordered(AT_ONCE);
+        .map(|expired| delete(base, expired.key, now_ms, worker));
+    // Most of the permits stay with the clients.
+    let at_once = (base.config.in_flight_max / 8).clamp(1, AT_ONCE);
+    let deleted = stream::iter(deletes).buffer_unordered(at_once);
     let deleted = deleted.filter(|deleted| std::future::ready(*deleted));
-    Ok((deleted.count().await, next))
+    Ok((deleted.count().await, overdue))
 }
 
 /// Returns whether it is for this node to delete a value that expired so long ago.

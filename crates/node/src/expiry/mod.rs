@@ -1,25 +1,17 @@
-//! Values that expire: readers stop getting them a little before their time, and a replica deletes
-//! them after it.
+//! Values that expire: readers stop getting them after their time, and a replica deletes them.
 //!
-//! Expired values are hidden by the clock of the node that answers, so only nodes whose clock agrees
-//! with those of the others take part.
+//! A ttl is counted from the latest time that it may be at the write. The value is hidden when the
+//! earliest time that it may be has reached the end. So it never ends early, whichever node answers.
 
 pub(crate) mod deletion;
 
-use std::time::Duration;
-
 use dynamokv_coordinator::{Error, PutRequest};
-use dynamokv_gossip::Feature;
+use dynamokv_gossip::{ClusterTime, Feature};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectStore, State, hide_expired, next_expiry};
+use dynamokv_storage::{State, hide_expired, next_expiry};
 
-use crate::clock::{Clock, disagreement};
+use crate::clock::{Basis, Clock};
 use crate::cluster_settings::Features;
-
-/// Greatest difference between clocks that agree, and the time by which values are hidden early. No
-/// reader gets a value after it has expired, whichever node answers.
-pub(crate) const SKEW: Duration = Duration::from_secs(1);
-const EARLY_MS: u64 = SKEW.as_millis() as u64;
 
 /// Checks whether a client's write can have its ttl; see also [`check_clock`].
 ///
@@ -45,7 +37,7 @@ pub(crate) fn check_clock(clock: &Clock, request: &mut PutRequest) -> Result<(),
     if !has_ttl(request) && !request.return_values {
         return Ok(());
     }
-    let can_tell = now_ms(clock).map(|_| ());
+    let can_tell = hidden_until_ms(clock).map(|_| ());
     request.return_values &= can_tell.is_ok();
     if has_ttl(request) { can_tell } else { Ok(()) }
 }
@@ -70,26 +62,27 @@ pub(crate) fn visible(clock: &Clock, state: State) -> Result<State, Error> {
 /// # Errors
 /// [`Error::ClockDiffers`] if this node cannot tell.
 pub(crate) fn hidden_until_ms(clock: &Clock) -> Result<u64, Error> {
-    Ok(now_ms(clock)?.saturating_add(EARLY_MS))
+    let reading = clock.read();
+    match reading.basis {
+        Basis::Disputed => Err(Error::ClockDiffers),
+        Basis::Majority | Basis::Kept | Basis::Unheard => Ok(reading.time.earliest_ms),
+    }
 }
 
 /// As [`visible`], after a write that was [admitted](admit).
 pub(crate) fn visible_after_write(clock: &Clock, state: State) -> State {
-    hide_expired(state, clock.now_ms().saturating_add(EARLY_MS))
+    hide_expired(state, clock.read().time.earliest_ms)
 }
 
-/// Returns why this node refuses requests for values that expire; `None` if it accepts them, or has
-/// never had such values.
-pub(crate) fn why_refused(clock: &Clock, store: &ObjectStore) -> Option<String> {
-    if !store.has_expiring_values() || now_ms(clock).is_ok() {
-        return None;
+/// Returns the time for the ttl of a register. Its expiry is final, so it is never decided by a
+/// clock that was compared with no other.
+///
+/// # Errors
+/// [`Error::ClockDiffers`] if this node cannot tell.
+pub(crate) fn compared_time(clock: &Clock) -> Result<ClusterTime, Error> {
+    let reading = clock.read();
+    match reading.basis {
+        Basis::Disputed | Basis::Unheard => Err(Error::ClockDiffers),
+        Basis::Majority | Basis::Kept => Ok(reading.time),
     }
-    let check = clock.check_within(SKEW);
-    let unknown = || "no other member's clock is known".to_owned();
-    Some(disagreement(&check).unwrap_or_else(unknown))
-}
-
-fn now_ms(clock: &Clock) -> Result<u64, Error> {
-    let confirmed = clock.confirmed_within(SKEW);
-    confirmed.ok_or(Error::ClockDiffers)
 }

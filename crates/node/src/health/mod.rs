@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::store_probe::StoreProbe;
+use crate::NodeConfig;
 use crate::base::{Base, deref_to_base};
 use crate::cluster_settings::Features;
 use crate::cluster_settings::orders::KEYSPACES_MAX;
@@ -37,7 +38,6 @@ use crate::registers::{Registers, catch_up};
 use crate::tombstone_gc::Delays;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
-use crate::{NodeConfig, clock, expiry};
 
 /// Interval between checks.
 pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -142,12 +142,10 @@ fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
     problems.replace(Kind::Catalog, own(has_no_copy.then_some("")));
     problems.replace(Kind::IdInUse, own(conflict.then_some("")));
 
-    let disagreement = clock::disagreement(&health.clock.check());
-    problems.replace(Kind::Clock, own(disagreement));
-    problems.replace(
-        Kind::Expiry,
-        own(expiry::why_refused(&health.clock, &health.store)),
-    );
+    problems.replace(Kind::Clock, own(health.clock.disagreement()));
+    let doubt = health.clock.doubt();
+    let doubt = doubt.filter(|_| health.store.has_expiring_values());
+    problems.replace(Kind::Expiry, own(doubt));
 
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
@@ -210,7 +208,7 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
 fn room<T: Transport>(health: &HealthChecks<T>) {
     let (keyspaces, tokens) = (KEYSPACES_MAX / 10 * 9, TOKENS_MAX / 10 * 9);
     let table = health.keyspaces.table();
-    let now_s = health.clock.now_ms() / 1_000;
+    let now_s = health.clock.machine_ms() / 1_000;
     let scarce = [
         (
             "keyspaces",

@@ -128,7 +128,7 @@ impl<T: Transport> ChangeExecutor<T> {
             // A node that did not see its removal in the open change was cut off for an unknown
             // time.
             Error::Removed if being_removed => {
-                rejoin::removed(&self.base, self.base.clock.now_ms())
+                rejoin::removed(&self.base, self.base.clock.machine_ms())
             }
             Error::Removed => rejoin::removed(&self.base, 0),
             other => other,

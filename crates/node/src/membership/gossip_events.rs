@@ -132,5 +132,5 @@ fn removed<T: Transport>(base: &Base<T>) -> Error {
         .gossip()
         .with(|gossip| gossip.config().left_lifetime);
     let remembered_ms = u64::try_from(remembered.as_millis()).unwrap_or(u64::MAX);
-    rejoin::removed(base, base.clock.now_ms().saturating_sub(remembered_ms))
+    rejoin::removed(base, base.clock.machine_ms().saturating_sub(remembered_ms))
 }

@@ -47,8 +47,10 @@ metrics! {
     NODES_DOWN: Counter "nodes_down_events" "Times that a node was declared down"
     NODES_UP: Counter "nodes_up_events" "Times that a node was declared live"
 
-    CLOCK_AGREES: Gauge "clock_agrees" "1 if this node's clock agrees with those of most members; otherwise neither hints nor \
-     tombstones expire"
+    CLOCK_AGREES: Gauge "clock_agrees" "1 if the clock of this node's machine agrees with those of most members"
+    CLOCK_CORRECTION: Gauge "clock_correction_seconds" "Seconds that this node adds to the clock of its machine"
+    CLOCK_UNCERTAINTY: Gauge "clock_uncertainty_seconds" "Seconds within which this node knows the time of most members"
+    CLOCK_CONFIRMED: Gauge "clock_confirmed" "1 if this node deletes by the time; 0 after a leap, or while most clocks differ"
     CLOCK_AHEAD: Gauge "clock_ahead_seconds" "Seconds by which this node's clock is ahead of the others'; negative if it is behind"
 
     PARTITIONS_OWNED: Gauge "partitions_owned" "Partitions of the current ring that this node owns"

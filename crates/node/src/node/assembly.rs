@@ -33,14 +33,19 @@ use crate::{Error, NodeConfig};
 
 pub(super) fn assemble<T: Transport>(
     config: &NodeConfig,
-    (store, Observers { trees, quotas }): (Arc<ObjectStore>, Observers),
+    (store, observers): (Arc<ObjectStore>, Observers),
     (cluster, bootstrap): (Arc<ViewPublisher>, Bootstrap),
     (saved, liveness): (&SavedMembership, Option<LivenessRecord>),
     transport: Arc<T>,
     (wall_clock, address): (WallClock, String),
     streaming: watch::Receiver<Option<StreamInStatus>>,
 ) -> Result<Service<T>, Error> {
-    let clock = Clock::new(config, Arc::clone(&wall_clock), cluster.gossip().clone());
+    let Observers {
+        trees,
+        quotas,
+        agenda,
+    } = observers;
+    let clock = Clock::new(config, wall_clock, cluster.gossip().clone());
     let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
     let hints = Arc::new(hints?);
     let replica = Arc::new(Replica::new(
@@ -61,9 +66,10 @@ pub(super) fn assemble<T: Transport>(
         Arc::clone(&cluster),
         Arc::clone(&transport),
         Arc::clone(&replica),
-        wall_clock,
+        clock.hand(|time| time.now_ms),
         Some(Arc::clone(&pauses)),
     );
+    coordinator.set_ttl_clock(clock.hand(|time| time.latest_ms));
     let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
@@ -91,6 +97,7 @@ pub(super) fn assemble<T: Transport>(
         base: base(),
         hints: hints(),
         pauses: Arc::clone(&pauses),
+        agenda,
         delays: Arc::default(),
     };
     let quarantine = Quarantine::new(base(), features(), registers(), saved, liveness);

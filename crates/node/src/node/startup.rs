@@ -10,6 +10,7 @@ use dynamokv_gossip::{
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectStore, StoreOptions};
 
+use crate::agenda::Agenda;
 use crate::anti_entropy::hash_trees;
 use crate::config::MIB;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
@@ -17,6 +18,7 @@ use crate::node::engine;
 use crate::node::parts::Surroundings;
 use crate::observers::Observers;
 use crate::saved_state::{self, SavedMembership, WeightAndZone};
+use crate::tombstone_gc;
 use crate::{Error, NodeConfig};
 
 pub(crate) fn open_store(
@@ -39,7 +41,8 @@ pub(crate) fn open_store(
         ..StoreOptions::new(id.0, around.random_seed)
     };
     saved_state::save_refill_after_loss(around.engine.as_ref())?;
-    let observers = Observers::new(Arc::new(HashTrees::new(false)));
+    let agenda = Agenda::new(tombstone_gc::ripe_after(config));
+    let observers = Observers::new(Arc::new(HashTrees::new(false)), agenda);
     let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
     if !hash_trees::load(&observers.trees, &store) {
         tracing::debug!("hash trees must be rebuilt");

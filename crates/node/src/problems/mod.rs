@@ -120,12 +120,12 @@ kinds! {
         "a port beyond this machine is open to everyone"
         => "set `tls-cert`, or `insecure = true` if that is meant"
     Clock "clock" Degraded after 3:
-        "the clock of this node is wrong: neither hints nor tombstones expire"
+        "the clock of this node is wrong"
         => "correct the clock, and keep it synchronised (`timedatectl`, `chronyc tracking`)"
     Expiry "expiry" Degraded after 3:
-        "the clock of this node differs by more than a second: it refuses requests for values that \
-         expire"
-        => "keep the clock synchronised (`timedatectl`, `chronyc tracking`)"
+        "the time is uncertain by more than a second: values may expire late"
+        => "keep the clocks of all members synchronised (`timedatectl`, `chronyc tracking`), and \
+         start those that are down"
     HashTrees "hash-trees" Degraded after 3:
         "replicas cannot be compared: the hash trees are incomplete"
         => "check the disk; stop the node, and run `dynamokv verify` to find damaged data"

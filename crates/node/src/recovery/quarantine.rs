@@ -105,7 +105,7 @@ impl<T> Quarantine<T> {
         membership: &SavedMembership,
         saved: Option<LivenessRecord>,
     ) -> Self {
-        let (config, now_ms) = (&base.config, base.clock.now_ms());
+        let (config, now_ms) = (&base.config, base.clock.machine_ms());
         let last = saved.unwrap_or(LivenessRecord {
             at_ms: now_ms,
             newest_at_ms: now_ms,
@@ -200,7 +200,8 @@ pub(crate) fn begin<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Erro
     // What a node confirms of deletes is synced in every mode: after a loss of power it brings none back, however late it comes.
     let in_doubt = view.forgotten.len() == view.current.partitions() as usize
         && !saved_state::lacks_only_latest(&quarantine.store)?;
-    let was_away = quarantine.before_start(quarantine.last.at_ms, quarantine.clock.now_ms());
+    let was_away = quarantine.before_start(quarantine.last.at_ms, quarantine.clock.machine_ms());
+    quarantine.clock.note_stop(was_away);
     if was_away > quarantine.grace && in_doubt {
         let why = "it was restored from a snapshot that is older than `tombstone-grace-s` by now";
         return Err(Error::OlderDisk { why: why.into() });
@@ -214,7 +215,7 @@ pub(crate) fn begin<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Erro
         quarantine.cluster.set_quarantined(true);
         return Ok(());
     }
-    let now_ms = quarantine.clock.now_ms();
+    let now_ms = quarantine.clock.machine_ms();
     let record = quarantine.next_record(quarantine.last.heartbeats, now_ms, now_ms);
     saved_state::save_liveness_blocking(&quarantine.store, record)?;
     adopt_record(quarantine, record, false);
@@ -362,7 +363,7 @@ pub(crate) fn adopt_later_start<T: Transport>(
     }
     quarantine.cluster.set_quarantined(true);
     let newest_at_ms = quarantine.last.newest_at_ms;
-    let age = quarantine.before_start(newest_at_ms, quarantine.clock.now_ms());
+    let age = quarantine.before_start(newest_at_ms, quarantine.clock.machine_ms());
     if quarantine.has_age && age > quarantine.grace {
         let clock = quarantine.clock.check();
         if !clock.agrees() || clock.heard < 2 {
@@ -393,7 +394,7 @@ pub(crate) fn adopt_later_start<T: Transport>(
     quarantine.store.void_positions()?;
     restart_ticket::drop_pending(&quarantine.store);
     let newest_at_ms = quarantine.latest.lock().record.newest_at_ms;
-    let record = quarantine.next_record(heartbeats, quarantine.clock.now_ms(), newest_at_ms);
+    let record = quarantine.next_record(heartbeats, quarantine.clock.machine_ms(), newest_at_ms);
     saved_state::save_liveness_blocking(&quarantine.store, record)?;
     quarantine.cluster.begin_full_refill();
     gossip.with(|gossip: &mut Gossip| gossip.begin_again(generation, heartbeats))?;
@@ -423,7 +424,7 @@ async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>, worker: &Wor
         let made = gossip.heartbeats(quarantine.me).unwrap_or_default();
         (made, gossip.memory(), gossip.is_accepted_by_another())
     });
-    let at_ms = quarantine.clock.now_ms();
+    let at_ms = quarantine.clock.machine_ms();
     let record = if is_confirmed {
         quarantine.next_record(made, at_ms, at_ms)
     } else {

@@ -48,7 +48,7 @@ deref_to_base!(Registers);
 
 impl<T> Registers<T> {
     pub(crate) fn open(base: Arc<Base<T>>, features: Arc<Features>) -> Result<Self, crate::Error> {
-        let (store, now_ms) = (&base.store, base.clock.now_ms());
+        let (store, now_ms) = (&base.store, base.clock.machine_ms());
         Ok(Self {
             acceptor: Acceptor::open(Arc::clone(store))?,
             ballots: ballots::Ballots::new(now_ms, store.options().random_seed),

@@ -119,8 +119,10 @@ impl<'a, T: Transport> Proposer<'a, T> {
                 self.prepare().await
             };
             if let Some((ballot, mut register)) = prepared {
-                // Without a good clock the value is written as it is.
-                let _ = self.expire(&mut register);
+                // Without a confirmed time the value is written as it is.
+                if let Some(now_ms) = self.peers.registers.clock.confirmed_ms() {
+                    register.expire(now_ms);
+                }
                 if let Some(promise) = self.accept(ballot, &register, Reach::All).await
                     && self.own_slot().is_some_and(|own| own.accepted >= ballot)
                 {
@@ -343,7 +345,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     fn expire(&self, register: &mut Register) -> Result<bool, Error> {
         Ok(register.expires_ms.is_some()
-            && register.expire(expiry::hidden_until_ms(&self.peers.registers.clock)?))
+            && register.expire(expiry::compared_time(&self.peers.registers.clock)?.earliest_ms))
     }
 
     fn slow(&self) -> Duration {

@@ -1,5 +1,7 @@
 //! Reads and writes of clients in linearizable keyspaces.
 
+use std::time::Duration;
+
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Membership, PutReply, PutRequest};
 use dynamokv_register::{Register, Write};
 use dynamokv_rpc::{Condition, version_dot};
@@ -10,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Registers;
 pub(crate) use super::proposer::Amend;
 use super::proposer::Proposer;
+use crate::expiry;
 use crate::transport::Transport;
 
 pub(crate) async fn get<T: Transport>(
@@ -40,11 +43,15 @@ pub(crate) async fn put<T: Transport>(
         .options
         .ttl
         .filter(|ttl| !ttl.is_zero() && request.value.is_some());
+    let end_of = |ttl: Duration| {
+        let time = expiry::compared_time(&registers.clock);
+        time.map(|time| time.latest_ms.saturating_add(ttl.as_millis() as u64))
+    };
     let value = Value {
         time: HybridTime::new(time_ms, 0),
         body: request.value.clone(),
         content_type: request.content_type.clone(),
-        expires_ms: ttl.map(|ttl| time_ms.saturating_add(ttl.as_millis() as u64)),
+        expires_ms: ttl.map(end_of).transpose()?,
     };
     registers.store.check_value(&value)?;
     let write = Write {

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::Registers;
 use super::has_registers;
 use super::survey::{Page, Survey, TIMEOUT, groups};
-use crate::expiry;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
@@ -57,7 +56,7 @@ async fn sweep<T: Transport>(
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
-        let now_ms = expiry::hidden_until_ms(&survey.peers.registers.clock).ok();
+        let now_ms = survey.peers.registers.clock.confirmed_ms();
         let is_expired = |slot: &Listed| slot.expires_ms.is_some_and(|at| Some(at) <= now_ms);
         let due = page
             .keys

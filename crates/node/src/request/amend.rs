@@ -36,9 +36,9 @@ pub(super) async fn object<T: Transport>(
     keyspace: &KeyspaceSettings,
     mut request: PutRequest,
     amendment: Amendment,
+    mut terms: Terms,
     r: Option<usize>,
 ) -> Result<PutReply, Error> {
-    let mut terms = gate::terms(core, keyspace);
     if amendment == Amendment::Replace && terms.last_writer {
         return core.coordinator.write(request, terms).await;
     }

@@ -163,14 +163,14 @@ impl<T: Transport> Admitted<'_, T> {
         Ok(match self.call {
             Call::Get(request) => Reply::Get(read_visible(core, keyspace, request).await?),
             Call::Put(request, condition, amendment) => {
+                let terms = terms(core, keyspace, condition.repeated);
                 let reply = if keyspace.linearizable {
                     let registers = &core.registers;
                     Box::pin(amend::register(registers, request, condition, amendment)).await?
                 } else if let Some(amendment) = amendment {
                     let r = self.asked_quorum;
-                    Box::pin(amend::object(core, keyspace, request, amendment, r)).await?
+                    Box::pin(amend::object(core, keyspace, request, amendment, terms, r)).await?
                 } else {
-                    let terms = terms(core, keyspace, condition.repeated);
                     core.coordinator.write(request, terms).await?
                 };
                 let state = reply.state.map(|state| {

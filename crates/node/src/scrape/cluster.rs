@@ -71,6 +71,12 @@ fn gossip<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
 fn wall_clock<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
     let check = base.clock.check();
     page.gauge(&metric::CLOCK_AGREES, u32::from(check.agrees()))?;
+    let (reading, confirmed) = (base.clock.read(), base.clock.confirmed_ms());
+    let correction_s = reading.correction_ms() as f64 / 1_000.0;
+    page.gauge(&metric::CLOCK_CORRECTION, correction_s)?;
+    let uncertainty_s = reading.time.uncertainty().as_secs_f64();
+    page.gauge(&metric::CLOCK_UNCERTAINTY, uncertainty_s)?;
+    page.gauge(&metric::CLOCK_CONFIRMED, u32::from(confirmed.is_some()))?;
     page.gauge(&metric::CLOCK_AHEAD, check.ahead_ms as f64 / 1_000.0)
 }
 

@@ -49,7 +49,7 @@ pub(super) fn list<T: Transport>(
     core: &DataPath<T>,
     request: pb::TokensRequest,
 ) -> pb::TokensResponse {
-    let now_s = core.clock.now_ms() / 1_000;
+    let now_s = core.clock.machine_ms() / 1_000;
     let limit = if request.limit == 0 {
         usize::MAX
     } else {

@@ -3,10 +3,12 @@
 //! The first owner of a partition asks every member whether it holds anything older than the
 //! tombstone, and saves when all have confirmed that they do not. After the grace time it asks
 //! again, and then all owners delete exactly this state. `docs/deletes.md` explains why that is
-//! enough.
+//! enough. The agenda says when a tombstone is due, so each costs the same however many others wait.
 
-use std::collections::{BTreeMap, HashMap};
-use std::num::NonZeroU64;
+mod schedule;
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,18 +17,20 @@ use dynamokv_gossip::Status;
 use dynamokv_handoff::{CollectRequest, CollectStep};
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, StateHash, Tombstone, TombstoneConfirmation, WriteSeq};
+use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation, WriteSeq};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::schedule::{Needs, Schedule};
+use self::search::Search;
+use crate::NodeConfig;
+use crate::agenda::Agenda;
 use crate::base::{Base, deref_to_base};
-use crate::clock;
 use crate::hints::Hints;
 use crate::recipients::{accepted_by_all, by_recipient};
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
-use crate::{NodeConfig, expiry};
 
 /// Greatest number of tombstones in one message.
 const PAGE_ITEMS: usize = 256;
@@ -36,11 +40,10 @@ const PAGE_BYTES: usize = 1 << 20;
 const ASKED_AT_ONCE: usize = 32;
 /// Longest time for a member to look the tombstones up and to sync.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Partitions scanned before the task yields.
-const PARTITIONS_AT_ONCE: u32 = 64;
-/// Greatest number of unconfirmed tombstones whose age is tracked. Others wait until these are
-/// confirmed.
-const MET_MAX: usize = 1 << 20;
+/// Longest time between two looks at the agenda.
+const EVERY: Duration = Duration::from_secs(1);
+/// Longest pause after a member has not answered.
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Answer of a node in the minute after a pause of its process.
 const PAUSED: &str = "this process was paused in the last minute; earlier operations may still run";
 
@@ -51,6 +54,7 @@ pub(crate) struct TombstoneGc<T> {
     pub(crate) base: Arc<Base<T>>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) pauses: Arc<PauseDetector>,
+    pub(crate) agenda: Arc<Agenda>,
     pub(crate) delays: Arc<Delays>,
 }
 deref_to_base!(TombstoneGc);
@@ -74,26 +78,43 @@ impl Delays {
     }
 }
 
+/// Returns how long a tombstone must be known before members are asked. An operation that began
+/// before a delete may still store an older copy at a member that has just confirmed to have none.
+pub(crate) fn ripe_after(config: &NodeConfig) -> Duration {
+    if planted::is(Bug::TombstoneCollectedEarly) {
+        return Duration::ZERO;
+    }
+    config.operations_ended_after()
+}
+
 /// Collects tombstones for as long as the node runs.
 pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>, worker: &Worker) -> Ended {
-    let mut first_seen = FirstSeen::default();
     let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
+    let mut search = Search::default();
     loop {
-        worker.rest(interval).await;
-        let view = gc.cluster.view();
         let mut round = Round {
-            all_members: all_members(gc, &view),
             gc,
             worker,
-            view,
+            view: gc.cluster.view(),
+            ends: Instant::now() + interval,
+            deleted: 0,
             delays: BTreeMap::new(),
         };
-        match round.run(&mut first_seen).await {
-            Ok(()) => first_seen.end_round(),
-            Err(error) => worker.note(error),
+        while Instant::now() < round.ends {
+            let began = Instant::now();
+            match round.step(&mut search).await {
+                Ok(Some(overdue)) => worker.pace(began, overdue).await,
+                Ok(None) => worker.rest(interval.min(EVERY)).await,
+                Err(error) => {
+                    worker.note(error);
+                    worker.rest(interval.min(AFTER_FAILURE)).await;
+                }
+            }
         }
-        let delays = round.delays;
-        gc.delays.replace(delays);
+        if round.deleted > 0 {
+            tracing::info!(objects = round.deleted, "tombstones deleted");
+        }
+        gc.delays.replace(round.delays);
     }
 }
 
@@ -110,211 +131,131 @@ fn all_members<T: Transport>(gc: &TombstoneGc<T>, view: &View) -> Vec<NodeId> {
     all_members
 }
 
-/// When unconfirmed tombstones were first seen. An operation that began before a delete may still
-/// store an older copy at a member that has just confirmed to have none, so members are asked only
-/// after all such operations have ended.
+/// The tombstones of one step, by what they need.
 #[derive(Default)]
-struct FirstSeen {
-    met: HashMap<StateHash, Instant>,
-    /// The tombstones of the current round.
-    meeting: HashMap<StateHash, Instant>,
+struct Due {
+    confirmation: Vec<Found>,
+    removal: Vec<Found>,
+    /// How long the first entry had waited beyond its time; `None` if no entry was due.
+    overdue: Option<Duration>,
 }
 
-impl FirstSeen {
-    /// Returns whether the tombstone was first seen at least `after` ago.
-    fn is_ripe(&mut self, tombstone: StateHash, now: Instant, after: Duration) -> bool {
-        if self.is_full() {
-            return false;
-        }
-        let since = self.met.get(&tombstone).copied().unwrap_or(now);
-        self.meeting.insert(tombstone, since);
-        now.saturating_duration_since(since) >= after
-    }
-
-    fn is_full(&self) -> bool {
-        self.meeting.len() >= MET_MAX
-    }
-
-    /// Forgets tombstones that the finished round has not seen.
-    fn end_round(&mut self) {
-        self.met = std::mem::take(&mut self.meeting);
-    }
-}
-
-/// What a tombstone still needs before it can be deleted.
-#[derive(Debug, PartialEq, Eq)]
-enum Lacks {
-    Confirmation,
-    Time,
-    Nothing,
-}
-
-/// Checks a confirmation. It counts for one ring only, and after the grace time. One from the
-/// future does not count, since a clock was set back.
-fn lacks(proof: Option<TombstoneConfirmation>, change: u64, now_ms: u64, grace: Duration) -> Lacks {
-    match proof.filter(|proof| proof.change == change && proof.since_ms <= now_ms) {
-        None => Lacks::Confirmation,
-        Some(proof) if Duration::from_millis(now_ms - proof.since_ms) < grace => Lacks::Time,
-        Some(_) => Lacks::Nothing,
-    }
-}
-
-/// Returns how long a confirmed tombstone is kept. Once all values that it covers have expired, no
-/// old disk and no repeated write brings back anything that a reader could get.
-fn grace(config: &NodeConfig, ttl_max_s: Option<NonZeroU64>) -> Duration {
-    let expired = ttl_max_s.map_or(Duration::MAX, |ttl_s| {
-        // The clock may have been behind at the confirmation, and be ahead now.
-        Duration::from_secs(ttl_s.get()) + expiry::SKEW + 2 * clock::skew_max(config)
-    });
-    expired.min(config.tombstone_grace())
-}
-
-/// Tombstones that are asked about in one message.
-#[derive(Default)]
-struct Page {
-    found: Vec<Found>,
-    bytes: usize,
-}
-
-impl Page {
-    /// Adds a tombstone. Returns all of them when there are enough for a message.
-    fn push(&mut self, key: ObjectKey, hash: StateHash) -> Option<Vec<Found>> {
-        self.bytes += key.key().len();
-        self.found.push((key, hash));
-        let is_full = self.found.len() >= PAGE_ITEMS || self.bytes >= PAGE_BYTES;
-        is_full.then(|| std::mem::take(self).found)
-    }
-}
-
-/// One scan of the tombstones of all partitions of which this node is the first owner.
+/// One `tombstone-interval-ms` of work. The members are asked about a tombstone at most once in it.
 struct Round<'a, T> {
     gc: &'a TombstoneGc<T>,
     worker: &'a Worker,
+    /// The view of the present step.
     view: Arc<View>,
-    all_members: Vec<NodeId>,
+    ends: Instant,
+    deleted: usize,
     delays: BTreeMap<NodeId, String>,
 }
 
 impl<T: Transport> Round<'_, T> {
-    /// Runs one round. Does nothing while a membership change is open, or while this node's clock
-    /// differs from the others', since the grace time cannot be measured then.
-    async fn run(&mut self, first_seen: &mut FirstSeen) -> Result<(), crate::Error> {
-        let Some(now_ms) = self.gc.clock.confirmed_ms() else {
-            return Ok(());
+    /// Handles a page of tombstones, and returns how overdue it was; `None` if there is nothing to
+    /// do. That is also so while a membership change is open, or the time is not confirmed.
+    async fn step(&mut self, search: &mut Search) -> Result<Option<Duration>, crate::Error> {
+        let gc = self.gc;
+        self.view = gc.cluster.view();
+        let Some(now_ms) = gc.clock.confirmed_ms().filter(|_| self.view.next.is_none()) else {
+            return Ok(None);
         };
-        if self.view.next.is_some() {
-            return Ok(());
+        let schedule = Schedule {
+            config: &gc.config,
+            keyspaces: &gc.keyspaces,
+            change: self.view.fence.number,
+            now_ms,
+        };
+        let has_searched = search.step(gc, (&self.view, &schedule), self.worker);
+        let due = self.take_due(&schedule);
+        let confirmed = self.confirm(&due.confirmation, &schedule).await;
+        let removed = self.remove(&due.removal).await;
+        let done: BTreeSet<_> = confirmed.iter().chain(&removed).flatten().collect();
+        let asked = due.confirmation.iter().chain(&due.removal);
+        for (key, hash) in asked.filter(|(_, hash)| !done.contains(hash)) {
+            gc.agenda.put_back(key, *hash, self.ends);
         }
-        let (gc, ring) = (self.gc, Arc::clone(&self.view.current));
-        let (mut unproven, mut due) = (Page::default(), Page::default());
-        for partition in ring.partition_ids() {
-            let (done, total) = (partition.0 as usize + 1, ring.partitions() as usize);
-            self.worker.progress(done, total, "partitions");
-            if ring.owners_of(partition).first() != Some(&gc.me) {
+        confirmed.and(removed)?;
+        Ok(due.overdue.or(has_searched.then_some(Duration::ZERO)))
+    }
+
+    /// Takes a page of entries from the agenda. It forgets those that are outdated, and those that
+    /// another node collects.
+    fn take_due(&self, schedule: &Schedule<'_>) -> Due {
+        let (gc, now) = (self.gc, Instant::now());
+        let (mut due, mut bytes) = (Due::default(), 0);
+        for (key, hash, at) in std::iter::from_fn(|| gc.agenda.take_due(now)).take(PAGE_ITEMS) {
+            due.overdue.get_or_insert(now - at);
+            if self.view.current.owners(key.token()).first() != Some(&gc.me) {
                 continue;
             }
-            // There may be many partitions without a tombstone.
-            if partition.0.is_multiple_of(PARTITIONS_AT_ONCE) {
-                tokio::task::yield_now().await;
+            let found = gc.store.tombstone(&key, hash);
+            let found = found.inspect_err(|error| self.worker.note(error));
+            let Ok(Some((state, proof))) = found else {
+                continue;
+            };
+            bytes += key.key().len();
+            match schedule.needs(&key, proof, state.context().expires_by_ms()) {
+                Needs::Confirmation => due.confirmation.push((key, hash)),
+                Needs::Removal => due.removal.push((key, hash)),
+                Needs::Time(left) => self.wait(&key, hash, left, schedule),
             }
-            let mut after = None;
-            loop {
-                let range = ring.range_of(partition);
-                // Most tombstones only wait, and their records are not worth reading.
-                let is_wanted = |key: &_, proof| match self.lacks(key, proof, now_ms) {
-                    Lacks::Confirmation => !first_seen.is_full(),
-                    Lacks::Time => false,
-                    Lacks::Nothing => true,
-                };
-                let found = gc
-                    .store
-                    .tombstones_where(range, after.as_ref(), PAGE_ITEMS, is_wanted);
-                let (found, next) = match found {
-                    Ok(found) => found,
-                    Err(error) => {
-                        self.worker
-                            .failed(format_args!("partition {partition}: {error}"));
-                        break;
-                    }
-                };
-                for Tombstone { key, hash, proof } in found {
-                    match self.lacks(&key, proof, now_ms) {
-                        Lacks::Confirmation if self.is_ripe(first_seen, hash) => {
-                            if let Some(page) = unproven.push(key, hash) {
-                                unless_unreachable(self.worker, self.confirm(page).await)?;
-                            }
-                        }
-                        Lacks::Nothing => {
-                            if let Some(page) = due.push(key, hash) {
-                                unless_unreachable(self.worker, self.delete_confirmed(page).await)?;
-                            }
-                        }
-                        Lacks::Confirmation | Lacks::Time => {}
-                    }
-                }
-                match next {
-                    Some(next) => after = Some(next),
-                    None => break,
-                }
-                tokio::task::yield_now().await;
+            if bytes >= PAGE_BYTES {
+                break;
             }
         }
-        unless_unreachable(self.worker, self.confirm(unproven.found).await)?;
-        unless_unreachable(self.worker, self.delete_confirmed(due.found).await)
+        due
     }
 
-    fn lacks(&self, key: &ObjectKey, proof: Option<TombstoneConfirmation>, now_ms: u64) -> Lacks {
-        let grace = if planted::is(Bug::TombstoneCollectedEarly) {
-            Duration::ZERO
-        } else {
-            let keyspace = self.gc.keyspaces.get(key.keyspace());
-            grace(
-                &self.gc.config,
-                keyspace.ttl_max_s.filter(|_| !keyspace.pending),
-            )
-        };
-        lacks(proof, self.view.fence.number, now_ms, grace)
+    /// Looks at a tombstone again when the time that is `left` has passed, or leaves it to a search.
+    fn wait(&self, key: &ObjectKey, hash: StateHash, left: Duration, schedule: &Schedule<'_>) {
+        if left <= schedule.horizon() {
+            self.gc.agenda.put_back(key, hash, Instant::now() + left);
+        }
     }
 
-    fn is_ripe(&self, first_seen: &mut FirstSeen, tombstone: StateHash) -> bool {
-        let ripe_after = self.gc.config.operations_ended_after();
-        let is_ripe = first_seen.is_ripe(tombstone, Instant::now(), ripe_after);
-        is_ripe || planted::is(Bug::TombstoneCollectedEarly)
-    }
-
-    /// Saves since when no member has anything older. This is written after the tombstone itself,
-    /// and so is never durable without it.
-    async fn confirm(&mut self, tombstones: Vec<Found>) -> Result<(), crate::Error> {
-        let agreed = self.ask(CollectStep::Confirm, tombstones).await?;
+    /// Saves since when no member has anything older, and returns of which tombstones. This is
+    /// written after the tombstone itself, and so is never durable without it.
+    async fn confirm(
+        &mut self,
+        tombstones: &[Found],
+        schedule: &Schedule<'_>,
+    ) -> Result<Vec<StateHash>, crate::Error> {
+        let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
         let Some(since_ms) = self.gc.clock.confirmed_ms() else {
-            return Ok(());
+            return Ok(Vec::new());
         };
         let change = self.view.fence.number;
-        for (key, hash) in agreed {
+        for (key, hash) in &agreed {
             let proof = TombstoneConfirmation { change, since_ms };
-            self.gc.store.confirm_tombstone(&key, hash, proof)?;
+            self.gc.store.confirm_tombstone(key, *hash, proof)?;
+            self.wait(key, *hash, schedule.grace(key), schedule);
         }
-        Ok(())
+        Ok(agreed.into_iter().map(|(_, hash)| hash).collect())
     }
 
-    /// Deletes the tombstones that all members confirm once more, first at the other owners. If the
-    /// ring has changed meanwhile this node keeps them, and the others get them back.
-    async fn delete_confirmed(&mut self, tombstones: Vec<Found>) -> Result<(), crate::Error> {
-        let agreed = self.ask(CollectStep::Confirm, tombstones).await?;
+    /// Deletes the tombstones that all members confirm, first at the other owners, and returns them.
+    /// If the ring has changed meanwhile this node keeps them, and the others get them back.
+    async fn remove(&mut self, tombstones: &[Found]) -> Result<Vec<StateHash>, crate::Error> {
+        let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
         let gone = self.ask(CollectStep::Drop, agreed).await?;
+        if gone.is_empty() {
+            return Ok(Vec::new());
+        }
         let (_guard, view) = self.gc.coordinator.begin();
-        if gone.is_empty() || view.fence != self.view.fence || view.next.is_some() {
-            return Ok(());
+        if view.fence != self.view.fence || view.next.is_some() {
+            return Ok(Vec::new());
         }
         for (key, hash) in &gone {
             self.gc.store.delete_tombstone(key, *hash)?;
         }
-        tracing::info!(objects = gone.len(), "tombstones deleted");
-        Ok(())
+        self.deleted += gone.len();
+        self.worker.did(gone.len() as u64, "tombstones");
+        Ok(gone.into_iter().map(|(_, hash)| hash).collect())
     }
 
     /// Returns the nodes that have to agree to a step.
-    fn needed(&self, step: CollectStep, token: Token) -> Vec<NodeId> {
+    fn needed(&self, step: CollectStep, token: Token, all_members: &[NodeId]) -> Vec<NodeId> {
         let step = if planted::is(Bug::MemberNotAsked) || planted::is(Bug::TombstoneCollectedEarly)
         {
             CollectStep::Drop
@@ -322,7 +263,7 @@ impl<T: Transport> Round<'_, T> {
             step
         };
         match step {
-            CollectStep::Confirm => self.all_members.clone(),
+            CollectStep::Confirm => all_members.to_vec(),
             CollectStep::Drop => self.view.current.owners(token).to_vec(),
         }
     }
@@ -333,9 +274,13 @@ impl<T: Transport> Round<'_, T> {
         step: CollectStep,
         tombstones: Vec<Found>,
     ) -> Result<Vec<Found>, crate::Error> {
+        if tombstones.is_empty() {
+            return Ok(tombstones);
+        }
         let (gc, live) = (self.gc, Arc::clone(&self.view.live));
+        let members = all_members(gc, &self.view);
         let tokens = tombstones.iter().map(|(key, _)| key.token());
-        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token));
+        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token, &members));
         let by_recipient = by_recipient
             .into_iter()
             .filter(|(to, _)| live.contains(to) || !planted::is(Bug::TombstoneCollectedEarly));
@@ -397,19 +342,6 @@ impl<T: Transport> Round<'_, T> {
         Ok(found
             .filter_map(|(found, agreed)| agreed.then_some(found))
             .collect())
-    }
-}
-
-/// Continues after a failure with the other tombstones, unless a member cannot be reached: they
-/// would fail as well.
-fn unless_unreachable(worker: &Worker, done: Result<(), crate::Error>) -> Result<(), crate::Error> {
-    match done {
-        Err(error @ crate::Error::Peer(ReplicaError::Unreachable(_))) => Err(error),
-        Err(error) => {
-            worker.note(error);
-            Ok(())
-        }
-        Ok(()) => Ok(()),
     }
 }
 
@@ -477,53 +409,4 @@ fn has_nothing_older<T: Transport>(
         gc.hints.unowned_found();
     }
     Ok((settled.output, settled.seq))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_confirmation_counts_for_its_ring_after_the_grace_time() {
-        let lacks = |change, since_ms| {
-            let proof = Some(TombstoneConfirmation { change, since_ms });
-            lacks(proof, 7, 1_000, Duration::from_millis(100))
-        };
-        assert_eq!(lacks(7, 900), Lacks::Nothing);
-        assert_eq!(lacks(7, 901), Lacks::Time);
-        assert_eq!(
-            lacks(6, 900),
-            Lacks::Confirmation,
-            "a change has come between"
-        );
-        assert_eq!(lacks(7, 1_001), Lacks::Confirmation, "a clock was set back");
-    }
-
-    #[test]
-    fn a_longest_ttl_shortens_the_grace_time_and_never_lengthens_it() {
-        let config = NodeConfig::default();
-        let grace = |ttl_max_s| grace(&config, NonZeroU64::new(ttl_max_s));
-        assert_eq!(grace(0), config.tombstone_grace());
-        assert_eq!(grace(1_800), Duration::from_secs(1_800 + 1 + 1_200));
-        assert_eq!(grace(30 * 86_400), config.tombstone_grace());
-    }
-
-    #[test]
-    fn a_tombstone_is_ripe_if_each_round_has_seen_it_for_long_enough() {
-        let mut first_seen = FirstSeen::default();
-        let start = Instant::now();
-        let mut round = |second: u64, tombstones: &[u128]| {
-            let now = start + Duration::from_secs(second);
-            let after = Duration::from_secs(60);
-            let ripe = tombstones.iter().copied();
-            let ripe = ripe.filter(|hash| first_seen.is_ripe(StateHash(*hash), now, after));
-            let ripe: Vec<u128> = ripe.collect();
-            first_seen.end_round();
-            ripe
-        };
-        assert_eq!(round(0, &[1, 2]), [0; 0]);
-        assert_eq!(round(59, &[1, 3]), [0; 0]);
-        assert_eq!(round(60, &[1, 2, 3]), [1], "2 was another state meanwhile");
-        assert_eq!(round(120, &[2, 3]), [2, 3]);
-    }
 }

@@ -20,7 +20,7 @@ use dynamokv_rpc::pb;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::status::{State, Status};
 use crate::Error;
@@ -38,6 +38,11 @@ const BACKOFF: Backoff = Backoff {
 };
 /// Failed rounds in a row from which a worker is a problem of the node.
 const PROBLEM_FROM: u32 = 2;
+
+/// Work that is overdue by this much is not paced: a worker must keep up with the clients.
+const BEHIND: Duration = Duration::from_secs(20);
+/// Shortest and longest pause after a paced step.
+const PACE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 
 /// How a worker is run.
 #[derive(Debug, Clone, Copy)]
@@ -144,6 +149,16 @@ impl Worker {
     pub(crate) async fn pause(&self, pause: Duration) {
         let _idle = self.waiting(State::Idle);
         sleep(pause).await;
+    }
+
+    /// Waits for as long as the step has taken that `began` then, so that a burst of work leaves
+    /// half of the time to requests. `overdue` is how late the step was.
+    pub(crate) async fn pace(&self, began: Instant, overdue: Duration) {
+        if overdue < BEHIND {
+            self.pause(began.elapsed().clamp(PACE.0, PACE.1)).await;
+        } else {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Ends a round that could not do its work, and waits: longer after each such round, and only

@@ -1,8 +1,9 @@
 //! Values expire on every node, whoever answers, and are then deleted.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest, PutResponse};
+use dynamokv::rpc::pb::workers_client::WorkersClient;
+use dynamokv::rpc::pb::{DeleteRequest, GetRequest, ListWorkersRequest, PutRequest, PutResponse};
 use dynamokv::storage::{Family, ObjectKey};
 use tonic::Code;
 
@@ -57,27 +58,58 @@ async fn an_expired_value_is_hidden_and_deleted_and_a_renewed_one_stays() {
     assert!(client.values("session").await.is_empty());
 }
 
+fn lasting(key: &str, ttl_ms: u64) -> PutRequest {
+    PutRequest {
+        ttl_ms: Some(ttl_ms),
+        ..expiring(key, "a", &[])
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_wrong_clock_does_not_guess_what_has_expired() {
+async fn a_value_lives_for_its_whole_ttl_on_a_node_whose_clock_is_wrong() {
     let nodes = cluster(3).await;
-    let client = nodes[0].client();
-    put(
-        &client,
-        PutRequest {
-            ttl_ms: Some(600_000),
-            ..expiring("session", "a", &[])
-        },
-    )
+    let (right, wrong) = (nodes[0].client(), nodes[2].client());
+    put(&right, lasting("session", 600_000)).await;
+    nodes[2].adjust_clock(Duration::from_secs(3_600));
+    eventually("the node reports its correction", async || {
+        let warnings = wrong.status().await.warnings.join("; ");
+        warnings.contains("ahead of the others', and the node corrects it")
+    })
     .await;
-    client.put("lasting", "a", &[]).await.unwrap();
-    nodes[2].adjust_clock(Duration::from_secs(60));
-    let wrong = nodes[2].client();
-    let refused = wrong.get("session").await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable);
-    assert!(refused.message().contains("clock"), "{refused}");
-    let refused = wrong.put_request(expiring("new", "a", &[])).await;
-    assert_eq!(refused.unwrap_err().code(), Code::Unavailable);
-    assert_eq!(wrong.values("lasting").await, ["a"]);
+    assert_eq!(wrong.values("session").await, ["a"]);
+    for (writer, reader, ttl_ms) in [(&right, &wrong, 1), (&wrong, &right, 300)] {
+        let (key, sent) = (format!("key-{ttl_ms}"), Instant::now());
+        put(writer, lasting(&key, ttl_ms)).await;
+        eventually("it expires", async || reader.values(&key).await.is_empty()).await;
+        assert!(sent.elapsed() >= Duration::from_millis(ttl_ms));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_are_back_after_a_short_leap_of_the_clock_of_a_single_node() {
+    let nodes = cluster_with(1, |_, config| {
+        config.replicas = 1;
+        memory()
+    })
+    .await;
+    let client = nodes[0].client();
+    put(&client, lasting("session", 3_600_000)).await;
+    nodes[0].adjust_clock(Duration::from_secs(86_400));
+    assert!(client.values("session").await.is_empty());
+    let address = format!("http://{}", nodes[0].running().address());
+    let workers = WorkersClient::connect(address).await.unwrap();
+    let rounds = async || {
+        let workers = workers.clone().list_workers(ListWorkersRequest {}).await;
+        let workers = workers.unwrap().into_inner().workers;
+        let expiry = workers.iter().find(|worker| worker.name == "expiry");
+        expiry.unwrap().rounds
+    };
+    let before = rounds().await;
+    eventually("expiry has had its turn", async || {
+        rounds().await > before + 1
+    })
+    .await;
+    nodes[0].adjust_clock(Duration::ZERO);
     assert_eq!(client.values("session").await, ["a"]);
 }
 

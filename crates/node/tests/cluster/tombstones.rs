@@ -87,7 +87,7 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_expires_while_a_clock_differs_from_the_others() {
+async fn a_node_with_a_wrong_clock_collects_by_the_time_of_the_others() {
     let mut nodes = forgetful(3).await;
     nodes[2].kill().await;
     nodes[2].ahead = Duration::from_secs(3_600);
@@ -115,23 +115,8 @@ async fn nothing_expires_while_a_clock_differs_from_the_others() {
     }
     assert!((1..keys.len()).contains(&led.len()), "{}", led.len());
     let all: Vec<&TestNode> = nodes.iter().collect();
-    for key in keys.iter().filter(|key| !led.contains(key)) {
-        eventually("others forget what they lead", async || {
-            remember(&all, key).await == 0
-        })
-        .await;
-    }
-    tokio::time::sleep(LONG).await;
-    for key in &led {
-        assert_eq!(remember(&all, key).await, 3, "{key} went by a wrong clock");
-    }
-
-    nodes[2].kill().await;
-    nodes[2].ahead = Duration::ZERO;
-    nodes[2].restart().await.unwrap();
-    let all: Vec<&TestNode> = nodes.iter().collect();
-    for key in led {
-        eventually("it forgets too, once its clock is right", async || {
+    for key in &keys {
+        eventually("no node remembers the key", async || {
             remember(&all, key).await == 0
         })
         .await;

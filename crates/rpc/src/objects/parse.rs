@@ -175,6 +175,5 @@ fn ttl(ttl: Duration) -> Result<Duration, Failure> {
 
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 const ITEMS_MAX: u32 = 1_000;
-/// Values are hidden a second early, and two clocks may differ by two more.
-const TTL_MS_MIN: u64 = 5_000;
+const TTL_MS_MIN: u64 = 1;
 const TTL_MS_MAX: u64 = 3_650 * 24 * 3_600_000;

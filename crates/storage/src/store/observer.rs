@@ -17,6 +17,10 @@ pub trait Observer: Send + Sync + 'static {
 
     /// A put or a join has changed the usage of a key. Records that are deleted are not reported.
     fn resized(&self, _key: &ObjectKey, _change: Usage) {}
+
+    /// A put or a join is about to leave only tombstones of a key, in a state with this hash. The
+    /// write may still fail.
+    fn deleted(&self, _key: &ObjectKey, _hash: StateHash) {}
 }
 
 /// Change of one record.
@@ -41,5 +45,9 @@ impl<O: Observer> Observer for std::sync::Arc<O> {
 
     fn resized(&self, key: &ObjectKey, change: Usage) {
         self.as_ref().resized(key, change);
+    }
+
+    fn deleted(&self, key: &ObjectKey, hash: StateHash) {
+        self.as_ref().deleted(key, hash);
     }
 }

@@ -109,6 +109,25 @@ impl ObjectStore {
         Ok((found, next))
     }
 
+    /// Returns the state of a deleted object and its confirmation, if the state has this hash.
+    ///
+    /// # Errors
+    /// As those of [`update_locked`](Self::update_locked).
+    pub fn tombstone(
+        &self,
+        key: &ObjectKey,
+        hash: StateHash,
+    ) -> Result<Option<(State, Option<TombstoneConfirmation>)>> {
+        let found = self.update_locked(key, |state, _| {
+            let (state, _) = state.filter(|_| is_deleted_as(state, hash))?;
+            let entry = self.engine().get(&Family::TOMBSTONES, &key.encode());
+            // An unreadable confirmation counts as missing.
+            let entry = entry.ok().flatten().unwrap_or_default();
+            Some((state.clone(), TombstoneConfirmation::decode(&entry)))
+        })?;
+        Ok(found.output)
+    }
+
     /// Stores a confirmation for the state with this hash. Returns false if the object has another
     /// state by now. Not synced: if the confirmation is lost, it is written again.
     ///

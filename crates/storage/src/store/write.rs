@@ -323,6 +323,9 @@ impl ObjectStore {
             self.format.raise(identity::ITEMS_FORMAT, &self.sync)?;
         }
         batch.put(&Family::OBJECTS, engine_key.clone(), encoded.bytes.clone());
+        if let Some(observer) = self.observer.as_ref().filter(|_| indexed.is_deleted) {
+            observer.deleted(key, encoded.hash);
+        }
         Ok(Staged {
             engine_key,
             hash: encoded.hash,

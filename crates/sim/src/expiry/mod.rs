@@ -2,6 +2,8 @@
 //! what must be there: every value that it wrote for ever and has not replaced, and none that has
 //! expired.
 
+mod lifetimes;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +13,50 @@ use dynamokv::rpc::pb::{GetRequest, GetResponse, PutRequest, QuorumMode};
 use dynamokv::storage::{ObjectKey, next_expiry};
 use tokio::time::sleep;
 
+use self::lifetimes::Lifetimes;
 use crate::dice::Dice;
 use crate::host::EPOCH_MS;
 use crate::invariants::Violation;
 use crate::kv::{Kv, Unanswered};
 use crate::phone::Phone;
-use crate::plan::Fault;
+use crate::plan::{Fault, Plan};
 use crate::run::FURTHER_KEYS;
 use crate::world::World;
 
-/// The client, and what it knows of its keys.
+/// The two clients whose values expire.
 pub(crate) struct Expiring {
+    renewing: Renewing,
+    lifetimes: Lifetimes,
+}
+
+impl Expiring {
+    pub(crate) fn new(world: &Arc<World>) -> Self {
+        Self {
+            renewing: Renewing::new(world),
+            lifetimes: Lifetimes::new(world),
+        }
+    }
+
+    /// Reads and writes for as long as the others do.
+    pub(crate) async fn work(&mut self) {
+        if !self.renewing.world.plan().has(Fault::Expiry) {
+            return std::future::pending().await;
+        }
+        tokio::join!(self.renewing.work(), self.lifetimes.work());
+    }
+
+    /// Makes the checks that follow the end of all faults.
+    pub(crate) async fn end(&mut self) {
+        if self.renewing.world.plan().has(Fault::Expiry) {
+            self.lifetimes.correct_clocks().await;
+            self.renewing.end().await;
+            self.lifetimes.end().await;
+        }
+    }
+}
+
+/// The client that writes its keys again and again, and what it knows of them.
+struct Renewing {
     world: Arc<World>,
     dice: Dice,
     kv: Phone,
@@ -39,8 +74,8 @@ struct Known {
     seen: BTreeSet<Bytes>,
 }
 
-impl Expiring {
-    pub(crate) fn new(world: &Arc<World>) -> Self {
+impl Renewing {
+    fn new(world: &Arc<World>) -> Self {
         let known = |number| Known {
             name: format!("expiring-{number}").into(),
             token: Bytes::new(),
@@ -55,11 +90,7 @@ impl Expiring {
         }
     }
 
-    /// Reads and writes for as long as the others do.
-    pub(crate) async fn work(&mut self) {
-        if !self.world.plan().has(Fault::Expiry) {
-            return std::future::pending().await;
-        }
+    async fn work(&mut self) {
         self.world.count(FURTHER_KEYS, KEYS as u64);
         loop {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
@@ -87,9 +118,10 @@ impl Expiring {
         };
         let asked_ms = self.now_ms();
         let reply = self.kv.get(place, request).await?;
-        let late_ms = self.late_max().as_millis() as u64;
+        let late_ms = late_max(self.world.plan()).map(|late| late.as_millis() as u64);
+        let is_late = |at_ms: &u64| late_ms.is_some_and(|late_ms| at_ms + late_ms <= asked_ms);
         let mut expiries = reply.values.iter().filter_map(|value| value.expires_ms);
-        if let Some(expired_ms) = expiries.find(|at_ms| at_ms + late_ms <= asked_ms) {
+        if let Some(expired_ms) = expiries.find(is_late) {
             let since_ms = asked_ms - expired_ms;
             self.broken(at, format!("n{place} shows what expired {since_ms} ms ago"));
         }
@@ -106,7 +138,7 @@ impl Expiring {
         let ttl_ms = self
             .dice
             .chance(600)
-            .then(|| self.dice.within(TTL_MIN_MS, TTL_MAX_MS));
+            .then(|| self.dice.within(1, TTL_MAX_MS));
         let known = &mut self.keys[at];
         let request = PutRequest {
             key: known.name.clone(),
@@ -139,17 +171,12 @@ impl Expiring {
     }
 
     /// Waits after the end of all faults until every value has expired and is deleted.
-    pub(crate) async fn end(&mut self) {
-        if !self.world.plan().has(Fault::Expiry) {
-            return;
-        }
-        // Nodes whose clocks all differ delete nothing.
-        for place in 0..self.world.places() {
-            self.world.host(place, |host| host.correct_clock());
-        }
+    async fn end(&mut self) {
+        // Wrong clocks may have given a value any end.
+        let by_ms = late_max(self.world.plan()).map_or(self.now_ms() + TTL_MAX_MS, |_| u64::MAX);
         for at in 0..self.keys.len() {
             let deadline = self.world.now() + ENDING_MAX;
-            while let Err(wrong) = self.is_right(at).await {
+            while let Err(wrong) = self.is_right(at, by_ms).await {
                 if self.world.now() >= deadline {
                     self.broken(at, wrong);
                     return;
@@ -159,8 +186,8 @@ impl Expiring {
         }
     }
 
-    /// Whether the key has all values that last, and no node has one that expires.
-    async fn is_right(&mut self, at: usize) -> Result<(), String> {
+    /// Whether the key has all values that last, and no node has one that expires by that time.
+    async fn is_right(&mut self, at: usize, by_ms: u64) -> Result<(), String> {
         let occupied = self.world.occupied();
         for place in &occupied {
             let parts = self.world.host(*place, |host| host.parts().cloned());
@@ -168,7 +195,7 @@ impl Expiring {
             let object = ObjectKey::new("default", self.keys[at].name.clone());
             let state = object.and_then(|object| parts.store().get(&object));
             match state {
-                Ok(Some(state)) if next_expiry(&state).is_some() => {
+                Ok(Some(state)) if next_expiry(&state).is_some_and(|ms| ms <= by_ms) => {
                     return Err(format!("n{place} still has a value that expires"));
                 }
                 Ok(_) => {}
@@ -186,42 +213,38 @@ impl Expiring {
         }
     }
 
-    /// For how long after its end a value may still be shown. The clocks of nodes are compared by
-    /// messages: by as much as these are late, a clock may be wrong without anybody noticing.
-    fn late_max(&self) -> Duration {
-        let faults = self.world.plan().faults.keys();
-        let harmless = [
-            Fault::Expiry,
-            Fault::Crash,
-            Fault::Restart,
-            Fault::ClockLeap,
-        ];
-        if faults.into_iter().all(|fault| harmless.contains(fault)) {
-            Duration::from_millis(100)
-        } else {
-            Duration::from_secs(20)
-        }
-    }
-
     fn now_ms(&self) -> u64 {
         EPOCH_MS as u64 + self.world.now().as_millis() as u64
     }
 
     fn broken(&self, at: usize, story: String) {
-        let name = String::from_utf8_lossy(&self.keys[at].name).into_owned();
-        self.world.break_promise(Violation {
-            invariant: "values_expire",
-            key: None,
-            story: format!("{name}: {story}"),
-        });
+        broken(&self.world, &self.keys[at].name, &story);
     }
+}
+
+/// For how long after its end a value may still be shown: clocks are compared by messages, and are
+/// as uncertain as these are late. `None` if most clocks that a node knows may be wrong.
+fn late_max(plan: &Plan) -> Option<Duration> {
+    let harmless = [Fault::Expiry, Fault::Crash, Fault::Restart];
+    let has_only = |faults: &[Fault]| plan.faults.keys().all(|fault| faults.contains(fault));
+    if has_only(&harmless) || has_only(&[Fault::Expiry, Fault::ClockLeap]) {
+        return Some(Duration::from_millis(100));
+    }
+    (!plan.has(Fault::ClockJump) && !plan.has(Fault::ClockLeap)).then_some(Duration::from_secs(20))
+}
+
+fn broken(world: &World, key: &[u8], story: &str) {
+    world.break_promise(Violation {
+        invariant: "values_expire",
+        key: None,
+        story: format!("{}: {story}", String::from_utf8_lossy(key)),
+    });
 }
 
 const CLIENT: u32 = 997;
 const KEYS: usize = 4;
 const THINK_MAX: Duration = Duration::from_millis(800);
-const TTL_MIN_MS: u64 = 5_000;
 const TTL_MAX_MS: u64 = 15_000;
-/// Longer than the time after which another owner deletes what the first one has left.
-const ENDING_MAX: Duration = Duration::from_secs(150);
+/// Longer than the wait after a leap, and then until another owner deletes what the first has left.
+const ENDING_MAX: Duration = Duration::from_secs(270);
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
