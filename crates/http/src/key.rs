@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::header::CONTENT_TYPE;
@@ -186,7 +186,10 @@ pub(crate) async fn touch_key(
     }
     let mut write = options.write(&headers)?;
     (write.touch, write.value) = (true, Some(Bytes::new()));
-    let reply: Values = backend.send(options.request(path, write)).await?;
+    let request = options.request(path, write);
+    let reply = Conditions::of_write(&headers)?
+        .write(&backend, request)
+        .await?;
     Ok(etag::tagged(written(&reply.context), reply.version))
 }
 

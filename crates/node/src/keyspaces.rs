@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dynamokv_coordinator::{Error, PutRequest};
+use dynamokv_coordinator::{Error, PutRequest, Terms};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{DEFAULT_KEYSPACE, Error as StorageError, Keyspace, State, keep_last_write};
+use dynamokv_vclock::CausalContext;
 use foldhash::fast::FixedState;
 
 /// A map whose keys operators choose, so its hash needs no random seed.
@@ -206,4 +207,15 @@ pub(crate) fn resolve(settings: &KeyspaceSettings, state: State) -> State {
     } else {
         state
     }
+}
+
+/// Returns the terms of a delete that takes the place of the values that `context` covers. Where
+/// the last writer wins, its tombstone then hides no value that these did not hide.
+pub(crate) fn in_place(state: &State, context: &CausalContext) -> Terms {
+    let mut terms = Terms::default();
+    if state.context().cut().is_some() {
+        let gone = state.values().filter(|(dot, _)| context.covers(dot));
+        terms.time = gone.map(|(_, value)| value.time).max();
+    }
+    terms
 }

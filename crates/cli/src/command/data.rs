@@ -113,7 +113,14 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
     let keyspace = &args.quorum.keyspace.name;
-    printed(screen.show(&Wrote::new("renewed", keyspace, &args.key, None, &written, names(&client))))
+    printed(screen.show(&Wrote::new(
+        "renewed",
+        keyspace,
+        &args.key,
+        None,
+        &written,
+        names(&client),
+    )))
 }
 
 pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
@@ -142,7 +149,7 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     };
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     if written.version.is_none() && has_items(&client, &args.key).await {
-        eprintln!("{}", screen.error_ink.paint(Tone::Dim, ITEMS_LEFT));
+        note(ITEMS_LEFT);
     }
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&Wrote::new(
@@ -196,8 +203,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         && let Ok(page) = client.partition_keys_page(None, 1).await
         && !page.keys.is_empty()
     {
-        let note = "the keyspace has items: `dynamokv keys --items` lists their keys";
-        eprintln!("{}", screen.error_ink.paint(Tone::Dim, note));
+        note("the keyspace has items: `dynamokv keys --items` lists their keys");
     }
     match screen.format {
         Format::Table => Ok(()),

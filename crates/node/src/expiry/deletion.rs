@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, Options, PutRequest, Terms, View};
+use dynamokv_coordinator::{Membership, Options, PutRequest, View};
 use dynamokv_ring::Token;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Cursor, ObjectKey, State, Value};
@@ -17,6 +17,7 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
 use crate::base::Base;
+use crate::keyspaces;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
@@ -116,13 +117,7 @@ async fn delete<T: Transport>(
     if request.context.is_empty() {
         return false;
     }
-    // The tombstone hides no value that the expired ones did not hide.
-    let mut terms = Terms::default();
-    let gone = state
-        .values()
-        .filter(|(dot, _)| request.context.covers(dot));
-    terms.time = gone.map(|(_, value)| value.time).max();
-    terms.time = terms.time.filter(|_| state.context().cut().is_some());
+    let terms = keyspaces::in_place(&state, &request.context);
     let deleted = base.coordinator.write(request, terms).await;
     deleted.inspect_err(|error| worker.note(error)).is_ok()
 }

@@ -1,7 +1,6 @@
 //! Deletes a range of items: reads it page by page, and deletes each item with the context read.
 
 use std::future::ready;
-use std::time::Duration;
 
 use dynamokv_api::Deleted;
 use dynamokv_coordinator::{Error, ErrorKind, Options, PutRequest};
@@ -10,10 +9,11 @@ use dynamokv_rpc::ItemsRequest;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State};
 use futures_util::stream::{self, StreamExt};
-use tokio::time::Instant;
 
 use super::items;
+use super::time_left::TimeLeft;
 use crate::data_path::DataPath;
+use crate::keyspaces;
 use crate::transport::Transport;
 
 /// Deletes in progress at the same time. They share messages and syncs.
@@ -30,18 +30,17 @@ pub(super) async fn run<T: Transport>(
     mut read: ItemsRequest,
     options: Options,
 ) -> Result<Deleted, Error> {
-    let timeout = core.timeout(&options);
+    let time = TimeLeft::of(core, &options);
     let deletion = Deletion {
         core,
         options,
-        began: Instant::now(),
-        timeout: timeout.saturating_sub(core.pauses.lag()),
+        time,
     };
     let mut count = 0;
     loop {
-        let page = match deletion.time_left() {
-            Ok(left) => {
-                read.options.timeout = Some(left);
+        let page = match deletion.time.limit(read.options) {
+            Ok(options) => {
+                read.options = options;
                 items::range(core, read.clone(), keyspace).await
             }
             Err(late) => Err(late),
@@ -64,7 +63,7 @@ pub(super) async fn run<T: Transport>(
             return Ok(Deleted::new(count, None));
         };
         read.range = rest;
-        if deletion.is_ending() {
+        if deletion.time.is_half_over() {
             break;
         }
     }
@@ -74,8 +73,7 @@ pub(super) async fn run<T: Transport>(
 struct Deletion<'a, T> {
     core: &'a DataPath<T>,
     options: Options,
-    began: Instant,
-    timeout: Duration,
+    time: TimeLeft<'a>,
 }
 
 /// The outcome of the deletes of a page.
@@ -88,16 +86,6 @@ struct Done {
 }
 
 impl<T: Transport> Deletion<'_, T> {
-    fn is_ending(&self) -> bool {
-        self.began.elapsed() >= self.timeout / 2
-    }
-
-    /// No delete may begin after the client has given up.
-    fn time_left(&self) -> Result<Duration, Error> {
-        let left = self.timeout.saturating_sub(self.began.elapsed());
-        (!left.is_zero()).then_some(left).ok_or(Error::TooLate)
-    }
-
     /// Deletes the first items in any case, so that each request makes progress.
     async fn delete_all(&self, items: Vec<(ObjectKey, State)>) -> Done {
         let mut done = Done::default();
@@ -110,7 +98,7 @@ impl<T: Transport> Deletion<'_, T> {
                 ready(())
             });
             noted.await;
-            if self.is_ending() {
+            if self.time.is_half_over() {
                 done.first_left = done.first_left.or(items.next().map(|(key, _)| key));
             }
         }
@@ -126,12 +114,10 @@ impl<T: Transport> Deletion<'_, T> {
                 context: state.context().clone(),
                 return_values: false,
                 idempotency_key: None,
-                options: Options {
-                    timeout: Some(self.time_left()?),
-                    ..self.options
-                },
+                options: self.time.limit(self.options)?,
             };
-            self.core.coordinator.put(request).await.map(drop)
+            let terms = keyspaces::in_place(&state, &request.context);
+            self.core.coordinator.write(request, terms).await.map(drop)
         };
         let outcome = deleted.await;
         (key, outcome)

@@ -1,4 +1,4 @@
-//! The time of a write that must read its key first.
+//! The time of a request that reads before it writes.
 
 use std::time::Duration;
 
@@ -17,14 +17,16 @@ pub(super) struct TimeLeft<'a> {
 
 impl<'a> TimeLeft<'a> {
     pub(super) fn of<T>(core: &'a DataPath<T>, options: &Options) -> Self {
-        let usual = Duration::from_millis(core.config.timeout_ms);
-        let timeout = options.timeout.unwrap_or(usual);
         Self {
             pauses: &core.pauses,
             period: core.pauses.period(),
             began: Instant::now(),
-            timeout: timeout.saturating_sub(core.pauses.lag()),
+            timeout: core.timeout(options).saturating_sub(core.pauses.lag()),
         }
+    }
+
+    pub(super) fn is_half_over(&self) -> bool {
+        self.began.elapsed() >= self.timeout / 2
     }
 
     /// Returns the options with the timeout of the next step.

@@ -2,6 +2,7 @@
 //! and crashes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv_antientropy::SubtreeHash;
 use dynamokv_ring::Token;
@@ -14,6 +15,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::agenda::Agenda;
 use crate::observers::Observers;
 
 #[derive(Debug, Clone)]
@@ -85,8 +87,8 @@ impl World {
             ..StoreOptions::new(1, 7)
         };
         let engine: Arc<dyn Engine> = Arc::new(disk.clone());
-        let store = ObjectStore::open_observed(engine, options, Observers::new(Arc::clone(&trees)))
-            .unwrap();
+        let observers = Observers::new(Arc::clone(&trees), Agenda::new(Duration::ZERO));
+        let store = ObjectStore::open_observed(engine, options, observers).unwrap();
         let loaded = load(&trees, &store);
         Self {
             disk,
