@@ -102,9 +102,8 @@ pub struct PutRequest {
     /// equal value, and readers get equal values once.
     #[prost(bytes = "bytes", tag = "10")]
     pub idempotency_key: ::prost::bytes::Bytes,
-    /// After so many milliseconds the value expires: at least 5,000 and at most 10 years; by default as
-    /// its keyspace says; 0 means never. Reads stop returning it one second earlier, since the clocks
-    /// of nodes may differ.
+    /// After so many milliseconds the value expires: at most 10 years; by default as its keyspace says;
+    /// 0 means never.
     #[prost(uint64, optional, tag = "11")]
     pub ttl_ms: ::core::option::Option<u64>,
     /// Names an item instead of an ordinary key; `key` is then empty.
