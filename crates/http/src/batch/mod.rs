@@ -1,4 +1,4 @@
-//! Reads, writes and deletes many keys in one request.
+//! Reads, writes, renews and deletes many keys in one request.
 
 mod operation;
 mod outcome;

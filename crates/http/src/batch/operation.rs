@@ -96,6 +96,7 @@ enum Op {
     Get,
     Put,
     Delete,
+    Touch,
 }
 
 /// An operation as the caller has written it. `openapi.json` explains the fields.
@@ -112,7 +113,9 @@ struct Fields {
     base64: Option<String>,
     content_type: Option<String>,
     ttl_ms: Option<u64>,
+    keep_ttl: Option<bool>,
     context: Option<String>,
+    replace: Option<bool>,
     if_match: Option<String>,
     if_none_match: Option<String>,
     idempotency_key: Option<String>,
@@ -150,14 +153,17 @@ impl Fields {
 
     /// Refuses a field that the operation would ignore.
     fn check_unused(&self) -> Result<(), Failure> {
-        let (get, put) = (self.op == Op::Get, self.op == Op::Put);
+        let [get, put, delete, touch] =
+            [Op::Get, Op::Put, Op::Delete, Op::Touch].map(|op| self.op == op);
         let fields = [
             ("after", self.after.is_some(), get),
             ("text", self.text.is_some(), put),
             ("base64", self.base64.is_some(), put),
             ("content_type", self.content_type.is_some(), put),
-            ("ttl_ms", self.ttl_ms.is_some(), put),
-            ("context", self.context.is_some(), !get),
+            ("ttl_ms", self.ttl_ms.is_some(), put || touch),
+            ("keep_ttl", self.keep_ttl.is_some(), put),
+            ("context", self.context.is_some(), put || delete),
+            ("replace", self.replace.is_some(), put || delete),
             ("if_match", self.if_match.is_some(), !get),
             ("if_none_match", self.if_none_match.is_some(), !get),
             ("idempotency_key", self.idempotency_key.is_some(), !get),
@@ -170,12 +176,15 @@ impl Fields {
     }
 
     fn into_write(self) -> Result<Write, Failure> {
-        let mut write = Write::default();
-        write.value = bytes(self.text, ("base64", self.base64))?;
-        if self.op == Op::Put && write.value.is_none() {
-            let message = "text: missing; a put needs its value as `text` or as `base64`";
-            return Err(Failure::malformed(message));
-        }
+        let mut write = match (self.op, bytes(self.text, ("base64", self.base64))?) {
+            (Op::Put, Some(value)) => Write::put(value),
+            (Op::Put, None) => {
+                let message = "text: missing; a put needs its value as `text` or as `base64`";
+                return Err(Failure::malformed(message));
+            }
+            (Op::Touch, _) => Write::touch(),
+            _ => Write::default(),
+        };
         if self.idempotency_key.as_deref() == Some("") {
             return Err(Failure::malformed("idempotency_key: empty"));
         }
@@ -184,6 +193,8 @@ impl Fields {
         write.context = context::parse("context", self.context.unwrap_or_default().as_bytes())?;
         write.idempotency_key = self.idempotency_key.unwrap_or_default().into();
         write.repeated = self.repeated.unwrap_or_default();
+        write.replace = self.replace.unwrap_or_default();
+        write.keep_ttl = self.keep_ttl.unwrap_or_default();
         Ok(write)
     }
 }

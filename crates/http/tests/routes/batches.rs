@@ -1,6 +1,9 @@
 //! Many keys in one request.
 
+use std::time::Duration;
+
 use axum::Router;
+use dynamokv_api::Write;
 use serde_json::{Value as Json, json};
 
 use crate::register::Register;
@@ -87,6 +90,40 @@ async fn writes_have_conditions() {
 }
 
 #[tokio::test]
+async fn replace_keep_ttl_and_touch_are_those_of_single_requests() {
+    let mut writes = [
+        Write::put("1"),
+        Write::put("2"),
+        Write::default(),
+        Write::touch(),
+    ];
+    (writes[0].replace, writes[1].keep_ttl, writes[2].replace) = (true, true, true);
+    writes[3].ttl = Some(Duration::from_millis(5));
+
+    let (register, router) = Register::with(None);
+    let operations = json!([
+        {"op": "put", "key": "a", "text": "1", "replace": true},
+        {"op": "put", "key": "a", "text": "2", "keep_ttl": true},
+        {"op": "delete", "key": "a", "replace": true},
+        {"op": "touch", "key": "a", "ttl_ms": 5},
+    ]);
+    assert_eq!(statuses(&run(&router, operations).await), [204; 4]);
+    assert_eq!(register.0.lock().unwrap().writes, writes);
+
+    let (register, router) = Register::with(None);
+    for (method, query, body) in [
+        ("PUT", "replace=True", "1"),
+        ("PUT", "keep_ttl=True", "2"),
+        ("DELETE", "replace=True", ""),
+        ("PATCH", "ttl_ms=5", ""),
+    ] {
+        let path = format!("{}?{query}", path(b"a"));
+        assert_eq!(call(&router, method, &path, &[], body).await.status, 204);
+    }
+    assert_eq!(register.0.lock().unwrap().writes, writes);
+}
+
+#[tokio::test]
 async fn a_malformed_operation_is_named_and_none_runs() {
     let router = router();
     for (operation, words) in [
@@ -96,6 +133,9 @@ async fn a_malformed_operation_is_named_and_none_runs() {
         (json!({"op": "put", "key": "a"}), ".text: missing"),
         (json!({"op": "put", "value": ""}), ".value: unknown field"),
         (json!({"op": "delete", "key": "a", "text": ""}), ".text: "),
+        (json!({"op": "touch", "key": "a", "text": ""}), ".text: "),
+        (json!({"op": "touch", "replace": true}), ".replace: "),
+        (json!({"op": "delete", "keep_ttl": true}), ".keep_ttl: "),
         (json!({"op": "get", "key_base64": "?"}), ".key_base64: "),
         (
             json!({"op": "get", "key": "a", "key_base64": ""}),

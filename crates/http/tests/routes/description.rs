@@ -1,5 +1,6 @@
 //! Holds each response to the OpenAPI description.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::Value as Json;
@@ -64,6 +65,57 @@ fn resolved(part: &Json) -> &Json {
         Some(reference) => DESCRIPTION.pointer(&reference[1..]).unwrap(),
         None => part,
     }
+}
+
+/// Returns the names that a route lists when it refuses an unknown one.
+fn known_names(refusal: &Answer) -> BTreeSet<String> {
+    let problem = refusal.json();
+    let (_, names) = problem["detail"]
+        .as_str()
+        .unwrap()
+        .split_once("expected")
+        .unwrap();
+    names
+        .split('`')
+        .skip(1)
+        .step_by(2)
+        .map(String::from)
+        .collect()
+}
+
+#[tokio::test]
+async fn each_method_and_parameter_of_a_route_is_described() {
+    for (route, methods) in DESCRIPTION["paths"].as_object().unwrap() {
+        let path = route.replace("{keyspace}", "a").replace("{key}", "b") + "?unknown=1";
+        for method in ["GET", "PUT", "PATCH", "POST", "DELETE"] {
+            let refusal = call(&router(), method, &path, &[], "").await;
+            let Some(operation) = methods.get(method.to_lowercase()) else {
+                continue;
+            };
+            // The writes of a key share their parser, and refuse these later.
+            let refused: &[_] = match method {
+                "PATCH" => &["replace", "keep_ttl"],
+                "DELETE" => &["ttl_ms", "keep_ttl"],
+                _ => &[],
+            };
+            let mut known = known_names(&refusal);
+            known.retain(|name| name != "key" && !refused.contains(&name.as_str()));
+            let parameters = operation["parameters"].as_array().unwrap().iter();
+            let of_query = parameters.filter(|of| of["in"] == "query");
+            let mut described = Vec::from_iter(of_query.map(|of| of["name"].as_str().unwrap()));
+            described.sort_unstable();
+            assert_eq!(described, Vec::from_iter(known), "{method} {route}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_field_of_an_operation_is_described() {
+    let body = r#"{"operations": [{"unknown": 1}]}"#;
+    let refusal = call(&router(), "POST", "/v1/keyspaces/a/batch", &[], body).await;
+    let fields = &DESCRIPTION["components"]["schemas"]["Operation"]["properties"];
+    let described = BTreeSet::from_iter(fields.as_object().unwrap().keys().cloned());
+    assert_eq!(described, known_names(&refusal));
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use axum::{Extension, Router};
 use bytes::Bytes;
 use dynamokv_api::{
     Caller, ErrorKind, Failure, HybridTime, NodeId, Operation, Outcome, Outcomes, Reason, Request,
-    Store, Value, Values, concurrently,
+    Store, Value, Values, Write, concurrently,
 };
 use dynamokv_http::{Limits, key_routes};
 use dynamokv_security::Access;
@@ -20,6 +20,8 @@ pub(crate) struct State {
     pub(crate) value: Option<Bytes>,
     /// Writes of other clients, of which one follows each refusal; `None` deletes.
     pub(crate) rivals: Vec<Option<Bytes>>,
+    /// All writes that have arrived.
+    pub(crate) writes: Vec<Write>,
 }
 
 impl Register {
@@ -28,7 +30,7 @@ impl Register {
         let register = Arc::new(Self(Mutex::new(State {
             version: 7,
             value: value.map(Bytes::from),
-            rivals: Vec::new(),
+            ..State::default()
         })));
         let routes = key_routes(register.clone(), Limits::default());
         (register, routes.layer(Extension(Access::default())))
@@ -45,6 +47,7 @@ impl State {
             reply.version = Some(present);
             return Ok(reply.into());
         };
+        self.writes.push(write.clone());
         if write.if_version.is_some_and(|wanted| wanted != present) {
             if let Some(value) = self.rivals.pop() {
                 (self.version, self.value) = (self.version + 1, value);
