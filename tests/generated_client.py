@@ -15,7 +15,7 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -32,6 +32,8 @@ def node(program: str, folder: Path) -> Iterator[tuple[str, str]]:
     log, any_port = folder / "log", "127.0.0.1:0"
     command = [program, "serve", "--single", "--data-dir", str(folder / "data")]
     command += ["--engine", "log", "--listen", any_port, "--http-listen", any_port]
+    # Only the log has the address of the HTTP port.
+    command += ["--log", "info"]
     with log.open("w") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output)
     try:
@@ -72,7 +74,7 @@ class Api:
         body = self.types.File(io.BytesIO(value))
         return self.call("put_key", keyspace, key, body=body, **options)
 
-    def batch(self, keyspace: str, op: str, *operations: dict[str, object]) -> Any:
+    def batch(self, keyspace: str, op: str, *operations: Mapping[str, object]) -> Any:
         models = self.models
         listed = [models.Operation(models.Op(op), **fields) for fields in operations]
         return self.call("batch", keyspace, body=models.Batch(listed)).parsed
@@ -91,6 +93,46 @@ def values_and_siblings(api: Api) -> None:
     assert api.call("delete_key", *at).parsed.reason == "context_required"
     assert api.call("delete_key", *at, dynamokv_context=context).status_code == 204
     assert api.call("head_key", *at).status_code == 404
+
+
+def replacing(api: Api) -> None:
+    at = ("default", "cart")
+    for value in (b"milk", b"eggs"):
+        api.put(*at, value)
+    assert api.put(*at, b"tea", replace=True).status_code == 204
+    assert api.call("get_key", *at).parsed.payload.read() == b"tea"
+    put = {"key": "cart", "text": "rice", "replace": True}
+    assert api.batch("default", "put", put).failed == 0
+    assert api.call("get_key", *at).parsed.payload.read() == b"rice"
+    for _ in range(2):
+        assert api.call("delete_key", *at, replace=True).status_code == 204
+        assert api.call("head_key", *at).status_code == 404
+
+
+def expiry(api: Api) -> None:
+    at, hour_ms = ("sessions", "ada"), 3_600_000
+
+    def read() -> tuple[bytes, int]:
+        found = api.call("get_key", *at)
+        return found.content, int(found.headers.get("dynamokv-expires-ms", 0))
+
+    assert api.call("touch_key", *at, ttl_ms=hour_ms).parsed.reason == "not_found"
+    assert api.put(*at, b"guest", keep_ttl=True).parsed.reason == "not_found"
+    api.put(*at, b"guest", ttl_ms=hour_ms)
+    _, first = read()
+    assert api.put(*at, b"admin", keep_ttl=True).status_code == 204
+    assert read() == (b"admin", first)
+    assert api.call("touch_key", *at, ttl_ms=3 * hour_ms).status_code == 204
+    value, renewed = read()
+    assert value == b"admin" and renewed > first + hour_ms
+
+    api.batch("sessions", "put", {"key": "ada", "text": "owner", "keep_ttl": True})
+    assert read() == (b"owner", renewed)
+    touched = api.batch(
+        "sessions", "touch", {"key": "ada", "ttl_ms": 0}, {"key": "bob", "ttl_ms": 0}
+    )
+    assert [result.status for result in touched.results] == [204, 404]
+    assert read() == (b"owner", 0)
 
 
 def conditions(api: Api) -> None:
@@ -121,23 +163,42 @@ def batches_and_pages(api: Api) -> None:
 
     page = api.call("list_keys", "rows", limit=30).parsed
     listed = page.keys
-    while page.next_:
-        page = api.call("list_keys", "rows", limit=30, after=page.next_).parsed
+    while page.cursor:
+        page = api.call("list_keys", "rows", limit=30, cursor=page.cursor).parsed
         listed += page.keys
     assert sorted(listed) == sorted(keys)
 
-    first: dict[str, object] = {"key": keys[0], "context": read.results[0].context}
+    first = {"key": keys[0], "context": read.results[0].context}
     deleted = api.batch("rows", "delete", first, {"key": keys[1]})
     assert [result.status for result in deleted.results] == [204, 428]
     assert deleted.results[1].problem.reason == "context_required"
 
 
 def items(api: Api) -> None:
-    sorts = [f"2026-12-18T10:0{minute}" for minute in range(5)]
+    at = ("chat", "room:42")
+    sorts = [f"2026-12-18 10:0{minute}+01:00 %41" for minute in range(5)]
     for sort in sorts:
-        api.put("chat", "room:42", sort.encode(), sort=sort)
-    page = api.call("range_", "chat", "room:42", reverse=True).parsed
-    assert [item.values[0].text for item in page.items] == sorts[::-1]
+        api.put(*at, sort.encode(), sort=sort)
+
+    def read(**options: object) -> list[str]:
+        page = api.call("range_", *at, limit=2, **options).parsed
+        assert all(item.values[0].text == item.sort_text for item in page.items)
+        rest = read(**{**options, "cursor": page.cursor}) if page.cursor else []
+        return [item.sort_text for item in page.items] + rest
+
+    def delete(**options: object) -> int:
+        done = api.call("delete_range", *at, **options).parsed
+        rest = delete(**{**options, "cursor": done.cursor}) if done.cursor else 0
+        return int(done.deleted) + rest
+
+    assert read() == sorts
+    assert read(reverse=True) == sorts[::-1]
+    assert read(from_=sorts[1], to=sorts[4]) == sorts[1:4]
+    assert api.call("list_partition_keys", "chat").parsed.keys_text == ["room:42"]
+    assert delete(to=sorts[2]) == 2
+    assert read() == sorts[2:]
+    assert delete() == 3
+    assert api.call("list_partition_keys", "chat").parsed.keys == []
 
 
 def wrong_port(address: str) -> None:
@@ -161,7 +222,8 @@ def main() -> None:
         api = Api(http, Path(folder))
         create = ["keyspace", "create", "locks", "--kind", "linearizable"]
         subprocess.run([program, *create, "--node", grpc], check=True)
-        for check in (values_and_siblings, conditions, batches_and_pages, items):
+        of_one_key = (values_and_siblings, replacing, expiry, conditions)
+        for check in (*of_one_key, batches_and_pages, items):
             check(api)
         wrong_port(grpc)
     print("The generated client works.")
