@@ -1,6 +1,7 @@
 //! An operator's calls to the node at a place.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv::Parts;
 use dynamokv::gossip::{Feature, KeyspaceSettings};
@@ -114,3 +115,22 @@ pub(crate) fn keyspace_in<'a>(
 pub(crate) fn may_hold(error: &AdminError) -> bool {
     matches!(error, AdminError::Unknown(_) | AdminError::Failed(_))
 }
+
+/// Orders a keyspace before the faults begin. Returns whether it has opened in time.
+pub(crate) async fn create(world: &World, keyspace: &str, settings: &str) -> bool {
+    let deadline = world.now() + CREATION_MAX;
+    while world.now() < deadline {
+        if let Some(admin) = Admin::at(world, 0) {
+            match admin.keyspace(keyspace).await {
+                Some(setting) if setting.value == settings => return true,
+                Some(_) => {}
+                // In an upgraded cluster it is refused until the feature is on.
+                None => drop(admin.order(world, keyspace, settings).await),
+            }
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    false
+}
+
+const CREATION_MAX: Duration = Duration::from_secs(60);

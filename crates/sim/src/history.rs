@@ -1,6 +1,6 @@
 //! What clients asked and what they were told: all that the oracle knows of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -181,6 +181,10 @@ pub struct History {
     unstable: Vec<Unstable>,
     /// How long a deleted key is remembered at least; `None` for longer than the run.
     grace: Option<Duration>,
+    /// The dots under which each repeatable write was seen, by its key and body.
+    copies: BTreeMap<(Key, Bytes), BTreeSet<Dot>>,
+    /// Whether nodes may write without the ids of requests, as they do before an upgrade.
+    pub lacks_ids: bool,
 }
 
 impl History {
@@ -196,6 +200,9 @@ impl History {
     pub fn begin(&mut self, write: Write) -> WriteId {
         let id = WriteId(self.writes.len());
         self.by_key.entry(write.key).or_default().push(id);
+        if let Some(body) = write.body.clone().filter(|_| write.repeatable) {
+            self.copies.entry((write.key, body)).or_default();
+        }
         self.writes.push(write);
         id
     }
@@ -208,8 +215,34 @@ impl History {
         }
     }
 
+    /// Notes that a value stands under a dot.
+    pub fn see(&mut self, key: Key, dot: Dot, body: &Bytes) {
+        if let Some(dots) = self.copies.get_mut(&(key, body.clone())) {
+            dots.insert(dot);
+        }
+    }
+
+    /// The dots of a write. Those of all its attempts count, if it is repeatable.
+    pub fn dots_of(&self, write: &Write) -> Vec<Dot> {
+        let body = write.body.clone();
+        let copies = body.and_then(|body| self.copies.get(&(write.key, body)));
+        let copies = copies.into_iter().flatten().copied();
+        copies.chain(write.dot()).collect()
+    }
+
+    /// The writes that may have been applied, and whose clients had seen this one.
+    pub fn successors(&self, write: &Write) -> impl Iterator<Item = (WriteId, &Write)> + use<'_> {
+        let dots = self.dots_of(write);
+        self.writes_to(write.key).filter(move |(_, other)| {
+            other.possible() && dots.iter().any(|dot| other.context.covers(dot))
+        })
+    }
+
     /// Notes a read that was answered.
     pub fn read(&mut self, read: Read) {
+        for shown in &read.shown {
+            self.see(read.key, shown.dot, &shown.body);
+        }
         self.reads.push(read);
     }
 
@@ -278,7 +311,8 @@ impl History {
         let Some(grace) = self.grace else {
             return false;
         };
-        let seen_by = |other: &Write| write.dot().is_some_and(|dot| other.context.covers(&dot));
+        let dots = self.dots_of(write);
+        let seen_by = |other: &Write| dots.iter().any(|dot| other.context.covers(dot));
         self.writes_to(write.key).any(|(_, other)| {
             other.body.is_none()
                 && other.possible()
@@ -304,8 +338,7 @@ impl History {
     pub fn standing(&self, key: Key) -> impl Iterator<Item = (WriteId, &Write, Dot)> {
         self.writes_to(key).filter_map(move |(id, write)| {
             let dot = write.dot()?;
-            let replaces = |other: &Write| other.possible() && other.context.covers(&dot);
-            let replaced = self.writes_to(key).any(|(_, other)| replaces(other));
+            let replaced = self.successors(write).next().is_some();
             (!replaced).then_some((id, write, dot))
         })
     }

@@ -29,6 +29,7 @@ mod host;
 mod incarnations;
 pub mod invariants;
 pub mod kv;
+mod last_writer;
 pub mod nemesis;
 pub mod network;
 mod orders;

@@ -224,6 +224,7 @@ impl Nemesis {
             | Fault::ManyPartitions
             | Fault::Expiry
             | Fault::Ranges
+            | Fault::LastWriter
             | Fault::Registers
             | Fault::Orders
             | Fault::Upgrade

@@ -108,6 +108,8 @@ pub enum Fault {
     Upgrade,
     /// A further client writes items, reads them by ranges, and deletes ranges.
     Ranges,
+    /// A further client uses a keyspace in which the last writer wins.
+    LastWriter,
 }
 
 impl Fault {
@@ -174,10 +176,7 @@ impl Fault {
 
     /// In so many of a thousand runs it is among the faults.
     fn frequency(self) -> u32 {
-        if self == Self::RepeatedRequests {
-            // Only where it is asked for: a coordinator that is cut off before anybody has a copy breaks its promise, as docs/data-model.md says.
-            0
-        } else if self == Self::ManyPartitions {
+        if self == Self::ManyPartitions {
             // Takes some twenty times as long as another run.
             5
         } else if Self::EXTREMES.contains(&self) {
@@ -192,6 +191,7 @@ impl Fault {
                 Self::Registers,
                 Self::Orders,
                 Self::Ranges,
+                Self::LastWriter,
             ]
             .contains(&self)
         {
@@ -347,6 +347,20 @@ impl Plan {
     /// Whether a fault is part of the run.
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.contains_key(&fault)
+    }
+
+    /// Whether a majority of the owners has every strict write at all times.
+    pub fn keeps_copies_in_place(&self) -> bool {
+        !self.faults.keys().any(|fault| {
+            fault.loses_a_disk()
+                || Fault::MEMBERSHIP.contains(fault)
+                || Fault::IDENTITY.contains(fault)
+        })
+    }
+
+    /// Whether all wall clocks are right.
+    pub fn has_right_clocks(&self) -> bool {
+        !self.has(Fault::ClockJump) && !self.has(Fault::ClockLeap)
     }
 
     /// Q.

@@ -44,17 +44,12 @@ enum Known {
 
 impl Ranges {
     pub(crate) fn new(world: &Arc<World>) -> Self {
-        let moves_copies = |fault: &Fault| {
-            fault.loses_a_disk()
-                || Fault::MEMBERSHIP.contains(fault)
-                || Fault::IDENTITY.contains(fault)
-        };
         Self {
             world: Arc::clone(world),
             dice: Dice::new(world.plan().seed, "ranges"),
             kv: Phone::new(Arc::clone(world), CLIENT),
             queues: vec![Queue::new()],
-            is_exact: !world.plan().faults.keys().any(moves_copies),
+            is_exact: world.plan().keeps_copies_in_place(),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
 use crate::invariants::stages_stay_in_step::{GivenUp, Step};
 use crate::invariants::{Farewells, Ledger, Violation};
 use crate::network::Place;
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan};
 use crate::trace::Trace;
 
 /// What everybody who takes part in a run notes. One thread works on it; the locks are never waited for.
@@ -43,12 +43,13 @@ impl Record {
         keep_trace: bool,
         clock: impl Fn() -> Duration + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let grace = plan.grace;
+        let mut history = History::remembering(plan.grace);
+        history.lacks_ids = plan.has(Fault::Upgrade);
         Arc::new(Self {
             plan,
             clock: Box::new(clock),
             trace: Mutex::new(Trace::new(keep_trace)),
-            history: Mutex::new(History::remembering(grace)),
+            history: Mutex::new(history),
             ledger: Mutex::default(),
             farewells: Mutex::default(),
             given_up: Mutex::default(),
@@ -94,6 +95,9 @@ impl Record {
         let mut ledger = self.ledger.lock();
         for (dot, value) in state.values() {
             self.keep(ledger.see(key, *dot, value));
+            if let Some(body) = &value.body {
+                self.history(|history| history.see(key, *dot, body));
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tonic::Code;
 
-use crate::admin::Admin;
+use crate::admin::create;
 use crate::dice::Dice;
 use crate::invariants::Violation;
 use crate::invariants::registers_are_linearizable::{Call, Event, Outcome, check};
@@ -35,28 +35,10 @@ impl Registers {
             world: Arc::clone(world),
             histories: Mutex::default(),
         };
-        let deadline = world.now() + PATIENCE;
-        while world.plan().has(Fault::Registers) && !registers.create().await {
-            if world.now() >= deadline {
-                registers.broken(0, "its keyspace is not created");
-                break;
-            }
-            sleep(BETWEEN_LOOKS).await;
+        if world.plan().has(Fault::Registers) && !create(world, KEYSPACE, "linearizable").await {
+            registers.broken(0, "its keyspace is not created");
         }
         registers
-    }
-
-    /// Orders the keyspace unless that was done. Returns whether it is open.
-    async fn create(&self) -> bool {
-        let Some(admin) = Admin::at(&self.world, 0) else {
-            return false;
-        };
-        if let Some(setting) = admin.keyspace(KEYSPACE).await {
-            return setting.value == "linearizable";
-        }
-        // In an upgraded cluster it is refused until the feature is on.
-        let _ = admin.order(&self.world, KEYSPACE, "linearizable").await;
-        false
     }
 
     /// Reads and writes for as long as the others work.
@@ -284,6 +266,5 @@ const KEYSPACE: &str = "registers";
 const KEYS: usize = 24;
 const TTL_MS: u64 = 5_000;
 const BEAT_MS: u64 = 300;
-const PATIENCE: Duration = Duration::from_secs(60);
 const CLOCKS_COMPARED: Duration = Duration::from_secs(15);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(500);

@@ -17,6 +17,7 @@ use crate::incarnations::Incarnations;
 use crate::invariants::stages_stay_in_step::Step;
 use crate::invariants::{self, Violation};
 use crate::kv::Kv;
+use crate::last_writer::LastWriter;
 use crate::nemesis::Nemesis;
 use crate::network::Place;
 use crate::orders::Orders;
@@ -75,6 +76,7 @@ struct Beside {
     expiring: Expiring,
     dropping: Dropping,
     incarnations: Incarnations,
+    last_writer: LastWriter,
     orders: Orders,
     ranges: Ranges,
     registers: Registers,
@@ -92,6 +94,7 @@ async fn play(world: &Arc<World>) -> Report {
                 orders: Orders::new(world),
                 ranges: Ranges::new(world),
                 registers: Registers::new(world).await,
+                last_writer: LastWriter::new(world).await,
             };
             work(world, &mut nemesis, &mut beside).await;
             settle(world, &mut nemesis, &mut beside).await
@@ -176,6 +179,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.incarnations.work() => {}
         () = beside.orders.work() => {}
         () = beside.ranges.work() => {}
+        () = beside.last_writer.work() => {}
         () = gauge => {}
     }
 }
@@ -202,6 +206,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     beside.orders.end().await;
     beside.incarnations.end().await;
     beside.ranges.end().await;
+    beside.last_writer.end().await;
     let merged = merge(world).await;
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;
     failed_probes.extend(merged.err());

@@ -45,8 +45,8 @@ enum Attempt {
     First,
     /// Another write of the same value.
     Again,
-    /// The write that began then, under this idempotency key, whether it was sent before or not.
-    Repeatable(Moment, Bytes),
+    /// The write that began then, under this idempotency key, and whether it was sent before.
+    Repeatable(Moment, Bytes, bool),
 }
 
 /// What a request says of its context.
@@ -341,8 +341,8 @@ impl<K: Kv> Client<K> {
     async fn repeat(&mut self, key: Key, mut place: usize, body: Bytes, given: &Given) {
         let idempotency_key = Bytes::copy_from_slice(&self.dice.number().to_be_bytes());
         let since = self.record.now();
-        for _ in 0..REPEATS_MAX {
-            let attempt = Attempt::Repeatable(since, idempotency_key.clone());
+        for nth in 0..REPEATS_MAX {
+            let attempt = Attempt::Repeatable(since, idempotency_key.clone(), nth > 0);
             let body = Some(body.clone());
             if !self.write(key, place, body, given, attempt).await {
                 return;
@@ -392,7 +392,7 @@ impl<K: Kv> Client<K> {
         let timeout_ms = self.timeout();
         let now = self.record.now();
         let (invoked, timeout_ms, idempotency_key) = match &attempt {
-            Attempt::Repeatable(since, key) => (*since, Some(ATTEMPT_TIMEOUT_MS), key.clone()),
+            Attempt::Repeatable(since, key, _) => (*since, Some(ATTEMPT_TIMEOUT_MS), key.clone()),
             _ => (now, timeout_ms, Bytes::new()),
         };
         let (token, context) = match given {
@@ -433,6 +433,7 @@ impl<K: Kv> Client<K> {
                     timeout_ms,
                     return_values,
                     idempotency_key,
+                    repeated: matches!(attempt, Attempt::Repeatable(.., true)),
                     ..PutRequest::default()
                 };
                 let patience = timeout_ms.filter(|_| repeatable).map(u64::from);

@@ -42,6 +42,9 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::RivalOrderIgnored, [1, 2, 3]),
     (Bug::OrderNotAwaited, [1, 2, 3]),
     (Bug::OldIncarnationTaken, [1, 2, 3]),
+    (Bug::CutLeftOut, [1, 2, 3]),
+    (Bug::ClockTrusted, [1, 2, 3]),
+    (Bug::AttemptNotMarked, [1, 2, 3]),
     (Bug::DeadRunKept, [1, 2, 3]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [1, 2, 3]),
@@ -125,6 +128,9 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
+        Bug::CutLeftOut => &[Fault::LastWriter, Fault::Partition],
+        Bug::ClockTrusted => &[Fault::LastWriter, Fault::ClockJump, Fault::ClockLeap],
+        Bug::AttemptNotMarked => &[Fault::RepeatedRequests, Fault::Partition],
         Bug::RegisterCopied => &[Fault::Registers, Fault::Partition],
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
@@ -150,7 +156,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         return plan.with(alone).without(&others);
     }
     let plan = plan
-        .without(&[Fault::Registers, Fault::Ranges])
+        .without(&[Fault::Registers, Fault::Ranges, Fault::LastWriter])
         .without(&Fault::EXTREMES)
         .without(&Fault::IDENTITY);
     if OF_CHANGES.contains(&bug) {
@@ -159,6 +165,21 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         plan.without(&Fault::MEMBERSHIP)
     }
 }
+
+/// Prints seeds for the bugs that their present ones do not catch.
+#[test]
+#[ignore = "a tool for when the test says to search anew"]
+fn search_anew() {
+    for &(bug, seeds) in CATCHING {
+        let catches = |seed: &u64| broken(&plan(*seed, bug), Some(bug));
+        if !seeds.iter().any(catches) {
+            let found: Vec<u64> = (1..=SEARCHED_MAX).filter(catches).take(3).collect();
+            println!("(Bug::{bug:?}, {found:?}),");
+        }
+    }
+}
+
+const SEARCHED_MAX: u64 = 400;
 
 fn check(bugs: &[(Bug, [u64; 3])]) {
     for &(bug, seeds) in bugs {

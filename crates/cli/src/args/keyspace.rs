@@ -103,7 +103,7 @@ pub(crate) struct KeyspaceArgs {
     /// Count only the owners of a key, never stand-ins
     #[arg(long)]
     strict: bool,
-    /// Return only the value that was written last, by the clocks of the nodes
+    /// Let each write or delete replace all earlier ones, by the clocks of the nodes
     #[arg(long)]
     last_writer: bool,
     /// Greatest value in bytes

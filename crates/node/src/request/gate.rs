@@ -104,7 +104,7 @@ impl<T: Transport> Gate<T> {
         if matches!(call, Call::List(listing) if listing.partition_keys)
             && !features.is_on(items::LIVE_ITEMS)
         {
-            return Err(Error::ItemsOff);
+            return Err(Error::WriteOrderOff { field: "items" });
         }
         let quorum = if call.method().is_write() { "w" } else { "r" };
         let unsupported = of_items.or(call.options().quorum.map(|_| quorum));

@@ -25,7 +25,7 @@ use crate::transport::Transport;
 use crate::{anti_entropy, expiry, keyspaces};
 
 /// Once this is on, owners leave dead items out of ranges, and add partition keys to listings.
-pub(super) const LIVE_ITEMS: Feature = Feature::Items;
+pub(super) const LIVE_ITEMS: Feature = Feature::WriteOrder;
 
 /// Returns a page of the items that have a value. It is empty only at the end, or after half of the
 /// timeout.

@@ -230,7 +230,7 @@ fn late_max(plan: &Plan) -> Option<Duration> {
     if has_only(&harmless) || has_only(&[Fault::Expiry, Fault::ClockLeap]) {
         return Some(Duration::from_millis(100));
     }
-    (!plan.has(Fault::ClockJump) && !plan.has(Fault::ClockLeap)).then_some(Duration::from_secs(20))
+    plan.has_right_clocks().then_some(Duration::from_secs(20))
 }
 
 fn broken(world: &World, key: &[u8], story: &str) {

@@ -19,7 +19,7 @@ pub(super) const NAME: &str = "no_acknowledged_write_lost";
 
 pub(super) fn check(history: &History, end: &End) -> Result<(), Violation> {
     for (key, view) in View::of_each_key(history, end) {
-        let promises = promises(&view);
+        let promises = promises(history, &view);
         for promise in &promises {
             is_kept(promise, &view, history)
                 .map_err(|story| Violation::of_key(NAME, key, story))?;
@@ -39,12 +39,15 @@ struct Promise<'a> {
     replaced: Option<Moment>,
 }
 
-fn promises<'a>(view: &View<'a>) -> Vec<Promise<'a>> {
+fn promises<'a>(history: &History, view: &View<'a>) -> Vec<Promise<'a>> {
     view.acknowledged()
         .map(|(attempt, dot)| Promise {
             attempt,
             dot,
-            replaced: view.successors(dot).map(|next| next.write.invoked).min(),
+            replaced: history
+                .successors(attempt.write)
+                .map(|(_, next)| next.invoked)
+                .min(),
         })
         .collect()
 }

@@ -1,28 +1,52 @@
 //! "What I had done elsewhere in the end is not done once more."
 //!
-//! A write that carries an idempotency key may be sent to several nodes. When one of them has acknowledged it, and somebody who had
-//! seen it has replaced or deleted it, no node keeps the value at the end: no earlier sending of it was carried out as a write of
-//! its own.
+//! A write that carries an idempotency key may be sent to several nodes. When somebody who had seen
+//! one of its attempts has replaced or deleted it, no node keeps the value at the end, unless more
+//! requests have followed than a record remembers.
+
+use std::collections::BTreeMap;
+
+use dynamokv::vclock::Attempt as Limits;
 
 use super::view::{Attempt, View};
 use super::{Violation, story};
 use crate::end::End;
-use crate::history::History;
+use crate::history::{History, Write};
 
 pub(super) const NAME: &str = "repeated_writes_are_one";
 
 pub(super) fn check(history: &History, end: &End) -> Result<(), Violation> {
     for (key, view) in View::of_each_key(history, end) {
-        for (attempt, dot) in view.acknowledged().filter(|(a, _)| a.write.repeatable) {
-            let mut successors = view.successors(dot);
-            let replaced = successors.find(|successor| successor.write.dot().is_some());
-            if let Some(successor) = replaced {
-                is_kept_nowhere(&view, attempt, successor)
+        for attempt in view.attempts.iter().filter(|at| at.write.repeatable) {
+            let mut successors = history.successors(attempt.write);
+            let remembered = successors.find(|(_, successor)| {
+                successor.dot().is_some() && is_remembered(&view, attempt.write, successor)
+            });
+            if let Some((id, write)) = remembered.filter(|_| !history.lacks_ids) {
+                is_kept_nowhere(&view, *attempt, Attempt { id, write })
                     .map_err(|story| Violation::of_key(NAME, key, story))?;
             }
         }
     }
     Ok(())
+}
+
+/// Whether the id of a write stays among those that its record keeps. It counts as a repeat if the
+/// successor had seen the acknowledged attempt.
+fn is_remembered(view: &View<'_>, write: &Write, successor: &Write) -> bool {
+    let is_later = |other: &Write| other.returned.is_none_or(|at| at >= write.invoked);
+    let mut later = BTreeMap::new();
+    for other in view.attempts.iter().map(|attempt| attempt.write) {
+        if other.repeatable && other.body != write.body && is_later(other) {
+            // A node repeats a write too, if the owner to which it has forwarded it is silent.
+            *later.entry(&other.body).or_insert(false) |= other.dot().is_none();
+        }
+    }
+    let repeats = later.values().filter(|is_repeat| **is_repeat).count();
+    let is_repeat = write
+        .dot()
+        .is_some_and(|dot| successor.context.covers(&dot));
+    later.len() < Limits::LATEST_MAX || is_repeat && repeats < Limits::REPEATS_MAX
 }
 
 fn is_kept_nowhere(

@@ -62,14 +62,6 @@ impl<'a> View<'a> {
             .filter_map(|attempt| Some((*attempt, attempt.write.dot()?)))
     }
 
-    /// The attempts that may have been applied and whose client had seen `dot`.
-    pub(super) fn successors(&self, dot: Dot) -> impl Iterator<Item = Attempt<'a>> {
-        self.attempts
-            .iter()
-            .copied()
-            .filter(move |attempt| attempt.write.possible() && attempt.write.context.covers(&dot))
-    }
-
     /// The attempt that was acknowledged under `dot`.
     pub(super) fn acknowledged_as(&self, dot: &Dot) -> Option<Attempt<'a>> {
         self.by_dot.get(dot).copied()
@@ -128,7 +120,8 @@ mod tests {
         let ids = |attempts: &[Attempt<'_>]| attempts.iter().map(|a| a.id.0).collect::<Vec<_>>();
         assert_eq!((ids(&view.attempts), view.reads.len()), (vec![0, 1, 2], 1));
         assert_eq!(ids(view.writers_of(&Bytes::from_static(b"tea"))), [0]);
-        assert_eq!(ids(&view.successors(dot(1, 1)).collect::<Vec<_>>()), [2]);
+        let successors = scene.history.successors(view.attempts[0].write);
+        assert_eq!(successors.map(|(id, _)| id.0).collect::<Vec<_>>(), [2]);
         assert_eq!(
             view.acknowledged_as(&dot(1, 1)).map(|a| a.id),
             Some(WriteId(0))

@@ -1,0 +1,205 @@
+//! A client of a keyspace in which the last writer wins. It makes one write after the other, so it
+//! knows without the history what a key may show: its last acknowledged write, or one with an
+//! unknown outcome.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv::rpc::pb::{DeleteRequest, GetRequest, PutRequest, QuorumMode, TouchKey};
+use dynamokv::storage::ObjectKey;
+use tokio::time::sleep;
+
+use crate::admin::create;
+use crate::dice::Dice;
+use crate::invariants::Violation;
+use crate::kv::{Kv, Unanswered};
+use crate::phone::Phone;
+use crate::plan::Fault;
+use crate::run::FURTHER_KEYS;
+use crate::world::World;
+
+/// The client, and what it knows of its keys.
+pub(crate) struct LastWriter {
+    world: Arc<World>,
+    dice: Dice,
+    kv: Phone,
+    /// Empty if the run has no such client.
+    keys: Vec<Known>,
+}
+
+/// What the client knows of one key. A value is `None` for a delete.
+#[derive(Default)]
+struct Known {
+    /// The context of the last acknowledged write.
+    context: Bytes,
+    acknowledged: Option<Bytes>,
+    /// These may take effect at any time.
+    unknown: Vec<Option<Bytes>>,
+}
+
+impl LastWriter {
+    /// Creates the keyspace, if the plan has one.
+    pub(crate) async fn new(world: &Arc<World>) -> Self {
+        let plan = world.plan();
+        let mut client = Self {
+            world: Arc::clone(world),
+            dice: Dice::new(plan.seed, "last writer"),
+            kv: Phone::new(Arc::clone(world), CLIENT),
+            keys: Vec::new(),
+        };
+        // Before an upgrade, replicas keep the earlier values.
+        if plan.has(Fault::LastWriter) && !plan.has(Fault::Upgrade) {
+            client.keys.resize_with(KEYS, Known::default);
+            world.count(FURTHER_KEYS, KEYS as u64);
+            if !create(world, KEYSPACE, "last-writer").await {
+                client.broken(0, "its keyspace is not created");
+            }
+        }
+        client
+    }
+
+    /// Works for as long as the others do.
+    pub(crate) async fn work(&mut self) {
+        if self.keys.is_empty() {
+            return std::future::pending().await;
+        }
+        let plan = self.world.plan();
+        let (is_exact, has_right_clocks) = (plan.keeps_copies_in_place(), plan.has_right_clocks());
+        loop {
+            sleep(self.dice.duration(THINK_MIN, THINK_MAX)).await;
+            let (at, place) = (self.dice.index(KEYS), self.dice.index(self.world.places()));
+            match self.dice.below(100) {
+                0..30 if is_exact => drop(self.read(at, place).await),
+                30..60 if at == TOUCHED && has_right_clocks => {
+                    // The touch may read the value before the write, and arrive after it.
+                    let kv = Phone::new(Arc::clone(&self.world), CLIENT);
+                    let other = self.dice.index(self.world.places());
+                    let _ = tokio::join!(biased; self.write(at, place), kv.put(other, touch(at)));
+                }
+                _ => self.write(at, place).await,
+            }
+            self.count_stored_values(at);
+        }
+    }
+
+    /// After the end of all faults, every node shows the last write.
+    pub(crate) async fn end(&mut self) {
+        for at in 0..self.keys.len() {
+            for place in self.world.occupied() {
+                if let Err(reason) = self.read(at, place).await {
+                    self.broken(at, &format!("no answer after all faults: {reason:?}"));
+                }
+            }
+            self.count_stored_values(at);
+        }
+    }
+
+    /// Puts or deletes. Where clocks may be wrong, only a context tells that the write is later.
+    async fn write(&mut self, at: usize, place: usize) {
+        let is_blind = self.world.plan().has_right_clocks() && self.dice.chance(700);
+        let value = Bytes::from(format!("{:012x}", self.dice.number() >> 16));
+        let value = self.dice.chance(800).then_some(value);
+        let known = &mut self.keys[at];
+        let context = match is_blind {
+            true => Bytes::new(),
+            false => known.context.clone(),
+        };
+        let (keyspace, key, mode) = (KEYSPACE.to_owned(), name(at), QuorumMode::Strict.into());
+        known.unknown.push(value.clone());
+        let reply = if let Some(value) = value {
+            let request = PutRequest {
+                keyspace,
+                key,
+                value,
+                context,
+                mode,
+                ..PutRequest::default()
+            };
+            self.kv.put(place, request).await.map(|reply| reply.context)
+        } else {
+            let request = DeleteRequest {
+                keyspace,
+                key,
+                context,
+                mode,
+                ..DeleteRequest::default()
+            };
+            let reply = self.kv.delete(place, request).await;
+            reply.map(|reply| reply.context)
+        };
+        match reply {
+            Ok(context) => {
+                (known.context, known.acknowledged) = (context, known.unknown.pop().flatten());
+                self.world.count("writes of the last writer", 1);
+            }
+            Err(Unanswered::NotSent) => drop(known.unknown.pop()),
+            Err(_) => {}
+        }
+    }
+
+    async fn read(&self, at: usize, place: usize) -> Result<(), Unanswered> {
+        let request = GetRequest {
+            keyspace: KEYSPACE.to_owned(),
+            key: name(at),
+            mode: QuorumMode::Strict.into(),
+            ..GetRequest::default()
+        };
+        let values = self.kv.get(place, request).await?.values;
+        let shown = values.first().map(|value| value.value.clone());
+        let known = &self.keys[at];
+        if values.len() > 1 || shown != known.acknowledged && !known.unknown.contains(&shown) {
+            let story = format!("n{place} shows {values:?} after {:?}", known.acknowledged);
+            self.broken(at, &story);
+        }
+        Ok(())
+    }
+
+    /// No disk has earlier values. Touches that overlap leave one each.
+    fn count_stored_values(&self, at: usize) {
+        let stored = |place: usize| {
+            let parts = self.world.host(place, |host| host.parts().cloned())?;
+            let key = ObjectKey::new(KEYSPACE, name(at)).ok()?;
+            Some(parts.store().get(&key).ok()??.len())
+        };
+        for place in self.world.running().into_iter().filter(|_| at != TOUCHED) {
+            if let Some(values @ (0 | 2..)) = stored(place) {
+                self.broken(at, &format!("n{place} stores {values} values"));
+            }
+        }
+    }
+
+    fn broken(&self, at: usize, story: &str) {
+        self.world.break_promise(Violation {
+            invariant: "the_last_writer_wins",
+            key: None,
+            story: format!("{:?}: {story}", name(at)),
+        });
+    }
+}
+
+fn touch(at: usize) -> PutRequest {
+    PutRequest {
+        keyspace: KEYSPACE.to_owned(),
+        touch: Some(TouchKey {
+            key: name(at),
+            sort: None,
+        }),
+        ttl_ms: Some(DAY_MS),
+        ..PutRequest::default()
+    }
+}
+
+fn name(key: usize) -> Bytes {
+    format!("last-{key}").into()
+}
+
+const KEYSPACE: &str = "last";
+const CLIENT: u32 = 960;
+const KEYS: usize = 3;
+/// The key whose ttl is renewed.
+const TOUCHED: usize = 0;
+const DAY_MS: u64 = 86_400_000;
+/// Clocks order writes by whole milliseconds.
+const THINK_MIN: Duration = Duration::from_millis(5);
+const THINK_MAX: Duration = Duration::from_millis(200);
