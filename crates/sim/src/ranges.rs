@@ -12,6 +12,7 @@ use dynamokv::rpc::pb::{
 };
 use dynamokv::storage::ItemRange;
 use tokio::time::sleep;
+use tonic::Code;
 
 use crate::dice::Dice;
 use crate::invariants::Violation;
@@ -201,7 +202,16 @@ impl Ranges {
         };
         let mut listed = Vec::new();
         loop {
-            let page = self.kv.list_partition_keys(place, request.clone()).await?;
+            let page = match self.kv.list_partition_keys(place, request.clone()).await {
+                // The operator of an upgrade may not have come that far.
+                Err(Unanswered::Status(status))
+                    if status.code() == Code::FailedPrecondition
+                        && self.world.plan().has(Fault::Upgrade) =>
+                {
+                    return Ok(());
+                }
+                page => page?,
+            };
             listed.extend(page.keys);
             request.cursor = page.cursor;
             if request.cursor.is_empty() {

@@ -154,6 +154,13 @@ impl KeyspaceSettings {
                 "quotas and `ttl-max-s` need `keyspace-limits=on`, which `dynamokv settings` shows with the members that prevent it",
             );
         }
+        let ttls = [self.ttl_s, self.ttl_max_s.map(NonZeroU64::get)];
+        let is_short = ttls.into_iter().flatten().any(|s| s < EARLIER_TTL_S_MIN);
+        if is_short && !cluster.is_on(Feature::WriteOrder) {
+            return Some(
+                "a ttl below 5 s needs `write-order=on`, which `dynamokv settings` shows with the members that prevent it",
+            );
+        }
         let expires = self.ttl_s.is_some() || self.ttl_max_s.is_some();
         (expires && !cluster.is_on(Feature::Expiry)).then_some(
             "`ttl-s` needs `expiry=on`, which `dynamokv settings` shows with the members that prevent it",
@@ -230,13 +237,13 @@ impl FromStr for KeyspaceSettings {
                     }
                 }
                 TTL => {
-                    let ttl_s = number(TTL_S_MIN, TTL_S_MAX);
-                    let must = "`ttl-s` must be 5 to 315360000 (10 years)";
+                    let ttl_s = number(1, TTL_S_MAX);
+                    let must = "`ttl-s` must be 1 to 315360000 (10 years)";
                     settings.ttl_s = Some(ttl_s.ok_or_else(|| wrong(must))?);
                 }
                 TTL_MAX => {
-                    let ttl_s = number(TTL_S_MIN, TTL_S_MAX).and_then(NonZeroU64::new);
-                    let must = "`ttl-max-s` must be 5 to 315360000 (10 years)";
+                    let ttl_s = number(1, TTL_S_MAX).and_then(NonZeroU64::new);
+                    let must = "`ttl-max-s` must be 1 to 315360000 (10 years)";
                     settings.ttl_max_s = Some(ttl_s.ok_or_else(|| wrong(must))?);
                 }
                 VALUE_BYTES_MAX => {
@@ -286,8 +293,9 @@ const TTL: &str = "ttl-s";
 const VALUE_BYTES_MAX: &str = "value-bytes-max";
 const WRITE_QUORUM: &str = "write-quorum";
 const QUORUM_MAX: u64 = 16;
+/// Earlier releases refuse settings with a shorter ttl.
+const EARLIER_TTL_S_MIN: u64 = 5;
 /// The same limits as those of a request.
-const TTL_S_MIN: u64 = 5;
 const TTL_S_MAX: u64 = 3_650 * 24 * 3_600;
 const VALUE_BYTES_LIMIT: u64 = 64 << 20;
 const SHOWN_MAX: usize = 64;

@@ -183,7 +183,7 @@ async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
     let nodes = cluster(3).await;
-    set_keyspace(&nodes, "sessions", "ttl-max-s=7200 keys-max=1").await;
+    set_keyspace(&nodes, "sessions", "keys-max=1 ttl-max-s=7200").await;
     let plain = connect(&nodes).await;
     let client = plain.in_keyspace("sessions");
     client.expiring_after(MINUTE).put("k", "a").await.unwrap();

@@ -46,7 +46,7 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
         !away.client().own("k").await.values.is_empty()
     })
     .await;
-    let id = away.id();
+    let name = away.config.name.clone();
     away.kill().await;
     third.restart().await.unwrap();
     eventually("every owner has the value", async || {
@@ -70,7 +70,7 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
         let mut named = 0;
         for owner in owners {
             let said = warnings(owner).await.join("; ");
-            named += usize::from(said.contains(&format!("until {id} confirms")));
+            named += usize::from(said.contains(&format!("until {name} confirms")));
         }
         named == 1
     })

@@ -85,8 +85,8 @@ async fn a_removal_without_a_majority_needs_an_explicit_order() {
     assert_eq!(refused.code(), Code::FailedPrecondition);
     let said = refused.message();
     for part in [
-        &dead[1],
-        &nodes[0].id(),
+        "without n3",
+        "(n1)",
         "1 of 3",
         "2 are needed",
         "--without-majority",

@@ -230,7 +230,8 @@ async fn assert_told(world: &World, ids: &[(Who, String)], told: &Told, began: I
     assert!(is_told.await, "{by:?} does not tell {kind}: {status:?}");
     let found = status.problems.iter().find(is_it).unwrap();
     assert!(found.help.contains(help), "{found:?}");
-    assert!(found.what.contains(subject), "{found:?}");
+    let name = about.map_or("", |who| &world.who(who).config.name);
+    assert!(found.what.contains(name), "{found:?}");
     let lasts = Duration::from_millis(found.lasts_ms);
     assert!(lasts <= began.elapsed(), "{found:?}");
 

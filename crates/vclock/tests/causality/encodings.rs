@@ -122,8 +122,8 @@ fn errors_name_the_field_and_the_reason() {
     };
     assert_eq!(error(&[]), "causal context: unexpected end of input");
     assert_eq!(
-        error(&[0x22]),
-        "causal context: unsupported format byte 0x22, expected 0x21"
+        error(&[0x23]),
+        "causal context: unsupported format byte 0x23, expected 0x21"
     );
     assert_eq!(
         error(&[0x21, 0, 0, 7]),

@@ -68,7 +68,8 @@ impl FrontEnd {
                 failure.map_or(Ok(()), |failure| Err(failure.into()))
             }
         };
-        sent.map_err(|failure: Failure| (failure.reason, failure.limit))
+        sent.inspect_err(|failure: &Failure| println!("{}: {failure}", self.name()))
+            .map_err(|failure| (failure.reason, failure.limit))
     }
 
     async fn by_grpc(
