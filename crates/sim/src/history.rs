@@ -183,8 +183,9 @@ pub struct History {
     grace: Option<Duration>,
     /// The dots under which each repeatable write was seen, by its key and body.
     copies: BTreeMap<(Key, Bytes), BTreeSet<Dot>>,
-    /// Whether nodes may write without the ids of requests, as they do before an upgrade.
-    pub lacks_ids: bool,
+    /// Whether nodes may take the attempts of a request for two: before an upgrade, or if most
+    /// clocks are so wrong that the attempts seem further apart than the idempotency window.
+    pub splits_requests: bool,
 }
 
 impl History {

@@ -44,7 +44,7 @@ impl Record {
         clock: impl Fn() -> Duration + Send + Sync + 'static,
     ) -> Arc<Self> {
         let mut history = History::remembering(plan.grace);
-        history.lacks_ids = plan.has(Fault::Upgrade);
+        history.splits_requests = plan.has(Fault::Upgrade) || plan.has(Fault::ClockJump);
         Arc::new(Self {
             plan,
             clock: Box::new(clock),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_storage::{Delta, Error as StorageError, Part, State, Value, WriteOrder, WriteSeq};
-use dynamokv_vclock::{Attempt, CausalContext, HybridTime};
+use dynamokv_vclock::{Attempt, CausalContext, HybridClock, HybridTime};
 use tokio::time::Instant;
 
 use super::TimeLimits;
@@ -106,7 +106,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let from_ms = || self.shared.ttl_clock.get().map_or(now_ms, |clock| clock());
         let expires_ms = ttl.map(|ttl| from_ms().saturating_add(milliseconds(ttl)));
         let value = Value {
-            time: self.shared.clock.lock().now(now_ms),
+            time: timestamp(&mut self.shared.clock.lock(), now_ms),
             body: request.value.clone(),
             content_type: request.content_type.clone(),
             expires_ms: request.value.as_ref().and(terms.expires_ms.or(expires_ms)),
@@ -137,6 +137,33 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 }
 
+/// Returns the time of a write. After the wall clock was set far back, times begin anew from there:
+/// otherwise this node would remain the last writer until its restart.
+fn timestamp(clock: &mut HybridClock, now_ms: u64) -> HybridTime {
+    let time = clock.now(now_ms);
+    if time.millis() <= now_ms.saturating_add(SET_BACK_MAX_MS) {
+        return time;
+    }
+    *clock = HybridClock::new();
+    clock.now(now_ms)
+}
+
+/// Times go on rising over a smaller step back of the wall clock.
+const SET_BACK_MAX_MS: u64 = 10_000;
+
 fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_rise_unless_the_clock_was_set_far_back() {
+        let mut clock = HybridClock::new();
+        let first = timestamp(&mut clock, 100_000);
+        assert!(timestamp(&mut clock, 99_000) > first);
+        assert_eq!(timestamp(&mut clock, 50_000).millis(), 50_000);
+    }
 }

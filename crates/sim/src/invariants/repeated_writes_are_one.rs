@@ -22,7 +22,7 @@ pub(super) fn check(history: &History, end: &End) -> Result<(), Violation> {
             let remembered = successors.find(|(_, successor)| {
                 successor.dot().is_some() && is_remembered(&view, attempt.write, successor)
             });
-            if let Some((id, write)) = remembered.filter(|_| !history.lacks_ids) {
+            if let Some((id, write)) = remembered.filter(|_| !history.splits_requests) {
                 is_kept_nowhere(&view, *attempt, Attempt { id, write })
                     .map_err(|story| Violation::of_key(NAME, key, story))?;
             }
