@@ -1,7 +1,7 @@
 //! Formats keys and values for people and JSON.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::Serialize;
 
 use crate::error::{Error, Result};
@@ -59,10 +59,13 @@ pub(crate) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Decodes base64. `what` names the text in the error.
+/// Decodes base64, also in the form that HTTP uses for contexts. `what` names the text in the error.
 pub(crate) fn from_base64(what: &str, text: &str) -> Result<Vec<u8>> {
     let invalid = |error| Error::Usage(format!("{what}: invalid base64: {error}"));
-    STANDARD.decode(text.trim()).map_err(invalid)
+    let bytes = URL_SAFE_NO_PAD.decode(text.trim());
+    bytes
+        .or_else(|_| STANDARD.decode(text.trim()))
+        .map_err(invalid)
 }
 
 #[cfg(test)]

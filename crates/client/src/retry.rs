@@ -241,6 +241,12 @@ impl RetryState {
         if kind == ErrorKind::Unknown && failed.cause != Cause::Said(kind) {
             // The last attempt's cause would claim that nothing was done.
             (details.reason, details.limit, details.present_version) = (Reason::Other, None, None);
+            if retry(failed.cause) != Retry::IfIdempotent {
+                let last = details.message.replace("not applied: ", "");
+                details.message = format!(
+                    "an earlier attempt may have been applied; the last one failed: {last}"
+                );
+            }
         }
         Error::of(kind, details)
     }

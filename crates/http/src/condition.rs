@@ -147,10 +147,8 @@ impl Conditions {
 
     /// Names the header where the store names its own field.
     fn named_in(&self, mut failure: Failure) -> Failure {
-        if let Some(rest) = failure.message.strip_prefix("if_version:") {
-            let name = self.if_match.as_ref().map_or(IF_NONE_MATCH, |_| IF_MATCH);
-            failure.message = format!("{name}:{rest}");
-        }
+        let name = self.if_match.as_ref().map_or(IF_NONE_MATCH, |_| IF_MATCH);
+        failure.message = failure.message.replace("if_version:", &format!("{name}:"));
         failure
     }
 }

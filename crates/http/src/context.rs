@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use bytes::Bytes;
 use dynamokv_api::Failure;
 
@@ -29,9 +29,11 @@ pub(crate) fn in_header(headers: &HeaderMap, name: &str) -> Result<Bytes, Proble
     Ok(parse(name, text.unwrap_or_default())?)
 }
 
-/// Parses the context in the header or field `name`.
+/// Parses the context in the header or field `name`. It may be in standard base64, as the command
+/// line prints it.
 pub(crate) fn parse(name: &str, text: &[u8]) -> Result<Bytes, Failure> {
-    let bytes = BASE64.decode(text).map_err(|error| {
+    let bytes = BASE64.decode(text).or_else(|_| STANDARD.decode(text));
+    let bytes = bytes.map_err(|error| {
         Failure::malformed(format!(
             "{name}: {error}; send the context of an earlier response unchanged"
         ))
@@ -62,7 +64,8 @@ mod tests {
         fn a_context_survives_a_header(context in prop::collection::vec(any::<u8>(), 0..100)) {
             let mut headers = HeaderMap::new();
             add_to(&mut headers, &context);
-            prop_assert_eq!(of_request(&headers).unwrap(), context);
+            prop_assert_eq!(of_request(&headers).unwrap(), &context);
+            prop_assert_eq!(parse("", STANDARD.encode(&context).as_bytes()).unwrap(), context);
         }
     }
 

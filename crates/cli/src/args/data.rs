@@ -201,7 +201,8 @@ fn ttl(text: &str) -> Result<Duration, String> {
         text => match text.strip_suffix("ms").map(str::parse) {
             Some(Ok(0)) => Err("must be more than 0, or `never`".to_owned()),
             Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-            _ => time(text),
+            _ if text.ends_with(['s', 'm', 'h', 'd']) => time(text),
+            _ => Err("write a number and a unit: `90d`, `12h`, `30m`, `45s` or `300ms`".to_owned()),
         },
     }
 }

@@ -358,7 +358,7 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     match error {
         Cause::Config { .. } | Cause::Invalid(_) => Error::Usage(message),
         Cause::Precondition(details) if details.reason == Reason::NotFound => {
-            Error::NotFound(message)
+            Error::NotFound(message).with_hint("add --ttl to create a key that does not exist")
         }
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",
@@ -405,6 +405,7 @@ fn selected(args: &GetArgs, versions: &Versions) -> Result<bytes::Bytes> {
                 "key {:?} has {count} concurrent values: select one with --sibling",
                 args.key.key
             ))
+            .with_hint("`dynamokv get` shows all of them, and a `put` replaces them")
         })?,
     };
     Ok(value.bytes.clone())

@@ -7,7 +7,7 @@ use super::data::{client, failed};
 use super::printed;
 use crate::args::DeleteArgs;
 use crate::error::{Error, Result};
-use crate::output::{Screen, Tone};
+use crate::output::{Screen, note};
 use crate::view::DeletedItems;
 
 pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
@@ -29,8 +29,7 @@ pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
             .await
             .is_ok_and(|seen| seen.values > 0)
     {
-        let note = "the key still has a value: `dynamokv delete KEY` deletes it";
-        eprintln!("{}", screen.error_ink.paint(Tone::Dim, note));
+        note("the key still has a value: `dynamokv delete KEY` deletes it");
     }
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&DeletedItems::new(keyspace, key.as_bytes(), deleted)))

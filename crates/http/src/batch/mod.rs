@@ -49,6 +49,7 @@ pub(crate) async fn batch(
     let received = Instant::now();
     let (options, keyspace) = (query(options)?, path::keyspace(&uri)?);
     check_origin(&headers)?;
+    check_unused(&headers)?;
     // Room for the largest value in base64.
     let bytes_max = backend.limits().value_bytes_max.saturating_mul(2);
     let body = body::read(body, "a batch", bytes_max.max(BODY_BYTES_MIN)).await?;
@@ -77,6 +78,20 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
     }
     Ok(())
+}
+
+/// Refuses the headers of a single write, which would have no effect.
+fn check_unused(headers: &HeaderMap) -> Result<(), Problem> {
+    let fields = [
+        ("idempotency-key", "idempotency_key"),
+        (crate::CONTEXT_HEADER, "context"),
+    ];
+    match fields.iter().find(|(name, _)| headers.contains_key(*name)) {
+        Some((name, field)) => Err(Problem::bad_request(format!(
+            "{name}: a batch has none; give each operation its own `{field}`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// What the store has answered to an operation.

@@ -197,3 +197,13 @@ async fn a_browser_cannot_send_a_batch_as_a_form() {
         assert_eq!(answer.status, status);
     }
 }
+
+#[tokio::test]
+async fn the_headers_of_a_single_write_are_refused() {
+    let body = json!({"operations": [{"op": "put", "key": "k", "text": "v"}]}).to_string();
+    for name in ["idempotency-key", "dynamokv-context"] {
+        let answer = call(&router(), "POST", BATCH, &[(name, "AA")], body.clone()).await;
+        assert_eq!(answer.status, 400);
+        assert!(answer.json()["detail"].as_str().unwrap().starts_with(name));
+    }
+}

@@ -13,7 +13,7 @@ use dynamokv_register::{Register, Write};
 use dynamokv_rpc::Condition;
 use dynamokv_rpc::objects::Amendment;
 use dynamokv_storage::{State, Value, visible_values};
-use dynamokv_vclock::CausalContext;
+use dynamokv_vclock::{CausalContext, HybridTime};
 use futures_util::stream::{self, StreamExt};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -56,7 +56,7 @@ pub(super) async fn object<T: Transport>(
         Amendment::Replace => gate::read(core, keyspace, read).await?,
         _ => gate::read_visible(core, keyspace, read).await?,
     };
-    if amendment.replaces() {
+    if amendment.replaces() || terms.last_writer {
         request.context.merge(found.state.context());
     }
     match amendment {
@@ -71,16 +71,26 @@ pub(super) async fn object<T: Transport>(
     core.coordinator.write(request, terms).await
 }
 
-/// Lets the new value expire with the last of the present ones.
+/// Lets the new value expire with the last of the present ones. Where the last writer wins, it
+/// comes right after that value and its touches, so it never undoes a later write or delete.
 fn keep_ttl(
     found: &GetReply,
     creates: bool,
     request: &mut PutRequest,
     terms: &mut Terms,
 ) -> Result<(), Error> {
-    let values = found.state.values().map(|(_, value)| value);
-    let live = values.filter(|value| !value.is_tombstone());
-    match live.map(|value| value.expires_ms.unwrap_or(u64::MAX)).max() {
+    let live = || {
+        let values = found.state.values().map(|(_, value)| value);
+        values.filter(|value| !value.is_tombstone())
+    };
+    if terms.last_writer {
+        let last = live().map(|value| value.time).max();
+        terms.time = last.map(|time| HybridTime(time.0.saturating_add(2)));
+    }
+    match live()
+        .map(|value| value.expires_ms.unwrap_or(u64::MAX))
+        .max()
+    {
         None if creates => {}
         None => return Err(Error::NotFound),
         Some(u64::MAX) => request.options.ttl = Some(Duration::ZERO),

@@ -212,7 +212,8 @@ async fn touch_follows_the_ttl_and_the_quota_of_its_keyspace() {
 async fn a_touch_with_anything_else_to_write_is_refused() {
     let nodes = cluster(3).await;
     connect(&nodes).await.put("k", "a").await.unwrap();
-    let changes: [(&str, fn(&mut PutRequest)); 6] = [
+    type Change = fn(&mut PutRequest);
+    let changes: [(&str, Change); 6] = [
         ("touch", |put| put.key = "k".into()),
         ("value", |put| put.value = "b".into()),
         ("content_type", |put| put.content_type = Some("a/b".into())),
@@ -245,6 +246,34 @@ async fn a_touch_never_undoes_a_write_where_one_writer_wins() {
                 deleted.unwrap();
                 assert_eq!(values(&client).await, []);
             }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
+    let nodes = cluster(3).await;
+    let [.., last, locks] = each_kind(&nodes).await;
+    for client in [last, locks] {
+        let (expiring, keeping) = (client.expiring_after(HOUR), client.keeping_ttl());
+        let blind = Context::new();
+        for _ in 0..40 {
+            expiring.put("k", "first").await.unwrap();
+            for value in ["second", "third"] {
+                let change = keeping.put_with("k", value, &blind);
+                join(change, expiring.touch("k")).await.0.unwrap();
+                assert_eq!(one(&client).await.bytes, value);
+            }
+            let change = keeping.put_with("k", "late", &blind);
+            let deleted = nodes[1].client();
+            let deleted = deleted.delete_request(DeleteRequest {
+                keyspace: client.keyspace().to_owned(),
+                key: "k".into(),
+                replace: true,
+                ..DeleteRequest::default()
+            });
+            join(deleted, change).await.0.unwrap();
+            assert_eq!(values(&client).await, []);
         }
     }
 }

@@ -171,3 +171,12 @@ async fn the_client_trims_a_queue_and_finds_each_partition_key_once() {
     }
     assert_eq!(count, rooms.len() + 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_with_swapped_bounds_is_refused() {
+    let (nodes, _) = cluster().await;
+    let address = nodes[0].running().http_address().unwrap();
+    let (status, problem) = send(address, "DELETE", "items/room?from=3&to=1").await;
+    assert_eq!(status, 400);
+    assert!(problem["detail"].as_str().unwrap().starts_with("from:"));
+}

@@ -44,6 +44,9 @@ pub(super) fn call(
             return Err(Failure::malformed("sort: a range or listing has none"));
         }
         Operation::Range(range) => items(ObjectKey::within(keyspace, key)?, range, options)?,
+        Operation::DeleteRange(range) if !range.to.is_empty() && range.from > range.to => {
+            return Err(Failure::malformed("from: greater than `to`; swap them"));
+        }
         Operation::DeleteRange(range) => {
             delete_range(ObjectKey::within(keyspace, key)?, range, options)
         }
