@@ -79,8 +79,8 @@ impl Nemesis {
             self.world.host(place, |host| host.jump_clock(-by_ms));
         }
         if self.world.plan().has(Fault::Suspension) {
-            // For a moment a process that has just gone on closes whatever connections it has.
-            sleep(TENDING).await;
+            // A process notices its pause by its next heartbeat, and then closes all connections for a moment.
+            sleep(2 * TENDING).await;
         }
         while self.tend().await {
             sleep(TENDING).await;
