@@ -6,7 +6,8 @@ use std::path::Path;
 use dynamokv::api::NodeNames;
 use dynamokv::ring::Placement;
 use dynamokv_client::{
-    Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Reason, Seen, Versions,
+    Client, ClientConfig, Context, ItemRange, NewValue, Options, QuorumMode, Reason, Seen,
+    Versions, Written,
 };
 use futures_util::StreamExt;
 
@@ -90,15 +91,7 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
             note(TTL_LOST);
         }
     }
-    let keyspace = &args.quorum.keyspace.name;
-    printed(screen.show(&Wrote::new(
-        "written",
-        keyspace,
-        &args.key,
-        replaced,
-        &written,
-        names(&client),
-    )))
+    show_write(screen, &client, ("written", &args.key), replaced, &written)
 }
 
 pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
@@ -112,15 +105,7 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
     };
     let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
-    let keyspace = &args.quorum.keyspace.name;
-    printed(screen.show(&Wrote::new(
-        "renewed",
-        keyspace,
-        &args.key,
-        None,
-        &written,
-        names(&client),
-    )))
+    show_write(screen, &client, ("renewed", &args.key), None, &written)
 }
 
 pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
@@ -151,15 +136,26 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     if written.version.is_none() && has_items(&client, &args.key).await {
         note(ITEMS_LEFT);
     }
-    let keyspace = &args.quorum.keyspace.name;
-    printed(screen.show(&Wrote::new(
-        "deleted",
-        keyspace,
-        &args.key,
+    show_write(screen, &client, ("deleted", &args.key), replaced, &written)
+}
+
+/// Prints what was done to a key, and how many values that has replaced.
+fn show_write(
+    screen: &Screen,
+    client: &Client,
+    (what, key): (&'static str, &Key),
+    replaced: Option<usize>,
+    written: &Written,
+) -> Result<()> {
+    let wrote = Wrote::new(
+        what,
+        client.keyspace(),
+        key,
         replaced,
-        &written,
-        names(&client),
-    )))
+        written,
+        names(client),
+    );
+    printed(screen.show(&wrote))
 }
 
 const ITEMS_LEFT: &str =
