@@ -1,7 +1,5 @@
 //! Writes with [marks](crate::marks), and the join that obeys them.
 
-use alloc::vec::Vec;
-
 use super::Siblings;
 use crate::{CausalContext, Dot, HybridTime, Mark};
 
@@ -39,8 +37,10 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
     /// greatest cut, and the attempts of a request whose value was replaced. Returns whether
     /// anything changed.
     ///
-    /// An attempt stays if it has made the greatest cut, or if no other value would be left. So
-    /// replicas that have exchanged their states are equal, and have a value.
+    /// An attempt stays if it has made the greatest cut, or if all values are such attempts.
+    /// Replicas that have forgotten different requests may each have removed the other's values:
+    /// then the latest of them stays. So replicas that have exchanged their states are equal, and
+    /// have a value.
     pub fn join_marked(&mut self, other: &Self, time_of: impl Fn(&V) -> HybridTime) -> bool
     where
         V: Clone,
@@ -48,12 +48,19 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         if !self.context.is_marked() && !other.context.is_marked() {
             return self.join_ref(other);
         }
-        let has_all_dots = other.context <= self.context;
-        let before = has_all_dots.then(|| (self.len(), self.context.marks().cloned()));
+        let outline = |state: &Self| {
+            let first = state.values.first().map(|(dot, _)| dot.clone());
+            (state.len(), first, state.context.marks().cloned())
+        };
+        let before = (other.context <= self.context).then(|| outline(self));
+        let values = self.values.iter().chain(&other.values);
+        let latest = values.max_by_key(|(dot, v)| (time_of(v), dot)).cloned();
         self.join_ref(other);
         self.obey_marks(time_of);
-        before
-            .is_none_or(|(len, marks)| len != self.len() || marks.as_ref() != self.context.marks())
+        if self.values.is_empty() {
+            self.values.extend(latest);
+        }
+        before.is_none_or(|before| before != outline(self))
     }
 
     /// Notes that the request with this [id](crate::Attempt::id) was repeated, so that it is
@@ -80,17 +87,14 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
                 !is_cut
             });
 
-            let is_replaced = |(dot, value): &&(Dot<A>, V)| {
-                attempt_of(dot).is_some_and(|attempt| marks.is_replaced(attempt))
-                    && Some((time_of(value), dot)) != cut
+            let stays = |(dot, value): &(Dot<A>, V)| {
+                attempt_of(dot).is_none_or(|attempt| !marks.is_replaced(attempt))
+                    || Some((time_of(value), dot)) == cut
             };
-            let replaced = values.iter().filter(is_replaced);
-            let mut replaced: Vec<_> = replaced.map(|(dot, v)| (time_of(v), dot.clone())).collect();
-            if replaced.len() == values.len() {
-                replaced.sort_unstable();
-                replaced.pop();
+            // A replaced attempt is no reason to remove another: elsewhere it may be gone already.
+            if values.iter().any(stays) {
+                values.retain(stays);
             }
-            values.retain(|(dot, _)| replaced.iter().all(|(_, gone)| gone != dot));
 
             standing.retain(|(dot, attempt)| {
                 let stays = values.binary_search_by_key(&dot, |(at, _)| at).is_ok();
