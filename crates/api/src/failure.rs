@@ -18,6 +18,7 @@ pub struct Failure {
     /// The limit that was exceeded, in the unit that the [`Reason`] states.
     pub limit: Option<u64>,
     /// With [`Reason::VersionDiffers`]: the version of the key; 0 if it does not exist.
+    /// Also 0 with [`Reason::NotFound`] for a linearizable key.
     pub present_version: Option<u64>,
     /// The answers of the replicas, if they are the cause.
     pub answers: Vec<Answer>,
@@ -103,6 +104,12 @@ reasons! {
     VersionDiffers "version_differs"
     /// The write would keep a part of the key's value, but the key has none.
     NotFound "not_found"
+    /// The value that is to be incremented is no decimal integer of 64 bits.
+    NotANumber "not_a_number"
+    /// The result of the increment would be outside its bounds.
+    OutOfBounds "out_of_bounds"
+    /// The write was settled before it was applied, so it never will be.
+    Settled "settled"
     /// Too few replicas were reachable to begin.
     Unavailable "unavailable"
     /// Too few replicas acknowledged the write.
@@ -147,6 +154,13 @@ impl Failure {
         }
     }
 
+    /// Returns whether a linearizable key has refused the write. That holds for all its attempts,
+    /// also for earlier ones with an unknown outcome.
+    pub fn is_final(&self) -> bool {
+        use Reason::{NotANumber, OutOfBounds, Settled};
+        self.present_version.is_some() || matches!(self.reason, NotANumber | OutOfBounds | Settled)
+    }
+
     /// Creates the failure of a store whose response does not belong to the request.
     pub fn mismatch() -> Self {
         let message = "the response does not match the request";
@@ -179,6 +193,7 @@ impl From<&Error> for Failure {
         let (reason, limit) = cause(error);
         let present_version = match error {
             Error::VersionDiffers { present } => Some(*present),
+            Error::NoValue => Some(0),
             _ => None,
         };
         let message = match error {
@@ -228,19 +243,22 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::IdempotencyKeyReused => (Reason::IdempotencyKeyReused, None),
         Error::TooLate => (Reason::TooLate, None),
         Error::Unavailable { .. } | Error::NoMajority { .. } => (Reason::Unavailable, None),
-        Error::Unknown { .. } | Error::Interrupted => (Reason::Unacknowledged, None),
+        Error::Unknown { .. } | Error::Interrupted | Error::Forgotten => (Reason::Unacknowledged, None),
         Error::Unreadable { .. } => (Reason::Unreadable, None),
         Error::Refused(_) => (Reason::Refused, None),
-        Error::ClockDiffers => (Reason::ClockDiffers, None),
-        Error::ExpiryOff | Error::ItemsOff | Error::WriteOrderOff { .. } => {
+        Error::ClockDiffers | Error::ExpiryInDoubt => (Reason::ClockDiffers, None),
+        Error::ExpiryOff | Error::ItemsOff | Error::WriteOrderOff { .. } | Error::ReceiptsOff { .. } | Error::FunctionUnknown => {
             (Reason::FeatureOff, None)
         }
         Error::KeyspaceUnknown => (Reason::KeyspaceUnknown, None),
         Error::NotMember | Error::NoCatalog => (Reason::NotMember, None),
         Error::VersionDiffers { .. } => (Reason::VersionDiffers, None),
-        Error::NotLinearizable | Error::Linearizable { .. } => (Reason::KeyspaceKind, None),
+        Error::NotLinearizable | Error::Linearizable { .. } | Error::NeedsLinearizable { .. } => (Reason::KeyspaceKind, None),
         Error::Malformed { .. } => (Reason::Malformed, None),
-        Error::NotFound => (Reason::NotFound, None),
+        Error::NotFound | Error::NoValue => (Reason::NotFound, None),
+        Error::NotANumber => (Reason::NotANumber, None),
+        Error::OutOfBounds { .. } => (Reason::OutOfBounds, None),
+        Error::Settled => (Reason::Settled, None),
         Error::KeyspacePending => (Reason::KeyspacePending, None),
         #[cfg(feature = "storage")]
         Error::Storage(error) => storage_cause(error),

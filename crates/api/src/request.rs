@@ -78,6 +78,48 @@ pub struct Write {
     pub keep_ttl: bool,
     /// Whether the present values get the `ttl` and otherwise stay; see [`touch`](Self::touch).
     pub touch: bool,
+    /// Adds to the number in a linearizable key; see [`increment`](Self::increment).
+    pub increment: Option<Increment>,
+    /// Whether this only ends the write with the same idempotency key; see [`settle`](Self::settle).
+    pub settle: bool,
+    /// In a repeat: the time since the first attempt was sent. Implies `repeated`.
+    pub age: Option<Duration>,
+}
+
+/// An addition to a signed 64-bit number, which is stored as decimal text.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Increment {
+    /// The amount; a negative one subtracts.
+    pub by: i64,
+    /// A lower result is refused.
+    pub min: Option<i64>,
+    /// A higher result is refused.
+    pub max: Option<i64>,
+}
+
+impl Increment {
+    /// Creates an increment without bounds.
+    pub fn by(by: i64) -> Self {
+        Self {
+            by,
+            ..Self::default()
+        }
+    }
+
+    /// Refuses a result below `min`.
+    #[must_use]
+    pub fn at_least(self, min: i64) -> Self {
+        let min = Some(min);
+        Self { min, ..self }
+    }
+
+    /// Refuses a result above `max`.
+    #[must_use]
+    pub fn at_most(self, max: i64) -> Self {
+        let max = Some(max);
+        Self { max, ..self }
+    }
 }
 
 /// A read of a page of items.
@@ -180,6 +222,9 @@ impl Request {
     /// # Errors
     /// The timeout has passed: the caller has stopped waiting, so the request must not start.
     pub fn charge(&mut self, waited: Duration) -> Result<(), Failure> {
+        if let Operation::Write(Write { age: Some(age), .. }) = &mut self.operation {
+            *age = age.saturating_add(waited);
+        }
         match &mut self.timeout {
             // Zero stays, so that the store refuses it as invalid.
             Some(timeout) if timeout.is_zero() => {}
@@ -208,6 +253,31 @@ impl Write {
             touch: true,
             ..Self::put(Bytes::new())
         }
+    }
+
+    /// Creates a write that adds to a number. A key that does not exist counts as 0, and only such
+    /// a key gets the `ttl`. The response has the new number as its only value.
+    pub fn increment(increment: Increment) -> Self {
+        Self {
+            increment: Some(increment),
+            ..Self::put(Bytes::new())
+        }
+    }
+
+    /// Creates a request that ends a write to a linearizable key whose outcome is unknown. It gets
+    /// the response of that write if it was applied. After a failure that
+    /// [is final](Failure::is_final), the write never will be.
+    pub fn settle(idempotency_key: impl Into<Bytes>) -> Self {
+        Self {
+            settle: true,
+            idempotency_key: idempotency_key.into(),
+            ..Self::put(Bytes::new())
+        }
+    }
+
+    /// Returns whether an earlier attempt may have been applied.
+    pub fn is_repeat(&self) -> bool {
+        self.repeated || self.settle || self.age.is_some()
     }
 }
 

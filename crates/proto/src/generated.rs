@@ -99,7 +99,9 @@ pub struct PutRequest {
     /// key, value, context and idempotency key is applied once: every node that has stored a copy of it
     /// knows its idempotency key for `idempotency-window-s` (2 minutes by default), for at most 393,216
     /// writes and not across a restart. If it meets none of these nodes, it is a concurrent write of an
-    /// equal value, and readers get equal values once.
+    /// equal value, and readers get equal values once. A linearizable key keeps the answers to 1,024
+    /// idempotency keys for the same time. Keys of the form `@slot/NAME/NUMBER` with one name count as
+    /// one: send the next number when the outcome of the last one is known.
     #[prost(bytes = "bytes", tag = "10")]
     pub idempotency_key: ::prost::bytes::Bytes,
     /// After so many milliseconds the value expires: at most 10 years; by default as its keyspace says;
@@ -114,8 +116,7 @@ pub struct PutRequest {
     /// linearizable keyspace.
     #[prost(uint64, optional, tag = "13")]
     pub if_version: ::core::option::Option<u64>,
-    /// Whether an earlier attempt with this idempotency key has an unknown outcome. A linearizable
-    /// keyspace then answers UNKNOWN if it cannot tell whether that attempt was applied.
+    /// Whether an earlier attempt with this idempotency key has an unknown outcome. `age_ms` implies it.
     #[prost(bool, tag = "14")]
     pub repeated: bool,
     /// Replaces all values that the key has, without a context: the node reads the key first where it
@@ -133,6 +134,43 @@ pub struct PutRequest {
     /// write. For a key without a value the error is NOT_FOUND.
     #[prost(message, optional, tag = "17")]
     pub touch: ::core::option::Option<TouchKey>,
+    /// Adds to the number in a linearizable key. The other fields are empty as for `touch`. Only a new
+    /// key gets `ttl_ms`. The response has the new number as its only value, in decimal text.
+    #[prost(message, optional, tag = "18")]
+    pub increment: ::core::option::Option<IncrementKey>,
+    /// Ends the write with `idempotency_key` to a linearizable key, whose outcome is unknown. The other
+    /// fields are empty as for `touch`. If that write was applied, this is answered like it. After
+    /// FAILED_PRECONDITION with the reason `settled`, or with its own refusal, it never will be.
+    #[prost(message, optional, tag = "19")]
+    pub settle: ::core::option::Option<SettleKey>,
+    /// In a repeat: milliseconds since the first attempt was sent. A linearizable key answers UNKNOWN
+    /// for good only if it has forgotten a write that young. With `repeated` or `settle` alone, it is
+    /// half of `idempotency-window-s`.
+    #[prost(uint64, optional, tag = "20")]
+    pub age_ms: ::core::option::Option<u64>,
+}
+/// An addition to a signed 64-bit number. A key that does not exist counts as 0.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncrementKey {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The amount; a negative one subtracts.
+    #[prost(sint64, tag = "2")]
+    pub by: i64,
+    /// A lower result is refused with the reason `out_of_bounds`.
+    #[prost(sint64, optional, tag = "3")]
+    pub min: ::core::option::Option<i64>,
+    /// As is a higher result.
+    #[prost(sint64, optional, tag = "4")]
+    pub max: ::core::option::Option<i64>,
+}
+/// Names the key of the write that is to be settled.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettleKey {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
 }
 /// Names the key or item whose ttl a write changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -206,6 +244,9 @@ pub struct DeleteRequest {
     /// As for a put. Succeeds also if the key has no value.
     #[prost(bool, tag = "11")]
     pub replace: bool,
+    /// As for a put.
+    #[prost(uint64, optional, tag = "12")]
+    pub age_ms: ::core::option::Option<u64>,
 }
 /// The response to a delete that was applied.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -573,7 +614,8 @@ pub struct Failure {
     /// The limit that was exceeded, in the unit of the reason.
     #[prost(uint64, optional, tag = "5")]
     pub limit: ::core::option::Option<u64>,
-    /// With the reason `version_differs`: the version of the key, or 0 if it does not exist.
+    /// With the reason `version_differs`: the version of the key, or 0 if it does not exist. Also 0
+    /// with `not_found` for a linearizable key.
     #[prost(uint64, optional, tag = "6")]
     pub present_version: ::core::option::Option<u64>,
 }
@@ -781,8 +823,8 @@ pub mod kv_client {
     ///
     /// Errors: INVALID_ARGUMENT names the invalid field and its limit. OUT_OF_RANGE means that a message
     /// is too large to be read. FAILED_PRECONDITION asks for a merge first. UNAVAILABLE means that
-    /// nothing was applied. UNKNOWN means that some replicas may have the write: read before you repeat
-    /// it. RESOURCE_EXHAUSTED is described below. DATA_LOSS means that the copy of this node is damaged.
+    /// nothing was applied. UNKNOWN means that some replicas may have the write: repeat it with its
+    /// idempotency key. RESOURCE_EXHAUSTED is described below. DATA_LOSS means that the copy of this node is damaged.
     /// INTERNAL means that the node failed.
     ///
     /// RESOURCE_EXHAUSTED from a node, with the trailer below, means that nothing was done: too many
@@ -1135,8 +1177,8 @@ pub mod kv_server {
     ///
     /// Errors: INVALID_ARGUMENT names the invalid field and its limit. OUT_OF_RANGE means that a message
     /// is too large to be read. FAILED_PRECONDITION asks for a merge first. UNAVAILABLE means that
-    /// nothing was applied. UNKNOWN means that some replicas may have the write: read before you repeat
-    /// it. RESOURCE_EXHAUSTED is described below. DATA_LOSS means that the copy of this node is damaged.
+    /// nothing was applied. UNKNOWN means that some replicas may have the write: repeat it with its
+    /// idempotency key. RESOURCE_EXHAUSTED is described below. DATA_LOSS means that the copy of this node is damaged.
     /// INTERNAL means that the node failed.
     ///
     /// RESOURCE_EXHAUSTED from a node, with the trailer below, means that nothing was done: too many

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{
-    DeleteRange, Failure, Get, ListKeys, Operation, QuorumMode, Range, Request, Write,
+    DeleteRange, Failure, Get, Increment, ListKeys, Operation, QuorumMode, Range, Request, Write,
 };
 
 use crate::pb;
@@ -73,12 +73,18 @@ impl TryFrom<Request> for KvRequest {
                         repeated: write.repeated,
                         replace: write.replace,
                         keep_ttl: write.keep_ttl,
-                        touch: None,
+                        age_ms: write.age.map(millis),
+                        ..pb::PutRequest::default()
                     }
-                    .touching_if(write.touch),
+                    .touching_if(write.touch)
+                    .incrementing(write.increment)
+                    .settling_if(write.settle),
                 )),
                 None if write.touch => {
                     return Err(Failure::malformed("touch: a delete has no ttl"));
+                }
+                None if write.increment.is_some() || write.settle => {
+                    return Err(Failure::malformed("value: must be empty, not missing"));
                 }
                 None => Self::Delete(pb::DeleteRequest {
                     keyspace,
@@ -92,6 +98,7 @@ impl TryFrom<Request> for KvRequest {
                     if_version: write.if_version,
                     repeated: write.repeated,
                     replace: write.replace,
+                    age_ms: write.age.map(millis),
                 }),
             },
             Operation::Range(range) => Self::Range(pb::RangeRequest {
@@ -151,6 +158,28 @@ impl pb::PutRequest {
         self
     }
 
+    /// Returns the put as an increment of its key, if there is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn incrementing(mut self, increment: Option<Increment>) -> Self {
+        self.increment = increment.map(|Increment { by, min, max, .. }| {
+            let key = std::mem::take(&mut self.key);
+            pb::IncrementKey { key, by, min, max }
+        });
+        self
+    }
+
+    /// Returns the put as a request to settle a write to its key, if `is_settle`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settling_if(mut self, is_settle: bool) -> Self {
+        self.settle = is_settle.then(|| {
+            let key = std::mem::take(&mut self.key);
+            pb::SettleKey { key }
+        });
+        self
+    }
+
     /// Returns the put in a form that earlier releases refuse, if they would ignore a part of it.
     #[doc(hidden)]
     #[must_use]
@@ -195,6 +224,7 @@ macro_rules! write_request {
         ($write.context, $write.idempotency_key) = ($message.context, $message.idempotency_key);
         ($write.if_version, $write.repeated) = ($message.if_version, $message.repeated);
         $write.replace = $message.replace;
+        $write.age = $message.age_ms.map(Duration::from_millis);
         if ($write.replace || $write.keep_ttl) && $write.context.starts_with(GUARD) {
             $write.context = $write.context.slice(GUARD.len()..);
         }
@@ -209,16 +239,30 @@ impl TryFrom<pb::PutRequest> for Request {
 
     fn try_from(mut message: pb::PutRequest) -> Result<Self, Failure> {
         let mut write = Write::put(message.value);
-        if let Some(pb::TouchKey { key, sort }) = message.touch {
-            if !message.key.is_empty() || message.item.is_some() {
-                let message = "touch: the request has a `key` or an `item` too; send one of them";
-                return Err(Failure::malformed(message));
+        let mut name = |field: &str, key: Bytes, sort: Option<Bytes>| {
+            if !message.key.is_empty() || !key.is_empty() && message.item.is_some() {
+                return Err(Failure::malformed(format!(
+                    "{field}: the request has a `key` or an `item` too; send one of them"
+                )));
             }
-            write.touch = true;
             match sort {
                 Some(sort) => message.item = Some(pb::ItemKey { key, sort }),
                 None => message.key = key,
             }
+            Ok(())
+        };
+        if let Some(pb::TouchKey { key, sort }) = message.touch {
+            name("touch", key, sort)?;
+            write.touch = true;
+        }
+        if let Some(pb::IncrementKey { key, by, min, max }) = message.increment {
+            name("increment", key, None)?;
+            let increment = write.increment.insert(Increment::by(by));
+            (increment.min, increment.max) = (min, max);
+        }
+        if let Some(pb::SettleKey { key }) = message.settle {
+            name("settle", key, None)?;
+            write.settle = true;
         }
         (write.content_type, write.return_values) = (message.content_type, message.return_values);
         write.ttl = message.ttl_ms.map(Duration::from_millis);

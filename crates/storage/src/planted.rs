@@ -129,6 +129,16 @@ bugs! {
     StartTrusted = "start-trusted",
     /// A repair copies this node's value of a register to the other owners, without phase 1.
     RegisterCopied = "register-copied",
+    /// A node ends a lease by the time of day although it has granted it, and adds no skew.
+    LeaseEndedByClock = "lease-ended-by-clock",
+    /// A settled write leaves no receipt, so an attempt that is still on its way is applied.
+    SettlementNotKept = "settlement-not-kept",
+    /// The versions of a round begin at its ballot, and its acceptance promises only the next one.
+    VersionsNotPromised = "versions-not-promised",
+    /// A refusal is answered before its round is decided.
+    RefusedEarly = "refused-early",
+    /// The promise of the next ballot is used although the quorums have changed.
+    PromiseOutlivesStage = "promise-outlives-stage",
     /// An order is confirmed when the node that took it has it, without a majority.
     OrderConfirmedAlone = "order-confirmed-alone",
     /// An order goes on although a rival for the same entry has come in between.

@@ -22,6 +22,7 @@ impl RingRules for Gossip {
         !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
             || lacks(Feature::Catalog) && self.settings().is_on(Feature::Catalog)
             || lacks(Feature::WriteOrder) && self.settings().is_on(Feature::WriteOrder)
+            || lacks(Feature::Receipts) && self.settings().is_on(Feature::Receipts)
             || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
     }
 

@@ -284,6 +284,9 @@ pub enum Feature {
     /// Contexts have marks: of the last writer, of expiry, and of repeated requests. It follows
     /// [`Feature::Catalog`], and stays on.
     WriteOrder,
+    /// Linearizable keys keep the answers to their writes, which share rounds. It follows
+    /// [`Feature::Catalog`], and stays on.
+    Receipts,
 }
 
 impl Feature {
@@ -302,6 +305,7 @@ impl Feature {
         Feature::KeyspaceLimits,
         Feature::Catalog,
         Feature::WriteOrder,
+        Feature::Receipts,
     ];
 
     /// Returns the name in the record, which never changes.
@@ -316,6 +320,7 @@ impl Feature {
             Feature::KeyspaceLimits => "keyspace-limits",
             Feature::Catalog => "catalog",
             Feature::WriteOrder => "write-order",
+            Feature::Receipts => "receipts",
         }
     }
 
@@ -327,7 +332,7 @@ impl Feature {
 
     /// Returns whether only a program with a catalog can support it.
     pub fn needs_catalog(self) -> bool {
-        matches!(self, Feature::Catalog | Feature::WriteOrder)
+        self >= Feature::Catalog
     }
 
     /// Returns whether it is switched on or off. Otherwise a value of the setting uses it.
@@ -422,6 +427,12 @@ impl Definition {
             default: OFF,
             meaning: "on: records keep only the last writer's value where it wins, and recognize repeated writes; switched on by itself after `catalog`, and cannot be switched off",
         },
+        Definition {
+            name: "receipts",
+            feature: Some(Feature::Receipts),
+            default: OFF,
+            meaning: "on: linearizable keys answer repeated writes, can be incremented, and serve all waiting writes in one round; switched on by itself after `catalog`, and cannot be switched off",
+        },
     ];
 }
 
@@ -459,11 +470,12 @@ fn check(name: &str, value: &str) -> Result<()> {
 }
 
 fn check_catalog(known: &ClusterSettings, ordered: &ClusterSettings) -> Result<()> {
-    let mut lasting = [Feature::Catalog, Feature::WriteOrder].into_iter();
+    let mut lasting = [Feature::Catalog, Feature::WriteOrder, Feature::Receipts].into_iter();
     let ended = lasting.find(|feature| known.is_on(*feature) && !ordered.is_on(*feature));
     let mut later = [
         ClusterSettings::REQUIRE_KEYSPACES,
         Feature::WriteOrder.name(),
+        Feature::Receipts.name(),
     ]
     .into_iter();
     let early = later.find(|name| !known.is_on(Feature::Catalog) && ordered.get(name) == Some(ON));

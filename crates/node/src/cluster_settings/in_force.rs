@@ -21,6 +21,7 @@ pub(crate) struct InForce {
     expiry: AtomicBool,
     items: AtomicBool,
     write_order: AtomicBool,
+    receipts: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of their quotas.
@@ -53,6 +54,7 @@ impl InForce {
             expiry: AtomicBool::default(),
             items: AtomicBool::default(),
             write_order: AtomicBool::default(),
+            receipts: AtomicBool::default(),
             store,
             keyspaces,
             quotas,
@@ -200,6 +202,7 @@ impl InForce {
             Feature::Expiry => Some(&self.expiry),
             Feature::Items => Some(&self.items),
             Feature::WriteOrder => Some(&self.write_order),
+            Feature::Receipts => Some(&self.receipts),
             _ => None,
         }
     }

@@ -165,8 +165,10 @@ pub enum Error {
         /// The answers of the nodes.
         answers: Vec<Answer>,
     },
-    /// A write to a linearizable key was interrupted. **Unknown**; read the key before retrying.
-    #[error("unknown: the write was interrupted and may be applied; read before retrying")]
+    /// A write to a linearizable key was interrupted. **Unknown**; repeat or settle it.
+    #[error(
+        "unknown: the write was interrupted and may be applied; repeat it with its idempotency key, or settle it"
+    )]
     Interrupted,
     /// The write would take the keyspace above a quota. Nothing was done; delete keys, or raise it.
     #[error(
@@ -211,6 +213,52 @@ pub enum Error {
         /// What is wrong, and what to do.
         rule: &'static str,
     },
+    /// The request has a field that ordinary keyspaces do not support. Nothing was done.
+    #[error(
+        "{field}: needs a linearizable keyspace; make one with `dynamokv keyspace create NAME --kind linearizable`"
+    )]
+    NeedsLinearizable {
+        /// The field.
+        field: &'static str,
+    },
+    /// The cluster feature `receipts` is off. Nothing was done. Upgrade all members first.
+    #[error(
+        "{field}: the cluster setting `receipts` is off; `dynamokv settings` names members that do not support it"
+    )]
+    ReceiptsOff {
+        /// The field that needs it.
+        field: &'static str,
+    },
+    /// The owner of the key has an earlier release. Nothing was done. Upgrade all members first.
+    #[error("not applied: the key's owner does not know this kind of write; upgrade all members")]
+    FunctionUnknown,
+    /// As [`NotFound`](Self::NotFound), for a linearizable key. It holds for all attempts.
+    #[error("{}", Self::NotFound)]
+    NoValue,
+    /// The key has a value that cannot be incremented. Nothing was done; delete or replace it.
+    #[error("not applied: the value is no decimal integer of 64 bits; delete or replace it")]
+    NotANumber,
+    /// The result of an increment would be outside its bounds. Nothing was done.
+    #[error("not applied: the number is {present}, and the result would be out of bounds")]
+    OutOfBounds {
+        /// The number that the key has.
+        present: i64,
+    },
+    /// The write was settled first. **Not applied**; send it with a new idempotency key if it is
+    /// still wanted.
+    #[error("not applied: the write was settled, and will never be applied")]
+    Settled,
+    /// The key has forgotten writes as young as this one. **Unknown** for good; repeat sooner, and
+    /// use slots.
+    #[error(
+        "unknown: the key no longer has the answers to writes of this age; repeat sooner, and use slots for keys with many writes"
+    )]
+    Forgotten,
+    /// By the clock the value has expired, but the time is in doubt. Nothing was done; retry later.
+    #[error(
+        "not applied: the value may have expired, but the time is in doubt after a long stop, a leap or a dispute of the clocks; retry later"
+    )]
+    ExpiryInDoubt,
 }
 
 impl From<QuorumError> for Error {
@@ -251,6 +299,7 @@ impl Error {
             | Self::Timeout { .. }
             | Self::ContextRequired
             | Self::NotLinearizable
+            | Self::NeedsLinearizable { .. }
             | Self::Linearizable { .. }
             | Self::TtlTooLong { .. }
             | Self::Malformed { .. }
@@ -262,16 +311,23 @@ impl Error {
             | Self::NotMember
             | Self::KeyspacePending
             | Self::NoCatalog
+            | Self::FunctionUnknown
+            | Self::ExpiryInDoubt
             | Self::NoMajority { .. }
             | Self::Refused(_) => ErrorKind::NotApplied,
             Self::ExpiryOff
             | Self::ItemsOff
             | Self::WriteOrderOff { .. }
             | Self::NotFound
+            | Self::NoValue
+            | Self::NotANumber
+            | Self::OutOfBounds { .. }
+            | Self::Settled
+            | Self::ReceiptsOff { .. }
             | Self::KeyspaceUnknown
             | Self::VersionDiffers { .. }
             | Self::QuotaReached { .. } => ErrorKind::Precondition,
-            Self::Unknown { .. } | Self::Interrupted => ErrorKind::Unknown,
+            Self::Unknown { .. } | Self::Interrupted | Self::Forgotten => ErrorKind::Unknown,
             Self::Overloaded { .. } | Self::RateLimited { .. } => ErrorKind::Overloaded,
             #[cfg(feature = "storage")]
             Self::Storage(error) => storage_kind(error),

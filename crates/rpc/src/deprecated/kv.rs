@@ -74,10 +74,10 @@ impl<S: KvService> Store for ServiceStore<S> {
         let run = move |call| async move {
             Ok(match call {
                 Call::Get(get) => Reply::Get(service.get(get).await?),
-                Call::Put(put, condition, None) => {
+                Call::Put(put, condition, None, _) => {
                     Reply::Put(service.put_if(put, condition).await?)
                 }
-                Call::Put(_, _, Some(amendment)) => {
+                Call::Put(_, _, Some(amendment), _) => {
                     let (field, rule) = (amendment.field(), "not supported here; leave it out");
                     return Err(Error::Malformed { field, rule });
                 }

@@ -8,6 +8,8 @@ mod cursor;
 mod listing;
 mod parse;
 
+use std::time::Duration;
+
 use dynamokv_api::{Deleted, Item, Items, Keys, Method, Outcome, Request, Values};
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest};
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, Part, State};
@@ -25,8 +27,8 @@ use crate::{ItemPage, ItemsRequest, KeyPage};
 pub enum Call {
     /// Reads a key.
     Get(GetRequest),
-    /// Writes or deletes a key.
-    Put(PutRequest, Condition, Option<Amendment>),
+    /// Writes or deletes a key. A repeat may tell the age of its first attempt.
+    Put(PutRequest, Condition, Option<Amendment>, Option<Duration>),
     /// Reads items.
     Range(ItemsRequest),
     /// Lists keys.
@@ -94,13 +96,14 @@ impl Call {
                 key: moved(get.key),
                 ..get
             }),
-            Self::Put(put, condition, amendment) => Self::Put(
+            Self::Put(put, condition, amendment, age) => Self::Put(
                 PutRequest {
                     key: moved(put.key),
                     ..put
                 },
                 condition,
                 amendment,
+                age,
             ),
             Self::Range(range) => Self::Range(ItemsRequest {
                 key: moved(range.key),

@@ -73,7 +73,11 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
         return Err(StorageError::ValueLength { bytes, limit }.into());
     }
     let amendment = Amendment::of(&write)?;
-    let is_put = write.value.is_some();
+    let (is_put, repeated) = (write.value.is_some(), write.is_repeat());
+    if write.age.is_some() && write.idempotency_key.is_empty() {
+        let message = "age_ms: a repeat needs the idempotency key of its first attempt";
+        return Err(Failure::malformed(message));
+    }
     let ttl = write.ttl.filter(|_| is_put).map(ttl).transpose()?;
     let request = PutRequest {
         context: match write.if_version {
@@ -90,9 +94,9 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
     };
     let condition = Condition {
         if_version: write.if_version,
-        repeated: write.repeated,
+        repeated,
     };
-    Ok(Call::Put(request, condition, amendment))
+    Ok(Call::Put(request, condition, amendment, write.age))
 }
 
 fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure> {
