@@ -243,17 +243,23 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::IdempotencyKeyReused => (Reason::IdempotencyKeyReused, None),
         Error::TooLate => (Reason::TooLate, None),
         Error::Unavailable { .. } | Error::NoMajority { .. } => (Reason::Unavailable, None),
-        Error::Unknown { .. } | Error::Interrupted | Error::Forgotten => (Reason::Unacknowledged, None),
+        Error::Unknown { .. } | Error::Interrupted | Error::Forgotten => {
+            (Reason::Unacknowledged, None)
+        }
         Error::Unreadable { .. } => (Reason::Unreadable, None),
         Error::Refused(_) => (Reason::Refused, None),
         Error::ClockDiffers | Error::ExpiryInDoubt => (Reason::ClockDiffers, None),
-        Error::ExpiryOff | Error::ItemsOff | Error::WriteOrderOff { .. } | Error::ReceiptsOff { .. } | Error::FunctionUnknown => {
-            (Reason::FeatureOff, None)
-        }
+        Error::ExpiryOff
+        | Error::ItemsOff
+        | Error::WriteOrderOff { .. }
+        | Error::ReceiptsOff { .. }
+        | Error::FunctionUnknown => (Reason::FeatureOff, None),
         Error::KeyspaceUnknown => (Reason::KeyspaceUnknown, None),
         Error::NotMember | Error::NoCatalog => (Reason::NotMember, None),
         Error::VersionDiffers { .. } => (Reason::VersionDiffers, None),
-        Error::NotLinearizable | Error::Linearizable { .. } | Error::NeedsLinearizable { .. } => (Reason::KeyspaceKind, None),
+        Error::NotLinearizable | Error::Linearizable { .. } | Error::NeedsLinearizable { .. } => {
+            (Reason::KeyspaceKind, None)
+        }
         Error::Malformed { .. } => (Reason::Malformed, None),
         Error::NotFound | Error::NoValue => (Reason::NotFound, None),
         Error::NotANumber => (Reason::NotANumber, None),

@@ -11,7 +11,9 @@ mod store;
 pub use caller::{Caller, Credential, Trusted};
 pub use failure::{Failure, Reason};
 pub use names::NodeNames;
-pub use request::{DeleteRange, Get, Increment, ListKeys, Method, Operation, Range, Request, Write};
+pub use request::{
+    DeleteRange, Get, Increment, ListKeys, Method, Operation, Range, Request, Write,
+};
 pub use response::{Deleted, Item, Items, Keys, Response, Value, Values};
 pub use slots::{Slots, Ticket};
 pub use store::{Outcome, Outcomes, Store, concurrently};

@@ -51,6 +51,12 @@ mod tests {
             | Error::TtlTooLong { .. }
             | Error::KeyspaceUnknown
             | Error::NotFound
+            | Error::NoValue
+            | Error::NotANumber
+            | Error::OutOfBounds { .. }
+            | Error::Settled
+            | Error::NeedsLinearizable { .. }
+            | Error::ReceiptsOff { .. }
             | Error::WriteOrderOff { .. }
             | Error::Malformed { .. }
             | Error::ItemsOff => Retry::Never,
@@ -62,12 +68,14 @@ mod tests {
             | Error::NotMember
             | Error::KeyspacePending
             | Error::NoCatalog
+            | Error::FunctionUnknown
+            | Error::ExpiryInDoubt
             | Error::NoMajority { .. }
             | Error::ClockDiffers
             | Error::Refused(
                 Refusal::StaleRing { .. } | Refusal::NotOwner | Refusal::OtherCluster,
             ) => Retry::Safe,
-            Error::Unknown { .. } | Error::Interrupted => Retry::IfIdempotent,
+            Error::Unknown { .. } | Error::Interrupted | Error::Forgotten => Retry::IfIdempotent,
             Error::Storage(error) => meaning_of_storage(error),
             Error::Relayed { kind, .. } | Error::Reported { kind, .. } => kind.retry(),
         }

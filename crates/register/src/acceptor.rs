@@ -9,20 +9,22 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
+use bytes::Bytes;
 use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Batch, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq};
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::{Listed, Response, Slot, Standing, Survey};
+use crate::summary::Summary;
+use crate::{Listed, Outline, Response, Slot, Standing, Survey};
 
 /// A random number. Promotions count only with it, so that one deletion ends all of them.
 const ERA: &str = "registers/era";
 const STRIPES: usize = 256;
 /// Limits of a page: its registers, their keys, and the bytes that are read for it.
-const PAGE_ITEMS: usize = 512;
-const PAGE_KEY_BYTES: usize = 128 << 10;
+pub(crate) const PAGE_ITEMS: usize = 512;
+pub(crate) const PAGE_KEY_BYTES: usize = 128 << 10;
 const PAGE_READ_BYTES: usize = 4 << 20;
 
 /// The acceptor of one node. Calls block for reads and writes of the engine, not for syncs: the
@@ -39,6 +41,8 @@ struct Partition {
     saved: Saved,
     /// The last write since the opening.
     written: Option<WriteSeq>,
+    /// `None` until it is needed, and after a loss or a failed write.
+    summary: Option<Summary>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -153,7 +157,7 @@ impl Acceptor {
 
     /// Reads a slot, which may not be synced yet.
     pub fn read(&self, id: PartitionId, key: &ObjectKey) -> Result<Slot> {
-        self.locked(id, |partition| self.slot(partition, key))
+        self.locked(id, |partition| Ok(self.slot(partition, key)?.0))
     }
 
     /// Reads a slot, and stores what `step` changes. `step` runs under the lock of the partition,
@@ -165,14 +169,27 @@ impl Acceptor {
         step: impl FnOnce(&mut Slot) -> Result<bool, E>,
     ) -> Result<(Response, Option<WriteSeq>), E> {
         self.locked(id, |partition| {
-            let mut slot = self.slot(partition, key)?;
-            let before = (slot.promised, slot.accepted);
+            let (mut slot, is_stored) = self.slot(partition, key)?;
+            let before = slot.listed(Bytes::new());
             let is_granted = step(&mut slot)?;
-            if (slot.promised, slot.accepted) != before {
+            if (slot.promised, slot.accepted) != (before.promised, before.accepted) {
+                if slot.register.is_packed() {
+                    self.store.begin_receipts()?;
+                }
+                let summary = partition.summary.take();
                 // Encoding fails only for a buffer that cannot grow.
                 let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
                 let seq = self.store.write_register(key, slot.encoded_len(), encode)?;
                 partition.written = Some(seq);
+                partition.summary = summary.map(|mut summary| {
+                    let key = key.encode();
+                    let after = slot.listed(key.clone());
+                    if is_stored {
+                        summary.remove(&Listed { key, ..before });
+                    }
+                    summary.insert(&after);
+                    summary
+                });
             }
             let response = Response {
                 is_outbid: !is_granted,
@@ -249,20 +266,9 @@ impl Acceptor {
                 self.demote(ids[index], Some(span))?;
                 continue;
             }
-            let listed = records.into_iter().map(|(key, record)| {
-                let Slot {
-                    promised,
-                    accepted,
-                    register,
-                } = decode(record)?;
-                Ok(Listed {
-                    key: key.encode(),
-                    promised,
-                    accepted,
-                    deleted_ms: register.body.is_none().then_some(register.time_ms),
-                    expires_ms: register.expires_ms,
-                })
-            });
+            let listed = records
+                .into_iter()
+                .map(|(key, record)| Ok(decode::<Slot>(record)?.listed(key.encode())));
             return Ok(Response {
                 listed: listed.collect::<Result<_>>()?,
                 more,
@@ -271,28 +277,61 @@ impl Acceptor {
         }
     }
 
+    /// Returns the digest of a partition; `None` if it has a damaged record. With `due_ms`, also the
+    /// registers that have expired by the first time or were deleted by the second. Only the first
+    /// call after the opening or a loss reads the registers.
+    pub fn outline(
+        &self,
+        ring: &dyn Placement,
+        id: PartitionId,
+        due_ms: Option<(u64, u64)>,
+    ) -> Result<Option<Outline>> {
+        self.locked(id, |partition| {
+            if partition.summary.is_none() {
+                let (mut summary, mut is_intact) = (Summary::default(), true);
+                let ranges = [ring.range_of(id)];
+                let damaged = self.store.walk_registers(ranges, None, |key, record| {
+                    match decode::<Slot>(record) {
+                        Ok(slot) => summary.insert(&slot.listed(key.encode())),
+                        Err(_) => is_intact = false,
+                    }
+                    ControlFlow::Continue(())
+                })?;
+                partition.summary = (is_intact && damaged.is_none()).then_some(summary);
+            }
+            let summary = partition.summary.as_ref();
+            Ok(summary.map(|summary| summary.outline(&partition.saved.standing, due_ms)))
+        })
+    }
+
     /// Deletes a register unless it has promised or accepted another ballot since it was listed.
     /// The same batch raises the floor above it, so its versions never fall, and a late message
     /// cannot revive it.
     pub fn forget(&self, ring: &dyn Placement, listed: &Listed) -> Result<()> {
         let key = ObjectKey::decode(&listed.key)?;
         self.locked(ring.partition_of(key.token()), |partition| {
-            let promised = match self.slot(partition, &key) {
-                Ok(slot) if slot.accepted != listed.accepted => return Ok(()),
+            let (promised, stored) = match self.slot(partition, &key) {
+                Ok((slot, _)) if slot.accepted != listed.accepted => return Ok(()),
                 // A write has begun.
-                Ok(slot) if slot.promised > listed.promised => return Ok(()),
-                Ok(slot) => slot.promised,
+                Ok((slot, _)) if slot.promised > listed.promised => return Ok(()),
+                Ok((slot, is_stored)) => (slot.promised, is_stored.then_some(slot)),
                 // Nothing changes in such a keyspace.
-                Err(Error::KeyspaceDropped { .. }) => listed.promised,
+                Err(Error::KeyspaceDropped { .. }) => (listed.promised, None),
                 Err(error) => return Err(error),
             };
+            let summary = partition.summary.take();
             // Also if the write fails: it may reappear after a crash.
             if !planted::is(Bug::FloorNotRaised) {
                 let floor = &mut partition.saved.standing.floor;
                 *floor = promised.saturating_add(1).max(*floor);
             }
             let saved = partition.saved.clone();
-            partition.save(saved, |batch| self.store.delete_register(&key, batch))
+            partition.save(saved, |batch| self.store.delete_register(&key, batch))?;
+            partition.summary = summary.zip(stored).map(|(mut summary, slot)| {
+                summary.remove(&slot.listed(listed.key.clone()));
+                summary
+            });
+            Ok(())
         })
     }
 
@@ -313,9 +352,10 @@ impl Acceptor {
         self.stripes.iter().for_each(|stripe| drop(stripe.lock()));
     }
 
-    fn slot(&self, partition: &mut Partition, key: &ObjectKey) -> Result<Slot> {
+    /// Returns the slot, and whether it has a record.
+    fn slot(&self, partition: &mut Partition, key: &ObjectKey) -> Result<(Slot, bool)> {
         match self.store.register(key) {
-            Ok(Some(record)) => return decode(record),
+            Ok(Some(record)) => return Ok((decode(record)?, true)),
             Ok(None) => {}
             Err(Error::Damaged { reason, .. }) => {
                 tracing::warn!(%key, %reason, "damaged register");
@@ -333,7 +373,7 @@ impl Acceptor {
                     ControlFlow::Continue(())
                 })?;
         }
-        Ok(Slot::vacant(floor))
+        Ok((Slot::vacant(floor), false))
     }
 
     /// Demotes the node, atomically with what `write` adds.
@@ -344,7 +384,7 @@ impl Acceptor {
     ) -> Result<()> {
         self.losses.fetch_add(1, SeqCst);
         let mut saved = partition.saved.clone();
-        saved.standing.is_voter = false;
+        (saved.standing.is_voter, partition.summary) = (false, None);
         partition.save(saved, write)
     }
 
@@ -369,7 +409,7 @@ impl Acceptor {
                 }
                 vacant.insert(Partition {
                     saved,
-                    written: None,
+                    ..Partition::default()
                 })
             }
         };
@@ -396,7 +436,7 @@ fn entry_name(partition: u32) -> String {
     format!("registers/{partition}")
 }
 
-fn decode<M: Message + Default>(record: bytes::Bytes) -> Result<M> {
+fn decode<M: Message + Default>(record: Bytes) -> Result<M> {
     M::decode(record).map_err(|error| Error::InvalidState {
         reason: error.to_string().into(),
     })

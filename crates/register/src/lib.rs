@@ -2,15 +2,26 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod acceptor;
+mod command;
+mod content;
+pub mod functions;
+mod lease;
 mod message;
 mod owners;
+mod receipts;
+mod round;
 mod slot;
 mod standing;
+mod summary;
 mod write;
 
 pub use acceptor::Acceptor;
+pub use command::{Command, Outcome, Verdict};
+pub use lease::{Now, Watch};
 pub use message::{Action, Forget, Listed, Proposal, Request, Response, Survey};
 pub use owners::{Owners, Vote};
+pub use round::Round;
 pub use slot::{RecentWrite, Register, Slot};
 pub use standing::Standing;
+pub use summary::Outline;
 pub use write::{Decision, Write};

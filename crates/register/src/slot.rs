@@ -4,15 +4,18 @@
 //! quorum for it.
 
 use bytes::Bytes;
+use dynamokv_storage::planted::{self, Bug};
 use prost::Message;
+
+use crate::Listed;
 
 /// The value on which the owners of a key agree.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Register {
-    /// The ballot of the last write; 0 if none is known.
+    /// The version of the last write, from the ballot of its round on; 0 if none is known.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// The bytes; `None` if the key does not exist.
+    /// The bytes; `None` if the key does not exist. See also [`value`](Self::value).
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub body: Option<Bytes>,
     /// Media type of the bytes.
@@ -46,7 +49,16 @@ pub struct RecentWrite {
 impl Register {
     /// The version that conditions refer to: 0 if the key does not exist.
     pub fn present_version(&self) -> u64 {
-        self.body.as_ref().map_or(0, |_| self.version)
+        self.value().map_or(0, |_| self.version)
+    }
+
+    /// The ballot that an owner promises when it accepts this at `ballot`. It is above all versions,
+    /// so those of later rounds and the floors are too.
+    pub fn next_ballot(&self, ballot: u64) -> u64 {
+        match planted::is(Bug::VersionsNotPromised) {
+            true => ballot.saturating_add(1),
+            false => ballot.max(self.version).saturating_add(1),
+        }
     }
 
     /// Deletes the bytes if they have expired. Returns whether it did.
@@ -97,10 +109,21 @@ impl Slot {
     /// next ballot, so its next write needs no phase 1.
     pub fn accept(&mut self, ballot: u64, register: &Register) -> bool {
         if ballot >= self.promised {
-            self.promised = ballot.saturating_add(1);
+            self.promised = register.next_ballot(ballot);
             self.accepted = ballot;
             self.register.clone_from(register);
         }
         self.accepted == ballot
+    }
+
+    pub(crate) fn listed(&self, key: Bytes) -> Listed {
+        let register = &self.register;
+        Listed {
+            key,
+            promised: self.promised,
+            accepted: self.accepted,
+            deleted_ms: register.value().is_none().then_some(register.time_ms),
+            expires_ms: register.expires_ms,
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dynamokv_register::{Acceptor, Register};
+use dynamokv_register::{Acceptor, Register, Slot};
 use dynamokv_ring::{PartitionId, PartitionRing};
 use dynamokv_storage::engine::EVERYTHING;
 use dynamokv_storage::{
@@ -111,4 +111,30 @@ fn a_damaged_record_ends_the_vote_and_costs_no_other_record() {
         );
         assert!(is_intact() && !votes(&open(&disk, 200)));
     }
+}
+
+#[test]
+fn the_outline_follows_writes_as_a_new_reading_would() {
+    let (disk, acceptor, ring) = voter();
+    let outline = |of: &Acceptor, due_ms| of.outline(&ring, ALL, Some(due_ms)).unwrap().unwrap();
+    let before = outline(&acceptor, (0, 0));
+    assert_eq!((before.expired.len(), before.deleted.len()), (0, 3));
+
+    for (key, expires_ms) in [("a", 50), ("d", 60), ("d", 70)] {
+        let register = Register {
+            body: Some("x".into()),
+            expires_ms: Some(expires_ms),
+            ..Register::default()
+        };
+        let accept = |slot: &mut Slot| Ok::<_, Error>(slot.accept(expires_ms, &register));
+        let key = ObjectKey::new("locks", key).unwrap();
+        acceptor.update(ALL, &key, accept).unwrap();
+    }
+    acceptor
+        .forget(&ring, &outline(&acceptor, (0, 0)).deleted[0])
+        .unwrap();
+    let after = outline(&acceptor, (69, 0));
+    assert_ne!(after.digest, before.digest);
+    assert_eq!((after.expired.len(), after.deleted.len()), (1, 1));
+    assert_eq!(after, outline(&open(&disk, 200), (69, 0)));
 }

@@ -76,6 +76,12 @@ impl Reading {
         self.time.now_ms.wrapping_sub(self.machine_ms) as i64
     }
 
+    /// The earliest and the latest time, if the clock was compared with others.
+    pub(crate) fn compared_bounds_ms(&self) -> Option<(u64, u64)> {
+        let is_compared = matches!(self.basis, Basis::Majority | Basis::Kept);
+        is_compared.then_some((self.time.earliest_ms, self.time.latest_ms))
+    }
+
     fn is_corrected(&self) -> bool {
         Duration::from_millis(self.correction_ms().unsigned_abs()) > NOTABLE
     }
@@ -127,7 +133,11 @@ impl Clock {
     /// Ages are counted between such times alone: what a wrong clock has dated back would be very
     /// old as soon as the clock is right.
     pub(crate) fn confirmed_ms(&self) -> Option<u64> {
-        let Reading { time, basis, .. } = self.read();
+        self.confirm(&self.read())
+    }
+
+    /// As [`confirmed_ms`](Self::confirmed_ms), of a reading that was just taken.
+    pub(crate) fn confirm(&self, &Reading { time, basis, .. }: &Reading) -> Option<u64> {
         let leapt = self.history.lock().leapt;
         let is_held = leapt.is_some_and(|at| at.elapsed() < self.hold);
         let is_held = is_held && !planted::is(Bug::LeapTrusted);

@@ -6,7 +6,7 @@
 pub(crate) mod deletion;
 
 use dynamokv_coordinator::{Error, PutRequest};
-use dynamokv_gossip::{ClusterTime, Feature};
+use dynamokv_gossip::Feature;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{State, hide_expired, next_expiry};
 
@@ -72,17 +72,4 @@ pub(crate) fn hidden_until_ms(clock: &Clock) -> Result<u64, Error> {
 /// As [`visible`], after a write that was [admitted](admit).
 pub(crate) fn visible_after_write(clock: &Clock, state: State) -> State {
     hide_expired(state, clock.read().time.earliest_ms)
-}
-
-/// Returns the time for the ttl of a register. Its expiry is final, so it is never decided by a
-/// clock that was compared with no other.
-///
-/// # Errors
-/// [`Error::ClockDiffers`] if this node cannot tell.
-pub(crate) fn compared_time(clock: &Clock) -> Result<ClusterTime, Error> {
-    let reading = clock.read();
-    match reading.basis {
-        Basis::Disputed | Basis::Unheard => Err(Error::ClockDiffers),
-        Basis::Majority | Basis::Kept => Ok(reading.time),
-    }
 }

@@ -167,7 +167,7 @@ pub(crate) fn walk_linearizable(
         let bytes = key.key().len() + record.len();
         let body = Slot::decode(record)
             .ok()
-            .and_then(|slot| slot.register.body);
+            .and_then(|slot| slot.register.value());
         let usage = Usage::of_values(&key, body);
         visit(key, usage, bytes)
     });

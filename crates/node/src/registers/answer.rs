@@ -1,26 +1,33 @@
 //! Answers proposers, as an owner of registers.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, Membership, Refusal, ReplicaError};
 use dynamokv_register::{Action, Register, Request, Response, Slot};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
-use prost::Message;
+use prost::{DecodeError, Message};
 
-use super::Registers;
+use super::message::{Digests, Question, Subject};
 use super::peers::epoch;
+use super::{Registers, forward};
 use crate::keyspaces::OTHER_INCARNATION;
 use crate::transport::Transport;
 
 /// Answers the encoded request of another node.
 pub(crate) async fn encoded<T: Transport>(
-    registers: &Registers<T>,
+    registers: &Arc<Registers<T>>,
     fence: Fence,
-    request: Bytes,
+    encoded: Bytes,
 ) -> Result<Bytes, ReplicaError> {
-    let request =
-        Request::decode(request).map_err(|error| ReplicaError::Failed(error.to_string()))?;
+    let malformed = |error: DecodeError| ReplicaError::Failed(error.to_string());
+    let request = Request::decode(encoded.clone()).map_err(malformed)?;
+    if request.action.is_none() {
+        let question = Question::decode(encoded).map_err(malformed)?;
+        return Box::pin(reply(registers, fence, question)).await;
+    }
     let answered = answer(registers, fence, &request);
     let response = match request.action {
         // Boxed, so that the future of a vote stays small.
@@ -30,6 +37,41 @@ pub(crate) async fn encoded<T: Transport>(
         _ => answered.await?,
     };
     Ok(response.encode_to_vec().into())
+}
+
+async fn reply<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    fence: Fence,
+    question: Question,
+) -> Result<Bytes, ReplicaError> {
+    let ring = Arc::clone(&registers.cluster.view().current);
+    let admit = |partition| admit(registers, fence, question.epoch, partition);
+    Ok(match question.subject.ok_or_else(unknown)? {
+        Subject::Submit(submit) => {
+            let key = ObjectKey::decode(&submit.key)?;
+            admit(ring.partition_of(key.token()))?;
+            forward::serve(registers, &key, submit)
+                .await
+                .encode_to_vec()
+                .into()
+        }
+        Subject::Compare(compare) if compare.partitions.is_empty() => Bytes::new(),
+        Subject::Compare(compare) => {
+            let digest = |id| {
+                admit(id)?;
+                let outline = registers.acceptor.outline(ring.as_ref(), id, None)?;
+                Ok(outline.map_or(0, |outline| outline.digest))
+            };
+            let digests = compare.partitions.into_iter().map(PartitionId).map(digest);
+            let digests = async { digests.collect::<Result<_, ReplicaError>>() };
+            let digests = registers.blocking.run(digests).await?;
+            Digests { digests }.encode_to_vec().into()
+        }
+    })
+}
+
+fn unknown() -> ReplicaError {
+    ReplicaError::Failed("this release does not know the request".to_owned())
 }
 
 /// Answers once everything that the response tells is synced, in every durability mode.
@@ -53,13 +95,12 @@ fn carry_out<T: Transport>(
     let (acceptor, view) = (&registers.acceptor, registers.cluster.view());
     let ring = view.current.as_ref();
     let admit = |partition| admit(registers, fence, request.epoch, partition);
-    let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
     let action = request.action.as_ref().ok_or_else(unknown)?;
     match action {
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
             let (key, ballot) = (ObjectKey::decode(&proposal.key)?, proposal.ballot);
             let partition = ring.partition_of(key.token());
-            let usage = |slot: &Slot| Usage::of_values(&key, &slot.register.body);
+            let usage = |slot: &Slot| Usage::of_values(&key, slot.register.value());
             let mut before = Usage::default();
             let (mut response, written) = acceptor.update(partition, &key, |slot| {
                 before = usage(slot);

@@ -47,7 +47,8 @@ impl Ballots {
         xxh3_64_with_seed(&self.drawn.fetch_add(1, Relaxed).to_le_bytes(), self.seed)
     }
 
-    fn micros(&self) -> u64 {
+    /// The monotonic clock.
+    pub(super) fn micros(&self) -> u64 {
         self.began.elapsed().as_micros() as u64
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! `dynamokv_register` has the rules, and `docs/registers.md` the reasons.
 //!
-//! - [`requests`]: reads and writes of clients, which a [`proposer`] decides in rounds.
+//! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
+//! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds.
 //! - [`peers`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
@@ -12,17 +13,23 @@
 pub(crate) mod answer;
 mod ballots;
 pub(crate) mod catch_up;
+mod forward;
 pub(crate) mod local;
+mod message;
 mod peers;
 mod proposer;
+mod queue;
 pub(crate) mod requests;
 mod survey;
 pub(crate) mod sweep;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use dynamokv_api::Slots;
 use dynamokv_coordinator::Membership;
-use dynamokv_register::Acceptor;
+use dynamokv_gossip::Feature;
+use dynamokv_register::{Acceptor, Now};
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
@@ -30,8 +37,8 @@ use crate::base::{Base, deref_to_base};
 use crate::cluster_settings::Features;
 use crate::transport::Transport;
 
-/// Number of keys whose next ballot this node remembers, about 150 bytes each.
-const PROMISES_MAX: usize = 1 << 17;
+/// Number of keys whose next ballot this node remembers, about 350 bytes each.
+const QUEUES_MAX: usize = 1 << 17;
 
 /// What a node has for its registers.
 pub(crate) struct Registers<T> {
@@ -39,8 +46,13 @@ pub(crate) struct Registers<T> {
     features: Arc<Features>,
     pub(crate) acceptor: Acceptor,
     ballots: ballots::Ballots,
-    /// By the hash of the key. The lock keeps rounds of this node from interrupting each other.
-    promises: Cache<u128, Arc<Mutex<Option<proposer::Promise>>>>,
+    /// Tells the leases of this process from all others.
+    process: u64,
+    /// For writes that come without an idempotency key.
+    slots: Slots,
+    /// By the hash of the key. Two queues of one key only cost attempts.
+    queues: Cache<u128, Arc<queue::Queue>>,
+    silent: forward::Silent,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
 }
@@ -49,15 +61,43 @@ deref_to_base!(Registers);
 impl<T> Registers<T> {
     pub(crate) fn open(base: Arc<Base<T>>, features: Arc<Features>) -> Result<Self, crate::Error> {
         let (store, now_ms) = (&base.store, base.clock.machine_ms());
+        let ballots = ballots::Ballots::new(now_ms, store.options().random_seed);
+        let process = ballots.random() ^ base.me.0 ^ now_ms.rotate_left(24);
         Ok(Self {
             acceptor: Acceptor::open(Arc::clone(store))?,
-            ballots: ballots::Ballots::new(now_ms, store.options().random_seed),
-            promises: Cache::new(PROMISES_MAX),
+            ballots,
+            process,
+            slots: Slots::new(process),
+            queues: Cache::new(QUEUES_MAX),
+            silent: forward::Silent::default(),
             catching_up: Mutex::default(),
             base,
             features,
         })
     }
+
+    fn has_receipts(&self) -> bool {
+        self.features.is_on(Feature::Receipts)
+    }
+
+    fn now(&self) -> Now {
+        let (reading, mut now) = (self.clock.read(), Now::default());
+        now.ms = reading.time.now_ms;
+        now.bounds_ms = reading.compared_bounds_ms();
+        now.confirmed_ms = self.clock.confirm(&reading);
+        (now.process, now.monotonic_us) = (self.process, self.ballots.micros());
+        now.window_ms = self.config.idempotency_window().as_millis() as u64;
+        now
+    }
+
+    fn slow(&self) -> Duration {
+        Duration::from_millis(self.config.slow_ms)
+    }
+}
+
+fn unreadable(error: prost::DecodeError) -> dynamokv_coordinator::Error {
+    let reason = error.to_string().into();
+    dynamokv_storage::Error::InvalidState { reason }.into()
 }
 
 /// Returns whether this node is a member of a cluster with registers.

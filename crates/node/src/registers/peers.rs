@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Registers;
 use super::answer::answer;
+use super::message::{Question, Subject};
 use crate::transport::Transport;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
@@ -76,11 +77,12 @@ impl<'a, T: Transport> Peers<'a, T> {
         }
     }
 
-    /// The owners that count as live: this node first, and then an order of its own.
+    /// The owners that count as live: this node first, silent ones last, and else an order of its own.
     pub(super) fn live(&self) -> Vec<NodeId> {
         let (me, mut nodes) = (self.registers.me, self.owners.nodes());
         nodes.retain(|node| *node == me || self.view.live.contains(node));
-        nodes.sort_by_key(|node| node.0.wrapping_sub(me.0));
+        let silent = &self.registers.silent;
+        nodes.sort_by_key(|node| (silent.has(*node), node.0.wrapping_sub(me.0)));
         nodes
     }
 
@@ -106,18 +108,44 @@ impl<'a, T: Transport> Peers<'a, T> {
                 tokio::time::timeout_at(deadline, answer(registers, fence, request)).await;
             return answered.map_err(|_| ReplicaError::Lost("not synced in time".to_owned()))?;
         }
+        self.send(to, encoded.clone(), deadline).await
+    }
+
+    /// Asks another node something that is no part of a round.
+    pub(super) async fn question<R: Message + Default>(
+        &self,
+        to: NodeId,
+        subject: Subject,
+        deadline: Instant,
+    ) -> Result<R, ReplicaError> {
+        let question = Question {
+            epoch: epoch(&self.view),
+            subject: Some(subject),
+        };
+        self.send(to, question.encode_to_vec().into(), deadline)
+            .await
+    }
+
+    async fn send<R: Message + Default>(
+        &self,
+        to: NodeId,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Result<R, ReplicaError> {
+        let registers = self.registers;
         let timeout = deadline.saturating_duration_since(Instant::now());
         let answered = registers
             .transport
-            .ask_acceptor(to, fence, encoded.clone(), timeout)
+            .ask_acceptor(to, self.view.fence, request, timeout)
             .await;
         registers.coordinator.report(to, &answered);
-        if matches!(
-            answered,
-            Err(ReplicaError::Refused(Refusal::StaleRing { .. }))
-        ) {
-            registers.cluster.gossip().gossip_now();
+        match answered {
+            Ok(_) => registers.silent.heard(to),
+            Err(ReplicaError::Refused(Refusal::StaleRing { .. })) => {
+                registers.cluster.gossip().gossip_now();
+            }
+            Err(_) => {}
         }
-        Response::decode(answered?).map_err(|error| ReplicaError::Failed(error.to_string()))
+        R::decode(answered?).map_err(|error| ReplicaError::Lost(error.to_string()))
     }
 }

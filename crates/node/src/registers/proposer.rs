@@ -1,39 +1,33 @@
-//! Reads and writes of one register, in rounds.
+//! The phases of the protocol for one register.
 
-use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
-use dynamokv_register::{Action, Decision, Proposal, Register, Slot, Vote, Write};
+use dynamokv_register::{Action, Outcome, Proposal, Register, Slot, Verdict, Vote};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::Registers;
 use super::peers::{Peers, epoch};
-use crate::expiry;
+use super::queue::Queue;
 use crate::transport::Transport;
 
 /// The pause before another attempt is random, and its limit doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(128);
 
-/// Completes a write from the value that it replaces.
-pub(crate) type Amend = fn(Write, &Register) -> Write;
-
 /// A quorum has accepted this node's ballot, and so has promised it the next one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Promise {
     accepted: u64,
     /// The promise ends when the quorums change.
-    quorums: (u64, WriteRings),
+    quorums: Option<(u64, WriteRings)>,
 }
 
 /// How many owners a phase asks and waits for.
@@ -47,7 +41,7 @@ enum Reach {
     All,
 }
 
-/// One operation on a register.
+/// One read or one round, in as many attempts as it takes.
 pub(super) struct Proposer<'a, T> {
     peers: Peers<'a, T>,
     key: &'a ObjectKey,
@@ -74,22 +68,36 @@ impl<'a, T: Transport> Proposer<'a, T> {
         }
     }
 
-    /// Returns the value. Writes nothing if a quorum has the same one.
-    pub(super) async fn read(&mut self) -> Result<Register, Error> {
-        if let Some(register) = self.read_chosen().await? {
-            return Ok(register);
-        }
-        let mut promise = self.lock().await?;
+    /// Decides the first commands of the queue, and returns their outcomes by their numbers.
+    pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<(u64, Outcome)>, Error> {
+        let (registers, mut promise) = (self.peers.registers, self.turn(queue).await?);
         loop {
-            // The owners usually differ because of a write, which should not be interrupted.
-            if let Some(register) = self.read_chosen().await? {
-                return Ok(register);
+            let own = self.own_slot();
+            // Reads, and clients that wait for a lock, write nothing if a quorum has one value.
+            let look = |found, last| queue.look(registers, found, last);
+            if let Some(last) = queue.last_of_lookers()
+                && own
+                    .as_ref()
+                    .is_none_or(|own| look(own.register.clone(), last).is_some())
+                && let Some(found) = Box::pin(self.read_chosen()).await
+                && let Some(outcomes) = look(found, last)
+            {
+                return Ok(outcomes);
             }
-            if let Some((ballot, mut register)) = self.prepare().await {
-                self.expire(&mut register)?;
-                *promise = self.accept(ballot, &register, Reach::Quorum).await;
+            let prepared = match self.redeem(promise.take(), own) {
+                None => Box::pin(self.prepare()).await,
+                prepared => prepared,
+            };
+            if let Some((ballot, found)) = prepared {
+                let batch = queue.propose(registers, found, ballot)?;
+                if planted::is(Bug::RefusedEarly) {
+                    let mut refused = batch.outcomes.clone();
+                    refused.retain(|(_, outcome)| outcome.verdict() != Verdict::Applied);
+                    queue.answer(refused, &[], registers.me);
+                }
+                *promise = self.accept(ballot, &batch.register, Reach::Quorum).await;
                 if promise.is_some() {
-                    return Ok(register);
+                    return Ok(batch.outcomes);
                 }
             }
             self.pause().await?;
@@ -98,7 +106,8 @@ impl<'a, T: Transport> Proposer<'a, T> {
 
     /// Writes the present value again, to all live owners.
     pub(super) async fn rewrite(&mut self) -> Result<(), Error> {
-        let (mut promise, slow) = (self.lock().await?, self.slow());
+        let queue = Queue::of(self.peers.registers, self.key);
+        let (mut promise, slow) = (self.turn(&queue).await?, self.peers.registers.slow());
         let mut rounds = pin!(self.rewrite_in_rounds());
         if let Ok(rewritten) = timeout(slow, &mut rounds).await {
             *promise = Some(rewritten?);
@@ -118,16 +127,11 @@ impl<'a, T: Transport> Proposer<'a, T> {
             } else {
                 self.prepare().await
             };
-            if let Some((ballot, mut register)) = prepared {
-                // Without a confirmed time the value is written as it is.
-                if let Some(now_ms) = self.peers.registers.clock.confirmed_ms() {
-                    register.expire(now_ms);
-                }
-                if let Some(promise) = self.accept(ballot, &register, Reach::All).await
-                    && self.own_slot().is_some_and(|own| own.accepted >= ballot)
-                {
-                    return Ok(promise);
-                }
+            if let Some((ballot, register)) = prepared
+                && let Some(promise) = self.accept(ballot, &register, Reach::All).await
+                && self.own_slot().is_some_and(|own| own.accepted >= ballot)
+            {
+                return Ok(promise);
             }
             // A client whose round this attempt has interrupted needs time for a whole new one. On
             // busy nodes that is longer than any pause, and the two would outbid each other in
@@ -137,82 +141,15 @@ impl<'a, T: Transport> Proposer<'a, T> {
         }
     }
 
-    /// Applies a write, and returns its version. In each round `amend` completes it from the value
-    /// that the round has found.
-    pub(super) async fn write(
-        &mut self,
-        write: &Write,
-        amend: Option<Amend>,
-    ) -> Result<u64, Error> {
-        let mut proposed = None;
-        match self.write_in_rounds(write, amend, &mut proposed).await {
-            Ok(decided) => decided,
-            Err(_) if proposed.is_some() => Err(Error::Interrupted),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// The outer error means that no round has decided the write.
-    async fn write_in_rounds(
-        &mut self,
-        write: &Write,
-        amend: Option<Amend>,
-        proposed: &mut Option<u64>,
-    ) -> Result<Result<u64, Error>, Error> {
-        let is_refused = |found: &Register| write.decide(found, 0, None) == Decision::Refuse;
-        let differs = |found: &Register| Error::VersionDiffers {
-            present: found.present_version(),
-        };
-        let mut promise = self.lock().await?;
-        loop {
-            let own = self.own_slot();
-            // Clients that wait for a lock only read, and so do not interrupt its holder.
-            if write.if_version.is_some()
-                && proposed.is_none()
-                && own.as_ref().is_some_and(|own| is_refused(&own.register))
-                && let Some(found) = Box::pin(self.read_chosen()).await?.filter(is_refused)
-            {
-                return Ok(Err(differs(&found)));
-            }
-            let prepared = match self.redeem(promise.take(), own) {
-                None => Box::pin(self.prepare()).await,
-                prepared => prepared,
-            };
-            if let Some((ballot, mut register)) = prepared {
-                self.expire(&mut register)?;
-                let amended = amend.map(|amend| amend(write.clone(), &register));
-                let write = amended.as_ref().unwrap_or(write);
-                let outcome = match write.decide(&register, ballot, *proposed) {
-                    Decision::Apply(new) => {
-                        register = new;
-                        proposed.get_or_insert(ballot);
-                        Ok(ballot)
-                    }
-                    Decision::Applied(version) => Ok(version),
-                    Decision::Refuse => Err(differs(&register)),
-                    Decision::Unknown => Err(Error::Interrupted),
-                };
-                *promise = self.accept(ballot, &register, Reach::Quorum).await;
-                if promise.is_some() {
-                    return Ok(outcome);
-                }
-            }
-            self.pause().await?;
-        }
-    }
-
-    /// Returns the value if a quorum has accepted it at one ballot, and it has not expired. An
-    /// expiry must be decided by a round, or a node with a slower clock would return the value again.
-    async fn read_chosen(&mut self) -> Result<Option<Register>, Error> {
+    /// Returns the value if a quorum has accepted it at one ballot. It may have expired.
+    pub(super) async fn read_chosen(&mut self) -> Option<Register> {
         let own = self.own_slot().unwrap_or_default();
         let action = Action::Read(self.proposal(own.accepted, Register::default()));
-        let votes = self.gather(action, Reach::Fewest).await.unwrap_or_default();
-        let mut register = match self.peers.owners.chosen(&votes) {
-            Some(slot) if slot.accepted == own.accepted => own.register,
-            Some(slot) => slot.register.clone(),
-            None => return Ok(None),
-        };
-        Ok((!self.expire(&mut register)?).then_some(register))
+        let votes = self.gather(action, Reach::Fewest).await?;
+        Some(match self.peers.owners.chosen(&votes)? {
+            slot if slot.accepted == own.accepted => own.register,
+            slot => slot.register.clone(),
+        })
     }
 
     /// Phase 1. Returns the ballot, and the value to continue from.
@@ -226,7 +163,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
     /// Returns what phase 1 would, if no other node is known to have proposed since the promise.
     fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<(u64, Register)> {
         let own = own.filter(|own| promise == Some(self.promise(own.accepted)))?;
-        (own.promised - own.accepted == 1 && self.has_live_quorum())
+        (own.promised == own.register.next_ballot(own.accepted) && self.has_live_quorum())
             .then_some((own.promised, own.register))
     }
 
@@ -259,7 +196,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
         });
         let ask = |&node: &NodeId| async move { (node, peers.ask(node, request, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
-        let slow = self.slow();
+        let slow = peers.registers.slow();
         let may_trust = reach != Reach::All && !peers.registers.config.require_catch_up;
         let (mut votes, mut is_outbid) = (Vec::new(), false);
         loop {
@@ -327,10 +264,8 @@ impl<'a, T: Transport> Proposer<'a, T> {
         Ok(())
     }
 
-    async fn lock(&mut self) -> Result<OwnedMutexGuard<Option<Promise>>, Error> {
-        let (promises, hash) = (&self.peers.registers.promises, xxh3_128(&self.encoded_key));
-        let Ok(entry) = promises.get_or_insert_with(&hash, || Ok::<_, Infallible>(Arc::default()));
-        let locked = timeout_at(self.deadline, entry.lock_owned()).await;
+    async fn turn<'q>(&self, queue: &'q Queue) -> Result<MutexGuard<'q, Option<Promise>>, Error> {
+        let locked = timeout_at(self.deadline, queue.turn.lock()).await;
         locked.map_err(|_| Error::TooLate)
     }
 
@@ -343,21 +278,13 @@ impl<'a, T: Transport> Proposer<'a, T> {
         registers.acceptor.read(self.partition, self.key).ok()
     }
 
-    fn expire(&self, register: &mut Register) -> Result<bool, Error> {
-        Ok(register.expires_ms.is_some()
-            && register.expire(expiry::compared_time(&self.peers.registers.clock)?.earliest_ms))
-    }
-
-    fn slow(&self) -> Duration {
-        Duration::from_millis(self.peers.registers.config.slow_ms)
-    }
-
     fn has_live_quorum(&self) -> bool {
         self.peers.owners.could_decide(&self.peers.live())
     }
 
     fn promise(&self, accepted: u64) -> Promise {
         let quorums = (epoch(&self.peers.view), self.peers.view.writes);
+        let quorums = Some(quorums).filter(|_| !planted::is(Bug::PromiseOutlivesStage));
         Promise { accepted, quorums }
     }
 

@@ -1,75 +1,161 @@
 //! Reads and writes of clients in linearizable keyspaces.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Ticket};
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Membership, PutReply, PutRequest};
-use dynamokv_register::{Register, Write};
+use dynamokv_register::functions::{
+    Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
+};
+use dynamokv_register::{Command, Outcome, Register, Verdict};
+use dynamokv_rpc::objects::Amendment;
 use dynamokv_rpc::{Condition, version_dot};
 use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use prost::Message;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::Registers;
-pub(crate) use super::proposer::Amend;
 use super::proposer::Proposer;
-use crate::expiry;
+use super::{Registers, forward};
 use crate::transport::Transport;
 
 pub(crate) async fn get<T: Transport>(
-    registers: &Registers<T>,
+    registers: &Arc<Registers<T>>,
     request: GetRequest,
 ) -> Result<GetReply, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
     let mut proposer = Proposer::new(registers, &request.key, deadline);
-    let register = proposer.read().await?;
+    let chosen = proposer.read_chosen().await;
+    // An expiry must be decided by a round, or a node with a slower clock would return the value again.
+    if let Some(register) = chosen.filter(|found| !found.may_have_expired(|| registers.now())) {
+        return Ok(GetReply {
+            state: state_of(register),
+            answers: proposer.answers,
+            coordinator: registers.me,
+        });
+    }
+    if tokio::time::Instant::now() >= deadline {
+        let answers = proposer.answers;
+        return Err(Error::NoMajority { answers });
+    }
+    // The owners usually differ because of a write, which should not be interrupted.
+    let read = Command::new(Read::default().call());
+    let decided = Box::pin(forward::submit(registers, &request.key, read, deadline)).await?;
+    let register = Register::decode(applied(decided.outcome)?.answer);
     Ok(GetReply {
-        state: state_of(register),
-        answers: proposer.answers,
-        coordinator: registers.me,
+        state: state_of(register.map_err(super::unreadable)?),
+        answers: decided.answers,
+        coordinator: decided.proposer,
     })
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.
 pub(crate) async fn put<T: Transport>(
-    registers: &Registers<T>,
+    registers: &Arc<Registers<T>>,
     request: PutRequest,
-    condition: Condition,
-    amend: Option<Amend>,
+    (condition, age): (Condition, Option<Duration>),
+    amendment: Option<Amendment>,
 ) -> Result<PutReply, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
     check_copies(registers)?;
-    let time_ms = registers.clock.now_ms();
-    let ttl = request
-        .options
-        .ttl
-        .filter(|ttl| !ttl.is_zero() && request.value.is_some());
-    let end_of = |ttl: Duration| {
-        let time = expiry::compared_time(&registers.clock);
-        time.map(|time| time.latest_ms.saturating_add(ttl.as_millis() as u64))
-    };
-    let value = Value {
-        time: HybridTime::new(time_ms, 0),
+    let now = registers.now();
+    let mut value = Value {
+        time: HybridTime::new(now.ms, 0),
         body: request.value.clone(),
         content_type: request.content_type.clone(),
-        expires_ms: ttl.map(end_of).transpose()?,
+        expires_ms: None,
     };
     registers.store.check_value(&value)?;
-    let write = Write {
-        id: write_id(&request, condition).unwrap_or_else(|| registers.ballots.random()),
-        body: value.body.clone(),
-        content_type: value.content_type.as_deref().map(str::to_owned),
-        time_ms,
-        expires_ms: value.expires_ms,
-        if_version: condition.if_version,
-        is_repeated: condition.repeated,
+
+    let (key, ticket) = match &request.idempotency_key {
+        Some(key) => (key.clone(), None),
+        None => {
+            let ticket = registers.slots.take();
+            (ticket.key(), Some(ticket))
+        }
     };
-    let mut proposer = Proposer::new(registers, &request.key, deadline);
-    let state = state(proposer.write(&write, amend).await?, value);
+    let mut command = Command::new(call(&request, condition, amendment));
+    let (name, number) = Ticket::parse(&key).unwrap_or((&key, 0));
+    command.slot = Some(xxh3_64_with_seed(name, (name.len() == key.len()).into()));
+    command.number = number;
+    command.id = write_id(&key, &request, condition, amendment);
+    (command.is_repeat, command.is_repeatable) = (condition.repeated, ticket.is_none());
+    let age_ms = match age {
+        Some(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
+        None => now.window_ms / 2 * u64::from(condition.repeated),
+    };
+    let earliest_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
+    command.first_ms = earliest_ms.saturating_sub(age_ms);
+
+    let decided = forward::submit(registers, &request.key, command, deadline).await;
+    let is_unknown = decided
+        .as_ref()
+        .is_err_and(|error| error.kind() == ErrorKind::Unknown);
+    if let Some(ticket) = ticket.filter(|_| !is_unknown) {
+        registers.slots.give_back(ticket);
+    }
+    let decided = decided?;
+    let outcome = applied(decided.outcome)?;
+    value.expires_ms = outcome.expires_ms;
+    let has_answer = !outcome.answer.is_empty();
+    if has_answer {
+        value.body = Some(outcome.answer);
+    }
+    let has_own_value = !matches!(amendment, Some(Amendment::Touch | Amendment::Settle));
+    let state = state(outcome.version, value);
     Ok(PutReply {
         context: state.context().clone(),
-        state: (request.return_values && amend.is_none()).then_some(state),
-        answers: proposer.answers,
-        coordinator: registers.me,
+        state: (has_answer || request.return_values && has_own_value).then_some(state),
+        answers: decided.answers,
+        coordinator: decided.proposer,
+    })
+}
+
+/// Returns the function that a request stands for.
+fn call(request: &PutRequest, condition: Condition, amendment: Option<Amendment>) -> Call {
+    let ttl_ms = request.options.ttl.map_or(0, |ttl| ttl.as_millis() as u64);
+    let call = match amendment {
+        Some(Amendment::Settle) => return Settle::default().call(),
+        Some(Amendment::Touch) => Touch::new(ttl_ms).call(),
+        Some(Amendment::Increment(sum)) => {
+            let bounds = sum.min.unwrap_or(i64::MIN)..=sum.max.unwrap_or(i64::MAX);
+            Increment::new(sum.by, bounds, ttl_ms).call()
+        }
+        None | Some(Amendment::Replace | Amendment::KeepTtl { .. }) => {
+            let mut put = Put::default();
+            (put.body, put.ttl_ms) = (request.value.clone(), ttl_ms);
+            put.content_type = request.content_type.as_deref().map(str::to_owned);
+            if let Some(Amendment::KeepTtl { creates, .. }) = amendment {
+                (put.keeps_ttl, put.needs_value) = (true, !creates);
+            }
+            put.call()
+        }
+    };
+    match condition.if_version {
+        Some(version) => IfVersion::new(version, call).call(),
+        None => call,
+    }
+}
+
+fn applied(outcome: Outcome) -> Result<Outcome, Error> {
+    Err(match outcome.verdict() {
+        Verdict::Applied => return Ok(outcome),
+        Verdict::VersionDiffers => Error::VersionDiffers {
+            present: outcome.version,
+        },
+        Verdict::NoValue => Error::NoValue,
+        Verdict::NotANumber => Error::NotANumber,
+        Verdict::OutOfBounds => Error::OutOfBounds {
+            present: Increment::parse(&outcome.answer).unwrap_or_default(),
+        },
+        Verdict::Settled => Error::Settled,
+        Verdict::Reused => Error::IdempotencyKeyReused,
+        Verdict::Unsupported => Error::FunctionUnknown,
+        Verdict::NoTime => Error::ClockDiffers,
+        Verdict::ExpiryInDoubt => Error::ExpiryInDoubt,
+        _ => Error::Forgotten,
     })
 }
 
@@ -88,27 +174,27 @@ fn check_copies<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Covers value and condition, so that another write with the same idempotency key is not taken for
-/// applied.
-fn write_id(request: &PutRequest, condition: Condition) -> Option<u64> {
-    let parts = [
-        Some(request.idempotency_key.as_ref()?),
-        request.value.as_ref(),
-    ];
-    let seed = condition.if_version.unwrap_or(u64::MAX);
-    Some(
-        parts
-            .into_iter()
-            .flatten()
-            .fold(seed, |id, part| xxh3_64_with_seed(part, id)),
-    )
+/// Covers value, amount and condition, so that another write with the same idempotency key is not
+/// taken for applied. Earlier releases compute the same for a put.
+fn write_id(
+    key: &Bytes,
+    request: &PutRequest,
+    condition: Condition,
+    amendment: Option<Amendment>,
+) -> u64 {
+    let mut seed = condition.if_version.unwrap_or(u64::MAX);
+    if let Some(Amendment::Increment(increment)) = amendment {
+        seed ^= xxh3_64(&increment.by.to_le_bytes());
+    }
+    let parts = [Some(key), request.value.as_ref()].into_iter().flatten();
+    parts.fold(seed, |id, part| xxh3_64_with_seed(part, id))
 }
 
 /// Returns a register in the form in which replies have an ordinary key.
 pub(super) fn state_of(register: Register) -> State {
     let value = Value {
         time: HybridTime::new(register.time_ms, 0),
-        body: register.body,
+        body: register.value(),
         content_type: register.content_type.map(Into::into),
         expires_ms: register.expires_ms,
     };

@@ -21,7 +21,7 @@ use crate::transport::Transport;
 /// Longest time for one request or round.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS_MAX: usize = 256;
-const ROUNDS_AT_ONCE: usize = 16;
+pub(super) const ROUNDS_AT_ONCE: usize = 16;
 
 /// Splits ascending partitions into groups with the same owners, each small enough for one message.
 pub(super) fn groups(
@@ -38,6 +38,15 @@ pub(super) fn groups(
         .values()
         .flat_map(|group| group.chunks(PARTITIONS_MAX));
     chunks.map(<[_]>::to_vec).collect()
+}
+
+/// Returns whether no round can write the key any more.
+pub(super) fn has_ended<T>(registers: &Registers<T>, key: &ObjectKey) -> bool {
+    registers.keyspaces.has_ended(key.keyspace())
+        || registers
+            .store
+            .dropped_keyspaces()
+            .contains_key(key.keyspace())
 }
 
 /// A walk over one of the [`groups`].
@@ -126,12 +135,7 @@ impl<'a, T: Transport> Survey<'a, T> {
         let registers = self.peers.registers;
         let rounds = stream::iter(keys).map(|key| async move {
             let key = ObjectKey::decode(&key)?;
-            if registers.keyspaces.has_ended(key.keyspace())
-                || registers
-                    .store
-                    .dropped_keyspaces()
-                    .contains_key(key.keyspace())
-            {
+            if has_ended(registers, &key) {
                 return Ok(());
             }
             let written = Proposer::new(registers, &key, Instant::now() + TIMEOUT)

@@ -1,27 +1,40 @@
-//! The first live owner of a partition compares its registers with the others, again and again. It
-//! repairs those that differ, deletes expired ones, and has deleted ones forgotten.
+//! The first live owner of a partition compares its digest with the others, again and again. It
+//! repairs the registers of partitions that differ, deletes expired ones, and has deleted ones
+//! forgotten.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Membership, ReplicaError};
-use dynamokv_register::{Action, Forget, Listed};
+use bytes::Bytes;
+use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_register::functions::{Function, Read};
+use dynamokv_register::{Action, Command, Forget, Listed, Now};
+use dynamokv_ring::PartitionId;
+use dynamokv_storage::ObjectKey;
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
-use super::Registers;
-use super::has_registers;
-use super::survey::{Page, Survey, TIMEOUT, groups};
+use super::message::{Compare, Digests, Subject};
+use super::peers::Peers;
+use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
+use super::{Registers, forward, has_registers};
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
 /// Gossip intervals between two sweeps.
 const EVERY: u32 = 5;
-/// Pauses for a full page in which nothing was to do, and for each partition, so that an idle cluster
-/// stays nearly idle.
+/// One of so many sweeps reads all registers, which finds damaged ones.
+const READ_ALL_EVERY: u32 = 720;
+/// Pauses for a full page in which nothing was to do, and for each partition, so that clients do not
+/// notice a sweep.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
 const PARTITION_PAUSE: Duration = Duration::from_millis(10);
+/// For so long after a write, owners may differ only because it is on its way.
+const FRESH_MS: u64 = 1_000;
 
-pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker) -> Ended {
+pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Worker) -> Ended {
+    let mut sweeps = 0;
     loop {
         worker
             .rest(registers.config.gossip_interval() * EVERY)
@@ -29,6 +42,7 @@ pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker)
         if !has_registers(registers) {
             continue;
         }
+        sweeps = (sweeps + 1) % READ_ALL_EVERY;
         let view = registers.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
             let mut owners = view.current.owners_of(*id).iter();
@@ -38,8 +52,7 @@ pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker)
         let groups = groups(&view, led);
         let (mut done, total) = (0, groups.iter().map(Vec::len).sum());
         for group in groups {
-            let swept = async { sweep(Survey::new(registers, &view, &group).await?, worker).await };
-            if let Err(error) = swept.await {
+            if let Err(error) = sweep(registers, &view, &group, sweeps == 0, worker).await {
                 worker.failed(format_args!("registers not compared: {error}"));
             }
             done += group.len();
@@ -50,20 +63,86 @@ pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker)
 }
 
 async fn sweep<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    view: &Arc<View>,
+    group: &[PartitionId],
+    reads_all: bool,
+    worker: &Worker,
+) -> Result<(), ReplicaError> {
+    let peers = Peers::new(registers, Arc::clone(view), group[0]);
+    let (live, due_ms) = (peers.live(), due_ms(registers));
+    let others = live.iter().filter(|node| **node != registers.me);
+    let theirs = join_all(others.map(|node| {
+        let partitions = group.iter().map(|id| id.0).collect();
+        let compare = Subject::Compare(Compare { partitions });
+        peers.question::<Digests>(*node, compare, Instant::now() + TIMEOUT)
+    }))
+    .await;
+    let (mut differing, mut expired) = (Vec::new(), Vec::new());
+    for (index, id) in group.iter().enumerate() {
+        let own = registers
+            .acceptor
+            .outline(view.current.as_ref(), *id, due_ms)?;
+        let mut digests = theirs.iter().map(|of| of.as_ref().ok()?.digests.get(index));
+        match &own {
+            Some(own) if !reads_all && digests.all(|digest| digest == Some(&own.digest)) => {
+                if live.len() == peers.owners.nodes().len() {
+                    forget(&peers, own.deleted.clone()).await;
+                }
+            }
+            _ => differing.push(*id),
+        }
+        expired.extend(own.into_iter().flat_map(|own| own.expired));
+    }
+    if peers.owners.could_decide(&live) {
+        let rounds = stream::iter(expired).map(|key| expire(registers, key, worker));
+        rounds.buffer_unordered(ROUNDS_AT_ONCE).count().await;
+    }
+    if differing.is_empty() {
+        return Ok(());
+    }
+    repair(Survey::new(registers, view, &differing).await?, worker).await
+}
+
+/// Returns the latest times of an expiry that is over, and of a delete that may be forgotten.
+fn due_ms<T>(registers: &Registers<T>) -> Option<(u64, u64)> {
+    let now = registers.now();
+    let before = |ms| Some(now.confirmed_ms?.saturating_sub(ms));
+    before(Now::SKEW_MS).zip(before(now.window_ms))
+}
+
+/// A read ends the lease, at the owner that has most likely granted it.
+async fn expire<T: Transport>(registers: &Arc<Registers<T>>, key: Bytes, worker: &Worker) {
+    let Some(key) = ObjectKey::decode(&key)
+        .ok()
+        .filter(|key| !has_ended(registers, key))
+    else {
+        return;
+    };
+    let read = Command::new(Read::default().call());
+    if let Err(error) = forward::submit(registers, &key, read, Instant::now() + TIMEOUT).await {
+        worker.failed(format_args!("register not expired: {key}: {error}"));
+    }
+}
+
+async fn repair<T: Transport>(
     mut survey: Survey<'_, T>,
     worker: &Worker,
 ) -> Result<(), ReplicaError> {
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
-        let now_ms = survey.peers.registers.clock.confirmed_ms();
-        let is_expired = |slot: &Listed| slot.expires_ms.is_some_and(|at| Some(at) <= now_ms);
-        let due = page
-            .keys
-            .iter()
-            .filter(|(_, slots)| !page.agree(slots) || slots.iter().any(is_expired));
-        let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
-        let idle = page.keys.len() - due.len() - forget(&survey, &page).await;
+        let peers = &survey.peers;
+        let (agreed, differing): (Vec<_>, Vec<_>) =
+            page.keys.iter().partition(|(_, slots)| page.agree(slots));
+        let mut idle = agreed.len();
+        if page.owners == peers.owners.nodes().len() {
+            let slots = agreed.iter().flat_map(|(_, slots)| slots.first().cloned());
+            let slots: Vec<_> = slots.collect();
+            idle -= forget(peers, slots).await;
+        }
+        let due = differing.into_iter().map(|(key, _)| key.clone());
+        let due = due.filter(|key| !is_fresh(peers, key)).collect();
         if let Err(error) = survey.rewrite(due).await {
             worker.failed(format_args!("register not repaired: {error}"));
         }
@@ -77,37 +156,39 @@ async fn sweep<T: Transport>(
     }
 }
 
-/// Has the registers forgotten whose delete all owners have, and returns their number. An owner that
-/// misses this differs in the next sweep.
-async fn forget<T: Transport>(survey: &Survey<'_, T>, page: &Page) -> usize {
-    let (peers, owners) = (&survey.peers, survey.peers.owners.nodes());
-    // A repeated delete should find its first attempt. And a write between its phases, which has a
-    // promise and no value yet, could not tell afterwards whether it was applied. Safety does not
-    // depend on this time.
+/// Returns whether the key was just written. A repair would only interrupt its next round.
+fn is_fresh<T>(peers: &Peers<'_, T>, key: &Bytes) -> bool {
+    let slot = ObjectKey::decode(key).and_then(|key| {
+        let partition = peers.view.current.partition_of(key.token());
+        peers.registers.acceptor.read(partition, &key)
+    });
+    slot.is_ok_and(|slot| {
+        slot.register
+            .time_ms
+            .abs_diff(peers.registers.clock.now_ms())
+            < FRESH_MS
+    })
+}
+
+/// Of registers that all owners have alike, has those forgotten that were deleted a window ago, and
+/// returns their number. An owner that misses this differs in the next sweep.
+async fn forget<T: Transport>(peers: &Peers<'_, T>, mut registers: Vec<Listed>) -> usize {
+    // A repeat must find its receipt, and a write between its phases its promise.
     let (ballots, window) = (
         &peers.registers.ballots,
         peers.registers.config.idempotency_window(),
     );
-    let agreed = page
-        .keys
-        .values()
-        .filter(|slots| page.owners == owners.len() && page.agree(slots));
-    let deleted = agreed.filter_map(|slots| {
-        slots
-            .first()
-            .filter(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window)
-    });
-    let registers: Vec<Listed> = deleted.cloned().collect();
+    registers.retain(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window);
+    if !registers.is_empty() {
+        let until_ms = due_ms(peers.registers).map(|(_, deleted_ms)| deleted_ms);
+        registers.retain(|slot| slot.deleted_ms <= until_ms);
+    }
     let count = registers.len();
     if count > 0 {
         let request = peers.request(Action::Forget(Forget { registers }));
         let deadline = Instant::now() + TIMEOUT;
-        join_all(
-            owners
-                .into_iter()
-                .map(|node| peers.ask(node, &request, deadline)),
-        )
-        .await;
+        let owners = peers.owners.nodes().into_iter();
+        join_all(owners.map(|node| peers.ask(node, &request, deadline))).await;
     }
     count
 }

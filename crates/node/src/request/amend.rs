@@ -1,7 +1,5 @@
-//! Writes that depend on what their key has.
-//!
-//! An ordinary key is read, and then written with what the read has found. A linearizable key is
-//! changed in the round that finds its value, so that no other write comes in between.
+//! Writes that depend on what their ordinary key has: it is read, and then written with what the
+//! read has found.
 
 use std::time::Duration;
 
@@ -9,8 +7,6 @@ use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest, Terms};
 use dynamokv_gossip::KeyspaceSettings;
-use dynamokv_register::{Register, Write};
-use dynamokv_rpc::Condition;
 use dynamokv_rpc::objects::Amendment;
 use dynamokv_storage::{State, Value, visible_values};
 use dynamokv_vclock::{CausalContext, HybridTime};
@@ -20,8 +16,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 use super::gate;
 use super::time_left::TimeLeft;
 use crate::data_path::DataPath;
-use crate::registers::Registers;
-use crate::registers::requests::{self, Amend};
 use crate::transport::Transport;
 
 /// Siblings that a touch writes at the same time.
@@ -66,6 +60,10 @@ pub(super) async fn object<T: Transport>(
         Amendment::Replace => {}
         Amendment::KeepTtl { creates, .. } => keep_ttl(&found, creates, &mut request, &mut terms)?,
         Amendment::Touch => return touch(core, found, request, terms, &time).await,
+        Amendment::Increment(_) | Amendment::Settle => {
+            let field = amendment.field();
+            return Err(Error::NeedsLinearizable { field });
+        }
     }
     request.options = time.limit(request.options)?;
     core.coordinator.write(request, terms).await
@@ -188,56 +186,4 @@ fn unwritten(found: &GetReply) -> PutReply {
         answers: found.answers.clone(),
         coordinator: found.coordinator,
     }
-}
-
-/// Writes a key of a linearizable keyspace.
-///
-/// # Errors
-/// Those of the write, or [`Error::NotFound`].
-pub(super) async fn register<T: Transport>(
-    registers: &Registers<T>,
-    request: PutRequest,
-    condition: Condition,
-    amendment: Option<Amendment>,
-) -> Result<PutReply, Error> {
-    let amend: Option<Amend> = match amendment {
-        None | Some(Amendment::Replace) => None,
-        Some(Amendment::KeepTtl { creates: true, .. }) => Some(with_ttl_of),
-        Some(Amendment::KeepTtl { .. }) => {
-            Some(|write, found| if_exists(with_ttl_of(write, found), found))
-        }
-        Some(Amendment::Touch) => {
-            Some(|write, found| if_exists(with_value_of(write, found), found))
-        }
-    };
-    match requests::put(registers, request, condition, amend).await {
-        Err(Error::VersionDiffers { present: 0 }) if condition.if_version.unwrap_or(0) == 0 => {
-            Err(Error::NotFound)
-        }
-        reply => reply,
-    }
-}
-
-fn with_ttl_of(mut write: Write, found: &Register) -> Write {
-    if found.body.is_some() {
-        write.expires_ms = found.expires_ms;
-    }
-    write
-}
-
-fn with_value_of(write: Write, found: &Register) -> Write {
-    Write {
-        body: found.body.clone(),
-        content_type: found.content_type.clone(),
-        time_ms: found.time_ms,
-        ..write
-    }
-}
-
-/// For a key without a value, gives the write a condition that cannot hold.
-fn if_exists(mut write: Write, found: &Register) -> Write {
-    if found.body.is_none() {
-        write.if_version = Some(u64::MAX);
-    }
-    write
 }

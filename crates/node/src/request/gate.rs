@@ -11,6 +11,7 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::objects::{Amendment, Call, Reply};
 use dynamokv_storage::Error as StorageError;
 
+use super::time_left::TimeLeft;
 use super::{Gate, amend, delete_range, items, keys, room};
 use crate::data_path::DataPath;
 use crate::transport::Transport;
@@ -48,7 +49,9 @@ impl<T: Transport> Gate<T> {
             keyspace
         };
         call.options().timeout = call.method().timeout(call.options().timeout)?;
-        if let Call::Put(write, _, amendment) = &mut call {
+        if let Call::Put(write, _, amendment, _) = &mut call
+            && *amendment != Some(Amendment::Settle)
+        {
             keyspaces::complete_ttl(&keyspace, write)?;
             if *amendment == Some(Amendment::Touch) && write.options.ttl.is_none() {
                 let rule = "a touch needs one, since the keyspace has no default";
@@ -60,8 +63,8 @@ impl<T: Transport> Gate<T> {
         if !matches!(&call, Call::List(listing) if listing.after.is_some()) {
             core.features.quotas.admit(&keyspace, call.keyspace())?;
         }
-        if let Call::Put(write, _, amendment) = &mut call
-            && *amendment != Some(Amendment::Touch)
+        if let Call::Put(write, _, amendment, _) = &mut call
+            && !matches!(amendment, Some(Amendment::Touch | Amendment::Settle))
             && keyspace.keys_max.or(keyspace.bytes_max).is_some()
         {
             let read = |read| self::read(core, &keyspace, read);
@@ -111,7 +114,15 @@ impl<T: Transport> Gate<T> {
         if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
             return Err(Error::Linearizable { field });
         }
-        if let Call::Put(write, condition, amendment) = call {
+        if let Call::Put(write, condition, amendment, _) = call {
+            if let Some(function @ (Amendment::Increment(_) | Amendment::Settle)) = amendment {
+                let field = function.field();
+                if !keyspace.linearizable {
+                    return Err(Error::NeedsLinearizable { field });
+                } else if !features.is_on(Feature::Receipts) {
+                    return Err(Error::ReceiptsOff { field });
+                }
+            }
             if let Some(keeping) = amendment.filter(|amendment| *amendment != Amendment::Replace)
                 && !features.is_on(Feature::WriteOrder)
             {
@@ -162,19 +173,31 @@ impl<T: Transport> Admitted<'_, T> {
         let (core, keyspace) = (self.core, &self.keyspace);
         Ok(match self.call {
             Call::Get(request) => Reply::Get(read_visible(core, keyspace, request).await?),
-            Call::Put(request, condition, amendment) => {
+            Call::Put(mut request, condition, amendment, age) => {
                 let terms = terms(core, keyspace, condition.repeated);
                 let reply = if keyspace.linearizable {
-                    let registers = &core.registers;
-                    Box::pin(amend::register(registers, request, condition, amendment)).await?
+                    request.options =
+                        TimeLeft::of(core, &request.options).limit(request.options)?;
+                    let repeat = (condition, age);
+                    Box::pin(registers::requests::put(
+                        &core.registers,
+                        request,
+                        repeat,
+                        amendment,
+                    ))
+                    .await?
                 } else if let Some(amendment) = amendment {
                     let r = self.asked_quorum;
                     Box::pin(amend::object(core, keyspace, request, amendment, terms, r)).await?
                 } else {
                     core.coordinator.write(request, terms).await?
                 };
-                let state = reply.state.map(|state| {
-                    expiry::visible_after_write(&core.clock, keyspaces::resolve(keyspace, state))
+                let state = reply.state.map(|state| match keyspace.linearizable {
+                    true => state,
+                    false => expiry::visible_after_write(
+                        &core.clock,
+                        keyspaces::resolve(keyspace, state),
+                    ),
                 });
                 Reply::Put(PutReply { state, ..reply })
             }

@@ -28,7 +28,7 @@ mod time_left;
 
 use std::sync::Arc;
 
-use dynamokv_api::{Caller, Outcome, Outcomes, Request, Store, concurrently};
+use dynamokv_api::{Caller, ErrorKind, Operation, Outcome, Outcomes, Request, Store, concurrently};
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::objects::{Call, Reply, translate};
 use tokio::time::Instant;
@@ -56,6 +56,7 @@ impl<T: Transport> Gate<T> {
     async fn serve(&self, caller: &dyn Caller, request: Request) -> Outcome {
         let (method, began) = (request.method(), Instant::now());
         let value_bytes_max = self.core.config.value_bytes_max;
+        let is_repeat = matches!(&request.operation, Operation::Write(write) if write.age.is_some() || write.settle);
         let mut outcome = match caller.authorize(&request) {
             Ok(()) => translate(request, value_bytes_max, |call| self.run(call)).await,
             Err(denied) => Err(denied),
@@ -64,6 +65,16 @@ impl<T: Transport> Gate<T> {
             failure.message = self.core.cluster.with_names(&failure.message);
         }
         self.requests.note(method, &outcome, began.elapsed());
+        if let Err(failure) = &mut outcome
+            && is_repeat
+            && matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded)
+        {
+            // The reason stays: it tells a client to try another node.
+            let cause = failure.message.replace("not applied: ", "");
+            failure.message =
+                format!("unknown: an earlier attempt may be applied; this one failed: {cause}");
+            failure.kind = ErrorKind::Unknown;
+        }
         outcome
     }
 

@@ -17,8 +17,10 @@ pub(super) const ITEMS_FORMAT: u64 = 3;
 pub(super) const REGISTERS_FORMAT: u64 = 4;
 /// Format of a store that may have later incarnations of keyspaces.
 pub(super) const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
-/// Format of a store whose contexts may have marks. The newest that this release can read.
+/// Format of a store whose contexts may have marks.
 pub(super) const MARKS_FORMAT: u64 = 6;
+/// Format of a store whose registers may have receipts. The newest that this release can read.
+pub(super) const RECEIPTS_FORMAT: u64 = 7;
 
 const FORMAT_ENTRY: &str = "format";
 const NODE_ENTRY: &str = "node";
@@ -94,10 +96,10 @@ pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
 /// clean-stop mark. The batch must be durable before the store is used.
 pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Result<Identity> {
     let format = meta::read_number(engine, FORMAT_ENTRY)?;
-    if let Some(found) = format.filter(|format| *format > MARKS_FORMAT) {
+    if let Some(found) = format.filter(|format| *format > RECEIPTS_FORMAT) {
         return Err(Error::NewerFormat {
             found,
-            supported: MARKS_FORMAT,
+            supported: RECEIPTS_FORMAT,
         });
     }
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {

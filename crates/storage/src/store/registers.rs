@@ -78,6 +78,16 @@ impl ObjectStore {
         Ok(seq)
     }
 
+    /// Makes releases that know no receipts of registers refuse the store. Must precede the first
+    /// record with any. It implies [`begin_marks`](Self::begin_marks).
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn begin_receipts(&self) -> Result<()> {
+        self.refuse_if_closed()?;
+        self.format.raise(identity::RECEIPTS_FORMAT, &self.sync)
+    }
+
     /// Deletes the record of a register, atomically with `batch`.
     ///
     /// # Errors

@@ -1,0 +1,182 @@
+//! Passes the commands of a key to one owner, so that they share its rounds.
+//!
+//! Nothing depends on there being only one: a command that an owner does not answer goes on to the
+//! next one as a repeat.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_api::{ErrorKind, Failure};
+use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
+use dynamokv_register::Command;
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::pb;
+use dynamokv_storage::ObjectKey;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::Registers;
+use super::message::{Compare, Digests, Subject, Submit, Submitted};
+use super::peers::Peers;
+use super::queue::{self, Decided};
+use crate::transport::Transport;
+
+/// By then the failure detector knows of an owner that is down.
+const AVOIDED_FOR: Duration = Duration::from_secs(10);
+/// Greatest part of a timeout that is kept for the way back.
+const RESPONSE_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// The owners that have stopped answering, and since when.
+#[derive(Default)]
+pub(super) struct Silent(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl Silent {
+    pub(super) fn heard(&self, node: NodeId) {
+        self.0.lock().remove(&node);
+    }
+
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        let since = self.0.lock().get(&node).copied();
+        since.is_some_and(|since| since.elapsed() < AVOIDED_FOR)
+    }
+}
+
+/// Has a command decided by the first owner of its key that can, or else by this node.
+///
+/// # Errors
+/// One of the kind `Unknown` if it may be applied; after all others it is not.
+pub(super) async fn submit<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    key: &ObjectKey,
+    mut command: Command,
+    deadline: Instant,
+) -> Result<Decided, Error> {
+    let (mut is_in_doubt, mut ended) = (false, None);
+    for node in owners_before_me(registers, key) {
+        let result = Box::pin(pass_on(registers, node, key, &command, deadline)).await;
+        match result.as_ref().map_err(Error::kind) {
+            Ok(decided) if !decided.outcome.verdict().is_of_proposer() => return result,
+            Err(ErrorKind::Unknown) if command.slot.is_some() => {
+                (is_in_doubt, command.is_repeat) = (true, true);
+            }
+            // Another proposer would only interrupt the busy one.
+            Err(ErrorKind::Overloaded) => {
+                ended = Some(result);
+                break;
+            }
+            _ => {}
+        }
+    }
+    let result = match ended {
+        Some(result) => result,
+        None => queue::submit(registers, key, command, deadline).await,
+    };
+    match result {
+        Ok(decided) if !decided.outcome.verdict().is_of_proposer() => Ok(decided),
+        _ if is_in_doubt => Err(Error::Interrupted),
+        result => result,
+    }
+}
+
+/// Returns the owners that answer, in the order in which clients choose them, up to this node.
+fn owners_before_me<T: Transport>(registers: &Registers<T>, key: &ObjectKey) -> Vec<NodeId> {
+    let (view, token) = (registers.cluster.view(), key.token());
+    let owners = view.read_ring().owners(token);
+    let is_live = |node: &&NodeId| **node == registers.me || view.live.contains(node);
+    // Without a majority, this node can tell at once that nothing was applied.
+    if !registers.has_receipts() || owners.iter().filter(is_live).count() * 2 <= owners.len() {
+        return Vec::new();
+    }
+    let (last, first) = owners.split_at((token.0 % owners.len() as u64) as usize);
+    let others = first.iter().chain(last).filter(is_live).copied();
+    let others = others.take_while(|node| *node != registers.me);
+    others.filter(|node| !registers.silent.has(*node)).collect()
+}
+
+async fn pass_on<T: Transport>(
+    registers: &Registers<T>,
+    to: NodeId,
+    key: &ObjectKey,
+    command: &Command,
+    deadline: Instant,
+) -> Result<Decided, Error> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    let timeout_us = (left - RESPONSE_TIME_MAX.min(left / 10)).as_micros() as u64;
+    if timeout_us == 0 {
+        return Err(Error::TooLate);
+    }
+    let view = registers.cluster.view();
+    let partition = view.current.partition_of(key.token());
+    let peers = Peers::new(registers, view, partition);
+    let submit = Subject::Submit(Submit {
+        key: key.encode(),
+        command: command.clone(),
+        timeout_us,
+    });
+    let answered = tokio::select! {
+        biased;
+        answered = peers.question::<Submitted>(to, submit, deadline) => answered,
+        silence = fall_silent(&peers, to) => Err(silence),
+    };
+    let submitted = answered.map_err(|error| match error {
+        ReplicaError::Lost(_) => Error::Interrupted,
+        _ => Error::TooLate,
+    })?;
+    if let Some(failure) = submitted.failure.map(Failure::from) {
+        return Err(Error::Reported {
+            node: to,
+            kind: failure.kind,
+            message: failure.message,
+            reason: failure.reason.name().into(),
+            limit: failure.limit,
+        });
+    }
+    let answers = submitted.answers.into_iter().flat_map(Answer::try_from);
+    Ok(Decided {
+        outcome: submitted.outcome,
+        answers: answers.collect(),
+        proposer: to,
+    })
+}
+
+/// Completes when an owner does not answer even what needs no round. One that is only slow does.
+async fn fall_silent<T: Transport>(peers: &Peers<'_, T>, node: NodeId) -> ReplicaError {
+    let (registers, slow) = (peers.registers, peers.registers.slow());
+    loop {
+        sleep(slow).await;
+        let probe = Subject::Compare(Compare::default());
+        let answered = peers.question::<Digests>(node, probe, Instant::now() + slow * 2);
+        if let Err(error @ (ReplicaError::Lost(_) | ReplicaError::Unreachable(_))) = answered.await
+        {
+            registers.silent.0.lock().insert(node, Instant::now());
+            return ReplicaError::Lost(error.to_string());
+        }
+    }
+}
+
+/// Serves a command that another node has passed on.
+pub(super) async fn serve<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    key: &ObjectKey,
+    submit: Submit,
+) -> Submitted {
+    let decided = async {
+        let timeout = Duration::from_micros(submit.timeout_us);
+        let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
+        queue::submit(registers, key, submit.command, deadline).await
+    };
+    match decided.await {
+        Ok(Decided {
+            outcome, answers, ..
+        }) => Submitted {
+            outcome,
+            answers: answers.iter().map(pb::Answer::from).collect(),
+            failure: None,
+        },
+        Err(error) => Submitted {
+            failure: Some(Failure::from(error).into()),
+            ..Submitted::default()
+        },
+    }
+}

@@ -1,0 +1,60 @@
+//! Requests between the nodes beside those of the protocol. They travel like these, with other tags.
+
+use bytes::Bytes;
+use dynamokv_register::{Command, Outcome};
+use dynamokv_rpc::pb;
+use prost::{Message, Oneof};
+
+/// Earlier releases take it for a [request](dynamokv_register::Request) with an unknown action.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Question {
+    #[prost(uint64, tag = "1")]
+    pub(super) epoch: u64,
+    #[prost(oneof = "Subject", tags = "7, 8")]
+    pub(super) subject: Option<Subject>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+pub(super) enum Subject {
+    /// Answered by [`Submitted`].
+    #[prost(message, tag = "7")]
+    Submit(Submit),
+    /// Answered by [`Digests`]. Without partitions it only shows that the node answers.
+    #[prost(message, tag = "8")]
+    Compare(Compare),
+}
+
+/// A command for the receiver's queue of the key.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Submit {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) key: Bytes,
+    #[prost(message, required, tag = "2")]
+    pub(super) command: Command,
+    #[prost(uint64, tag = "3")]
+    pub(super) timeout_us: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Submitted {
+    #[prost(message, required, tag = "1")]
+    pub(super) outcome: Outcome,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) answers: Vec<pb::Answer>,
+    /// Set if no round has decided the command.
+    #[prost(message, optional, tag = "3")]
+    pub(super) failure: Option<pb::Failure>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Compare {
+    #[prost(uint32, repeated, tag = "1")]
+    pub(super) partitions: Vec<u32>,
+}
+
+/// One for each partition; 0 where a record is damaged.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Digests {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub(super) digests: Vec<u64>,
+}

@@ -1,0 +1,112 @@
+//! What a proposer is asked to do, and what it answers.
+
+use bytes::Bytes;
+use prost::{Enumeration, Message};
+
+use crate::functions::Call;
+
+/// One attempt to run a function on a register.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[non_exhaustive]
+pub struct Command {
+    /// The function.
+    #[prost(message, required, tag = "1")]
+    pub call: Call,
+    /// The caller's slot, in which the register keeps the answer; `None` for a read.
+    #[prost(fixed64, optional, tag = "2")]
+    pub slot: Option<u64>,
+    /// Rises with each write of the slot; 0 if the slot has only one.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// The same in all attempts, and different for other writes.
+    #[prost(fixed64, tag = "4")]
+    pub id: u64,
+    /// No attempt was sent before this time, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "5")]
+    pub first_ms: u64,
+    /// Whether another attempt is known to have been made.
+    #[prost(bool, tag = "6")]
+    pub is_repeat: bool,
+    /// Whether the caller can make other attempts without saying so.
+    #[prost(bool, tag = "7")]
+    pub is_repeatable: bool,
+}
+
+impl Command {
+    /// Creates a command that has no slot.
+    pub fn new(call: Call) -> Self {
+        Self {
+            call,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether a refusal must be kept, so that no other attempt is applied after it.
+    pub fn keeps_refusal(&self) -> bool {
+        self.is_repeat || self.is_repeatable
+    }
+}
+
+/// The answer to a command. It holds once its round is decided.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// A [`Verdict`].
+    #[prost(enumeration = "Verdict", tag = "1")]
+    pub verdict: i32,
+    /// The version that the write has made, or else the [present](crate::Register::present_version)
+    /// one.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// What the function has returned.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub answer: Bytes,
+    /// When the value that the write has left expires.
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_ms: Option<u64>,
+}
+
+/// Whether a command was applied, or why not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// An earlier attempt may have been applied, and the register does not tell.
+    Unknown = 0,
+    /// It was applied, once.
+    Applied = 1,
+    /// The key has another version than the condition names.
+    VersionDiffers = 2,
+    /// The function needs a value, and the key has none.
+    NoValue = 3,
+    /// The value is no number.
+    NotANumber = 4,
+    /// The result would be out of bounds. The answer is the present number.
+    OutOfBounds = 5,
+    /// The write was settled before it was applied.
+    Settled = 6,
+    /// Another write was applied with this slot and number.
+    Reused = 7,
+    /// This proposer lacks the function. Another one may have it.
+    Unsupported = 8,
+    /// This proposer cannot tell when a ttl would end. Another one may.
+    NoTime = 9,
+    /// This proposer cannot tell whether the value has expired. Another one may.
+    ExpiryInDoubt = 10,
+}
+
+impl Verdict {
+    /// Returns whether it tells only of this proposer, and nothing of the register.
+    pub fn is_of_proposer(self) -> bool {
+        matches!(self, Self::Unsupported | Self::NoTime | Self::ExpiryInDoubt)
+    }
+}
+
+impl Outcome {
+    pub(crate) fn new(verdict: Verdict, version: u64) -> Self {
+        Self {
+            verdict: verdict.into(),
+            version,
+            ..Self::default()
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! A register with its lease and its receipts.
+//!
+//! Owners store and send them *packed* into the body of a [`Register`], whose horizon is then the
+//! greatest number. Version, media type and times stay in their fields.
+
+use bytes::Bytes;
+use prost::{DecodeError, Message};
+
+use crate::Register;
+use crate::lease::Lease;
+use crate::receipts::Receipts;
+
+const PACKED: u64 = u64::MAX;
+
+#[derive(Clone, PartialEq, Message)]
+struct Packed {
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    value: Option<Bytes>,
+    #[prost(message, optional, tag = "2")]
+    lease: Option<Lease>,
+    /// Encoded, so that only a proposer has to read them.
+    #[prost(bytes = "bytes", tag = "3")]
+    receipts: Bytes,
+}
+
+pub(crate) struct Content {
+    /// Its body is the value.
+    pub(crate) register: Register,
+    pub(crate) lease: Option<Lease>,
+    /// `None` if the register was not packed.
+    pub(crate) receipts: Option<Receipts>,
+}
+
+impl Content {
+    pub(crate) fn unpack(mut register: Register) -> Result<Self, DecodeError> {
+        let (mut lease, mut receipts) = (None, None);
+        if let Some(packed) = register.packed().transpose()? {
+            (register.body, register.horizon, lease) = (packed.value, 0, packed.lease);
+            receipts = Some(Receipts::decode(packed.receipts)?);
+        }
+        Ok(Self {
+            register,
+            lease,
+            receipts,
+        })
+    }
+
+    pub(crate) fn pack(self) -> Register {
+        let Some(receipts) = self.receipts else {
+            return self.register;
+        };
+        let packed = Packed {
+            value: self.register.body,
+            lease: self.lease,
+            receipts: receipts.encode_to_vec().into(),
+        };
+        Register {
+            body: Some(packed.encode_to_vec().into()),
+            horizon: PACKED,
+            ..self.register
+        }
+    }
+}
+
+impl Register {
+    /// The bytes that readers get; `None` if the key does not exist. After a [`Round`](crate::Round)
+    /// with receipts, the body has more than these.
+    pub fn value(&self) -> Option<Bytes> {
+        match self.packed() {
+            Some(Ok(packed)) => packed.value,
+            _ => self.body.clone(),
+        }
+    }
+
+    pub(crate) fn lease(&self) -> Option<Lease> {
+        self.packed()?.ok()?.lease
+    }
+
+    pub(crate) fn is_packed(&self) -> bool {
+        self.horizon == PACKED
+    }
+
+    fn packed(&self) -> Option<Result<Packed, DecodeError>> {
+        let body = self.body.as_ref().filter(|_| self.is_packed())?;
+        Some(Packed::decode(body.clone()))
+    }
+}

@@ -1,0 +1,124 @@
+//! The answers that a register keeps for repeats: the last one of each slot.
+
+use dynamokv_storage::planted::{self, Bug};
+use prost::Message;
+
+use crate::{Command, Now, Outcome, Verdict};
+
+const SLOTS_MAX: usize = 1_024;
+/// The time of what happens while a proposer knows none. The next one that does corrects it.
+pub(crate) const UNDATED: u64 = u64::MAX;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Receipts {
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1")]
+    kept: Vec<Receipt>,
+    /// No answer after this time was forgotten; 0 if none was.
+    #[prost(uint64, tag = "2")]
+    forgotten_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Receipt {
+    #[prost(fixed64, tag = "1")]
+    slot: u64,
+    #[prost(uint64, tag = "2")]
+    number: u64,
+    #[prost(fixed64, tag = "3")]
+    id: u64,
+    /// The latest that the time of day was.
+    #[prost(uint64, tag = "4")]
+    time_ms: u64,
+    /// Whether other attempts may still be on their way.
+    #[prost(bool, tag = "5")]
+    is_repeated: bool,
+    #[prost(message, required, tag = "6")]
+    outcome: Outcome,
+}
+
+impl Receipts {
+    pub(crate) fn after(forgotten_ms: u64) -> Self {
+        let kept = Vec::new();
+        Self { kept, forgotten_ms }
+    }
+
+    /// Returns whether the receipts began a window ago, or have filled all slots since.
+    pub(crate) fn is_older_than_window(&self, now: &Now) -> bool {
+        let end_ms = self.forgotten_ms.saturating_add(now.window_ms);
+        Some(end_ms) < now.confirmed_ms || self.kept.len() >= SLOTS_MAX
+    }
+
+    /// Forgets what is older than the window, and dates back what lies in the future.
+    pub(crate) fn age(&mut self, now: &Now) {
+        let (Some(confirmed_ms), Some((_, latest_ms))) = (now.confirmed_ms, now.bounds_ms) else {
+            return;
+        };
+        self.forgotten_ms = self.forgotten_ms.min(latest_ms);
+        self.kept.retain_mut(|receipt| {
+            receipt.time_ms = receipt.time_ms.min(latest_ms);
+            let is_old = receipt.time_ms.saturating_add(now.window_ms) < confirmed_ms;
+            if is_old {
+                self.forgotten_ms = self.forgotten_ms.max(receipt.time_ms);
+            }
+            !is_old
+        });
+    }
+
+    /// Returns the answer that an earlier attempt has fixed. `was_proposed` if this proposer has
+    /// sent the command in a round that it could not finish.
+    pub(crate) fn find(&self, command: &Command, was_proposed: bool) -> Option<Outcome> {
+        let unknown = || Outcome::new(Verdict::Unknown, 0);
+        let Some(receipt) = self.kept.iter().find(|at| Some(at.slot) == command.slot) else {
+            let may_be_forgotten = self.forgotten_ms > 0 && command.first_ms <= self.forgotten_ms;
+            return (may_be_forgotten && (command.is_repeat || was_proposed)).then(unknown);
+        };
+        if receipt.number != command.number {
+            return (receipt.number > command.number).then(unknown);
+        }
+        let is_same = receipt.id == command.id || command.call.is_settle();
+        match receipt.outcome.verdict() {
+            Verdict::Applied if !is_same => Some(Outcome::new(Verdict::Reused, 0)),
+            Verdict::Applied | Verdict::Settled => Some(receipt.outcome.clone()),
+            // A caller that has seen the refusal may try again under the same plain key.
+            _ => {
+                let is_attempt = command.number > 0
+                    || command.is_repeat
+                    || receipt.is_repeated
+                    || command.first_ms <= receipt.time_ms;
+                (is_same && is_attempt).then(|| receipt.outcome.clone())
+            }
+        }
+    }
+
+    /// Notes a repeat that has got the answer of its slot. Returns whether that is news.
+    pub(crate) fn note_repeat(&mut self, command: &Command) -> bool {
+        let is_own =
+            |at: &&mut Receipt| (Some(at.slot), at.number) == (command.slot, command.number);
+        let receipt = self.kept.iter_mut().find(is_own);
+        receipt.is_some_and(|receipt| !std::mem::replace(&mut receipt.is_repeated, true))
+    }
+
+    pub(crate) fn keep(&mut self, slot: u64, command: &Command, outcome: Outcome, now: &Now) {
+        if outcome.verdict() == Verdict::Settled && planted::is(Bug::SettlementNotKept) {
+            return;
+        }
+        self.kept.retain(|receipt| receipt.slot != slot);
+        if self.kept.len() >= SLOTS_MAX {
+            // A first attempt that arrives after its repeat must still find the answer. So repeats
+            // stay longer, in up to half of the slots.
+            let mut older_half = self.kept.iter().take(SLOTS_MAX / 2);
+            let oldest = older_half.position(|receipt| !receipt.is_repeated);
+            let gone = self.kept.remove(oldest.unwrap_or(0));
+            self.forgotten_ms = self.forgotten_ms.max(gone.time_ms);
+        }
+        self.kept.push(Receipt {
+            slot,
+            number: command.number,
+            id: command.id,
+            time_ms: now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| latest_ms),
+            is_repeated: command.is_repeat,
+            outcome,
+        });
+    }
+}

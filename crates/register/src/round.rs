@@ -1,0 +1,206 @@
+//! What the commands of one round do to the value that phase 1 has found.
+
+use bytes::Bytes;
+use dynamokv_storage::planted::{self, Bug};
+use prost::DecodeError;
+
+use crate::content::Content;
+use crate::functions::{Effect, Ttl};
+use crate::lease::{Lease, Term};
+use crate::receipts::{Receipts, UNDATED};
+use crate::{Command, Decision, Now, Outcome, Register, Verdict, Watch, Write};
+
+/// Applies commands in order, each with a version and an answer of its own. The answers hold once
+/// a quorum has accepted the [result](Self::finish).
+pub struct Round {
+    found: Register,
+    content: Content,
+    now: Now,
+    next_version: u64,
+    is_expiry_in_doubt: bool,
+    is_changed: bool,
+}
+
+impl Round {
+    /// Begins the round of `ballot`, and ends a ttl that is over. With `has_receipts` the result
+    /// needs owners that know them; a register that has receipts keeps them in any case.
+    ///
+    /// # Errors
+    /// The register is not of this format.
+    pub fn new(
+        found: Register,
+        ballot: u64,
+        has_receipts: bool,
+        now: Now,
+        watch: &mut Watch,
+    ) -> Result<Self, DecodeError> {
+        let mut content = Content::unpack(found.clone())?;
+        let register = &mut content.register;
+        if has_receipts && content.receipts.is_none() {
+            content.receipts = Some(Receipts::after(forgotten_before(register, &now)));
+        }
+        if let Some(receipts) = &mut content.receipts {
+            receipts.age(&now);
+            // The writes from before the first receipt are known for a window too.
+            if receipts.is_older_than_window(&now) {
+                register.recent.clear();
+            }
+        }
+        let term = register
+            .expires_ms
+            .map(|ms| watch.term(ms, content.lease, &now));
+        let is_changed = term == Some(Term::Over);
+        if is_changed {
+            register.expire(u64::MAX);
+            content.lease = None;
+        }
+        let next_version = match planted::is(Bug::VersionsNotPromised) {
+            true => ballot,
+            false => ballot.max(found.version.saturating_add(1)),
+        };
+        Ok(Self {
+            found,
+            content,
+            now,
+            next_version,
+            is_expiry_in_doubt: term == Some(Term::InDoubt),
+            is_changed,
+        })
+    }
+
+    /// Number of commands that the round may apply. Owners that know no receipts promise only one
+    /// version.
+    pub fn commands_max(&self) -> usize {
+        self.content.receipts.as_ref().map_or(1, |_| 256)
+    }
+
+    /// Applies a command. `proposed` is the first ballot at which this proposer has sent it in phase
+    /// 2: another proposer may have completed that round.
+    pub fn apply(&mut self, command: &Command, proposed: Option<u64>) -> Outcome {
+        let Some(slot) = command.slot else {
+            if self.is_expiry_in_doubt {
+                return Outcome::new(Verdict::ExpiryInDoubt, 0);
+            }
+            return self.run(command);
+        };
+        let mut recent = self.content.register.recent.iter();
+        let earlier = recent.find(|write| write.id == command.id);
+        let Some(receipts) = &mut self.content.receipts else {
+            return self.apply_without_receipts(command, proposed);
+        };
+        if let Some(earlier) = earlier {
+            return Outcome::new(Verdict::Applied, earlier.version);
+        }
+        if let Some(known) = receipts.find(command, proposed.is_some())
+            && !planted::is(Bug::OwnWriteOverlooked)
+        {
+            self.is_changed |= command.is_repeat && receipts.note_repeat(command);
+            return known;
+        }
+        let outcome = self.run(command);
+        let is_kept = match outcome.verdict() {
+            Verdict::Applied => true,
+            verdict => command.keeps_refusal() && !verdict.is_of_proposer(),
+        };
+        if let Some(receipts) = self.content.receipts.as_mut().filter(|_| is_kept) {
+            receipts.keep(slot, command, outcome.clone(), &self.now);
+            self.is_changed = true;
+        }
+        outcome
+    }
+
+    /// Returns whether the result differs from what was found. If not, the answers also hold if
+    /// that is known to be chosen, and no command was proposed before.
+    pub fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// Returns the value for phase 2.
+    pub fn finish(mut self) -> Register {
+        if !self.is_changed {
+            return self.found;
+        }
+        let register = &mut self.content.register;
+        if register.body.is_none() && self.content.receipts.is_some() {
+            // It is forgotten a window after this time, and its receipts with it.
+            register.time_ms = self.now.ms;
+        }
+        self.content.pack()
+    }
+
+    fn apply_without_receipts(&mut self, command: &Command, proposed: Option<u64>) -> Outcome {
+        let write = Write {
+            id: command.id,
+            if_version: command.call.if_version(),
+            is_repeated: command.is_repeat,
+            ..Write::default()
+        };
+        match write.decide(&self.content.register, self.next_version, proposed) {
+            Decision::Applied(version) => Outcome::new(Verdict::Applied, version),
+            Decision::Unknown => Outcome::new(Verdict::Unknown, 0),
+            Decision::Refuse => self.run(command),
+            Decision::Apply(after) => {
+                let outcome = self.run(command);
+                if outcome.verdict() == Verdict::Applied {
+                    let register = &mut self.content.register;
+                    (register.recent, register.horizon) = (after.recent, after.horizon);
+                }
+                outcome
+            }
+        }
+    }
+
+    fn run(&mut self, command: &Command) -> Outcome {
+        let register = &self.content.register;
+        let present = register.present_version();
+        let unchanged = |verdict, answer| Outcome {
+            answer,
+            ..Outcome::new(verdict, present)
+        };
+        let (value, ttl, answer) = match command.call.apply(register) {
+            Effect::Refuse(verdict, answer) => return unchanged(verdict, answer),
+            Effect::Answer(answer) => return unchanged(Verdict::Applied, answer),
+            Effect::Renew(ttl) => (None, ttl, Bytes::new()),
+            Effect::Write {
+                body,
+                content_type,
+                ttl,
+                answer,
+            } => (Some((body, content_type)), ttl, answer),
+        };
+        let (expires_ms, lease) = match (ttl, self.now.bounds_ms) {
+            (Ttl::Keep, _) => (register.expires_ms, self.content.lease),
+            (Ttl::Never, _) => (None, None),
+            (Ttl::Millis(ms), Some((_, latest_ms))) => (
+                Some(latest_ms.saturating_add(ms)),
+                Some(Lease::grant(ms, &self.now)),
+            ),
+            (Ttl::Millis(_), None) => return Outcome::new(Verdict::NoTime, present),
+        };
+        let register = &mut self.content.register;
+        if let Some(value) = value {
+            ((register.body, register.content_type), register.time_ms) = (value, self.now.ms);
+        }
+        (register.version, register.expires_ms) = (self.next_version, expires_ms);
+        self.next_version = self.next_version.saturating_add(1);
+        self.is_expiry_in_doubt &= ttl == Ttl::Keep;
+        (self.content.lease, self.is_changed) = (lease, true);
+        Outcome {
+            answer,
+            expires_ms,
+            ..Outcome::new(Verdict::Applied, register.version)
+        }
+    }
+}
+
+/// Returns the latest time of a write that a register without receipts may have had.
+fn forgotten_before(register: &Register, now: &Now) -> u64 {
+    match (register.version, register.horizon) {
+        (0, 0) => 0,
+        // Registers of its partition were forgotten, each a window after its last answer.
+        (0, _) => now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| {
+            latest_ms.saturating_sub(now.window_ms)
+        }),
+        _ => register.time_ms.saturating_add(Now::SKEW_MS),
+    }
+}
