@@ -133,4 +133,4 @@ pub(crate) async fn create(world: &World, keyspace: &str, settings: &str) -> boo
     false
 }
 
-const CREATION_MAX: Duration = Duration::from_secs(60);
+pub(crate) const CREATION_MAX: Duration = Duration::from_secs(60);

@@ -169,6 +169,11 @@ impl Host {
         self.clock_skew_ms.store(0, Ordering::Relaxed);
     }
 
+    /// By how many milliseconds the wall clock is off.
+    pub fn clock_skew_ms(&self) -> i64 {
+        self.clock_skew_ms.load(Ordering::Relaxed)
+    }
+
     /// Moves the wall clock.
     pub fn jump_clock(&self, by_ms: i64) {
         self.clock_skew_ms.fetch_add(by_ms, Ordering::Relaxed);

@@ -76,7 +76,7 @@ impl Nemesis {
         }
         // A node that does not know how old its disk is waits until its operator has set the clock.
         if let Some((place, by_ms)) = self.leapt.take() {
-            self.world.host(place, |host| host.jump_clock(-by_ms));
+            self.world.jump_clock(place, -by_ms);
         }
         if self.world.plan().has(Fault::Suspension) {
             // A process notices its pause by its next heartbeat, and then closes all connections for a moment.
@@ -245,7 +245,7 @@ impl Nemesis {
             Fault::ClockJump => {
                 let by =
                     self.dice.within(0, 2 * CLOCK_JUMP_MAX_MS) as i64 - CLOCK_JUMP_MAX_MS as i64;
-                self.world.host(place, |host| host.jump_clock(by));
+                self.world.jump_clock(place, by);
             }
         }
         let over = self.world.now() + self.dice.duration(SHORT, LONG * 3);

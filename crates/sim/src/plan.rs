@@ -100,7 +100,7 @@ pub enum Fault {
     Expiry,
     /// The operator drops or clears a keyspace now and then.
     KeyspaceDrop,
-    /// Further clients use a linearizable keyspace.
+    /// Further clients keep values, counters and leases in a linearizable keyspace.
     Registers,
     /// Operators give rival orders for keyspaces and tokens, and a tenant exceeds its quota.
     Orders,

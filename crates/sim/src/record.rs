@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use crate::history::{History, Key, WriteId};
 use crate::invariants::acknowledged_copies_stay_durable::{Disks, at_acknowledgement, ever_after};
+use crate::invariants::leases_last::Leaps;
 use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
 use crate::invariants::stages_stay_in_step::{GivenUp, Step};
 use crate::invariants::{Farewells, Ledger, Violation};
@@ -28,6 +29,7 @@ pub struct Record {
     ledger: Mutex<Ledger>,
     farewells: Mutex<Farewells>,
     given_up: Mutex<GivenUp>,
+    leaps: Mutex<Leaps>,
     broken: Mutex<Option<Violation>>,
     counts: Mutex<BTreeMap<String, u64>>,
     disks: OnceLock<LookAtDisks>,
@@ -53,6 +55,7 @@ impl Record {
             ledger: Mutex::default(),
             farewells: Mutex::default(),
             given_up: Mutex::default(),
+            leaps: Mutex::default(),
             broken: Mutex::default(),
             counts: Mutex::default(),
             disks: OnceLock::new(),
@@ -87,6 +90,11 @@ impl Record {
     /// Works on the history.
     pub fn history<R>(&self, work: impl FnOnce(&mut History) -> R) -> R {
         work(&mut self.history.lock())
+    }
+
+    /// Works on the times at which clocks leapt and nodes started.
+    pub(crate) fn leaps<R>(&self, work: impl FnOnce(&mut Leaps) -> R) -> R {
+        work(&mut self.leaps.lock())
     }
 
     /// Checks every dot that passes by: none may stand for two values.

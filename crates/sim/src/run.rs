@@ -9,6 +9,7 @@ use dynamokv::{Parts, Transport};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::admin::create;
 use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
@@ -26,7 +27,7 @@ use crate::phone::Phone;
 use crate::plan::Plan;
 use crate::ranges::Ranges;
 use crate::record::Record;
-use crate::registers::Registers;
+use crate::registers::{self, Registers};
 use crate::workload::Client;
 use crate::world::World;
 
@@ -87,13 +88,14 @@ async fn play(world: &Arc<World>) -> Report {
     let mut end = match formed {
         Ok(()) => {
             let mut nemesis = Nemesis::new(world);
+            let create = async |name: &str, settings: &str| create(world, name, settings).await;
             let mut beside = Beside {
                 expiring: Expiring::new(world),
                 dropping: Dropping::new(world),
                 incarnations: Incarnations::new(world),
                 orders: Orders::new(world),
                 ranges: Ranges::new(world),
-                registers: Registers::new(world).await,
+                registers: Registers::new(world.record(), Arc::clone(world) as _, create).await,
                 last_writer: LastWriter::new(world).await,
             };
             work(world, &mut nemesis, &mut beside).await;
@@ -175,7 +177,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = nemesis.rage() => {}
         () = beside.expiring.work() => {}
         () = beside.dropping.work() => {}
-        () = beside.registers.work() => {}
+        () = beside.registers.work(Phone::new(Arc::clone(world), registers::CLIENT)) => {}
         () = beside.incarnations.work() => {}
         () = beside.orders.work() => {}
         () = beside.ranges.work() => {}
@@ -202,7 +204,8 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     let settled_after = world.now() - began;
     beside.expiring.end().await;
     beside.dropping.end().await;
-    beside.registers.end().await;
+    let phone = Phone::new(Arc::clone(world), registers::CLIENT);
+    beside.registers.end(phone, world.occupied()).await;
     beside.orders.end().await;
     beside.incarnations.end().await;
     beside.ranges.end().await;

@@ -32,6 +32,7 @@ use crate::network::Place;
 use crate::panics;
 use crate::plan::{Fault, Plan};
 use crate::record::Record;
+use crate::registers::Registers;
 use crate::rest::{at_rest, end_state};
 use crate::run::{self, READER, Report, SETTLING_MAX};
 use crate::workload::Client;
@@ -104,18 +105,27 @@ impl Stage {
     }
 
     fn play(&mut self) -> End {
-        let played = self
-            .await_rest(FORMING_MAX, |_| {})
-            .and_then(|()| self.work())
-            .and_then(|mut nemesis| self.settle(&mut nemesis));
+        let played = self.await_rest(FORMING_MAX, |_| {}).and_then(|()| {
+            let registers = self.create_registers()?;
+            let mut nemesis = self.work(Arc::clone(&registers))?;
+            self.settle(&mut nemesis, registers)
+        });
         played.unwrap_or_else(|unsettled| End {
             unsettled,
             ..End::default()
         })
     }
 
+    fn create_registers(&mut self) -> Result<Arc<Registers>, Broken> {
+        let (record, cells) = (Arc::clone(&self.record), Arc::new(self.cells.clone()));
+        self.call(OPERATOR, async move |kv| {
+            let create = async |name: &str, settings: &str| kv.create(name, settings).await;
+            Arc::new(Registers::new(&record, cells, create).await)
+        })
+    }
+
     /// The safety phase: clients work while things go wrong.
-    fn work(&mut self) -> Result<Nemesis, Broken> {
+    fn work(&mut self, registers: Arc<Registers>) -> Result<Nemesis, Broken> {
         let record = Arc::clone(&self.record);
         self.sim.client(CLIENTS, async move {
             let plan = record.plan();
@@ -126,8 +136,10 @@ impl Stage {
                 let client = Client::new(&record, number as u32, kv.clone());
                 clients.spawn(client.work(share));
             }
-            while let Some(worked) = clients.join_next().await {
-                worked?;
+            tokio::select! {
+                biased;
+                _ = clients.join_all() => {}
+                () = registers.work(kv) => {}
             }
             Ok(())
         });
@@ -139,13 +151,18 @@ impl Stage {
     }
 
     /// The liveness phase: no more faults; everything must come to rest, and every request be answered.
-    fn settle(&mut self, nemesis: &mut Nemesis) -> Result<End, Broken> {
+    fn settle(&mut self, nemesis: &mut Nemesis, registers: Arc<Registers>) -> Result<End, Broken> {
         let began = self.record.now();
         nemesis.mend(&mut self.sim);
         self.pass(DEAD_CONNECTIONS, |sim| nemesis.tend(sim))?;
         let rested = self.await_rest(SETTLING_MAX, |sim| nemesis.tend(sim));
         let settled_after = self.record.now() - began;
-        let failed_probes = self.probe()?;
+        let record = Arc::clone(&self.record);
+        let failed_probes = self.call("reader", async move |kv| {
+            let places: Vec<usize> = (0..record.places()).collect();
+            registers.end(kv.clone(), places.clone()).await;
+            run::probe(&record, Client::new(&record, READER, kv), &places).await
+        })?;
         let mut end = self.with_nodes(|nodes| end_state(&self.record, nodes));
         match rested {
             Ok(()) => end.settled_after = Some(settled_after),
@@ -156,18 +173,22 @@ impl Stage {
         Ok(end)
     }
 
-    fn probe(&mut self) -> Result<Vec<String>, Broken> {
-        let failed = Arc::<Mutex<Vec<String>>>::default();
-        let (record, told) = (Arc::clone(&self.record), Arc::clone(&failed));
-        self.sim.client("reader", async move {
-            let kv = Grpc::new(record.places())?;
-            let reader = Client::new(&record, READER, kv);
-            let places: Vec<usize> = (0..record.places()).collect();
-            *told.lock() = run::probe(&record, reader, &places).await;
+    /// Runs a client on a further host until it is done.
+    fn call<R: 'static>(
+        &mut self,
+        host: &str,
+        client: impl AsyncFnOnce(Grpc) -> R + 'static,
+    ) -> Result<R, Broken> {
+        let result = Arc::<Mutex<Option<R>>>::default();
+        let (places, told) = (self.record.places(), Arc::clone(&result));
+        self.sim.client(host, async move {
+            let returned = client(Grpc::new(places)?).await;
+            *told.lock() = Some(returned);
             Ok(())
         });
         while !self.step()? {}
-        Ok(std::mem::take(&mut *failed.lock()))
+        let returned = result.lock().take();
+        returned.ok_or_else(|| vec![format!("the host {host} has not finished")])
     }
 
     fn await_rest(
@@ -251,6 +272,8 @@ impl Stage {
 
 /// The name of the host that all clients run on.
 const CLIENTS: &str = "clients";
+/// That of the host that creates a keyspace.
+const OPERATOR: &str = "operator";
 const TICK: Duration = Duration::from_millis(1);
 /// How long a segment is under way at most when all is well.
 const LATENCY: Duration = Duration::from_millis(10);

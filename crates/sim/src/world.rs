@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::coordinator::View;
+use dynamokv::gossip::Feature;
 use dynamokv::ring::{NodeId, Placement, WriteRings};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -17,8 +18,9 @@ use crate::host::{self, Host};
 use crate::invariants::acknowledged_copies_stay_durable::Disks;
 use crate::invariants::owners_have_acknowledged_writes::NodeDisks;
 use crate::network::{Fate, Network, Place};
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan};
 use crate::record::Record;
+use crate::registers::Machines;
 
 /// Everything that one run is made of. One thread works on it; the locks are never waited for.
 pub struct World {
@@ -155,6 +157,7 @@ impl World {
     /// Why it does not start.
     pub fn start(self: &Arc<Self>, place: usize) -> Result<(), String> {
         let started = self.host(place, |host| host.start(self, place));
+        self.leaps(|leaps| leaps.note_start(self.now()));
         match &started {
             Ok(()) => self.note(Place::Node(place), format_args!("starts")),
             Err(reason) => self.note(Place::Node(place), format_args!("does not start: {reason}")),
@@ -213,6 +216,14 @@ impl World {
             });
             world.note(Place::Node(place), format_args!("stopped: {closed:?}"));
         }));
+    }
+
+    /// Moves the wall clock at a place, as a fault.
+    pub fn jump_clock(&self, place: usize, by_ms: i64) {
+        self.host(place, |host| host.jump_clock(by_ms));
+        let skew_ms = |place| self.host(place, |host| host.clock_skew_ms());
+        let skews_ms: Vec<i64> = self.occupied().into_iter().map(skew_ms).collect();
+        self.leaps(|leaps| leaps.note_jump(self.now(), &skews_ms));
     }
 
     /// A fresh seed for a start of a node.
@@ -274,6 +285,25 @@ impl World {
         for place in 0..self.places() {
             self.host(place, |host| host.crash(Crash::Process));
         }
+    }
+}
+
+impl Machines for World {
+    fn jump_clocks(&self, by_ms: i64) {
+        for place in 0..self.places() {
+            self.host(place, |host| host.jump_clock(by_ms));
+        }
+    }
+
+    fn have_receipts(&self) -> bool {
+        let has_them = |place| {
+            let parts = self.host(place, |host| host.parts().cloned());
+            parts.is_some_and(|parts| {
+                let gossip = parts.gossip();
+                gossip.with(|gossip| gossip.settings().is_on(Feature::Receipts))
+            })
+        };
+        !self.plan().has(Fault::Upgrade) || self.occupied().into_iter().all(has_them)
     }
 }
 

@@ -38,6 +38,11 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::OwnWriteOverlooked, [1, 3, 4]),
     (Bug::StartTrusted, [152, 225, 71]),
     (Bug::RegisterCopied, [1, 3, 4]),
+    (Bug::LeaseEndedByClock, [1, 2, 3]),
+    (Bug::SettlementNotKept, [1, 2, 3]),
+    (Bug::VersionsNotPromised, [1, 2, 3]),
+    (Bug::RefusedEarly, [1, 2, 3]),
+    (Bug::PromiseOutlivesStage, [1, 2, 3]),
     (Bug::OrderConfirmedAlone, [1, 2, 3]),
     (Bug::RivalOrderIgnored, [1, 2, 3]),
     (Bug::OrderNotAwaited, [1, 2, 3]),
@@ -124,6 +129,22 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::OneWayLoss,
             Fault::Partition,
         ],
+        Bug::LeaseEndedByClock | Bug::SettlementNotKept | Bug::VersionsNotPromised => {
+            &[Fault::Registers]
+        }
+        Bug::RefusedEarly => &[
+            Fault::Registers,
+            Fault::Partition,
+            Fault::Loss,
+            Fault::Crash,
+        ],
+        Bug::PromiseOutlivesStage => &[
+            Fault::Registers,
+            Fault::Join,
+            Fault::Leave,
+            Fault::NewPlace,
+            Fault::Partition,
+        ],
         Bug::OrderConfirmedAlone => &[Fault::Orders, Fault::Partition],
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
@@ -147,7 +168,10 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         // The client of the ranges works for as long as the others, and few take long.
         plan.clients = 2;
     }
-    if matches!(bug, Bug::ExpiredTombstoneKept | Bug::ExpiryNotAwaited) {
+    if matches!(
+        bug,
+        Bug::ExpiredTombstoneKept | Bug::ExpiryNotAwaited | Bug::LeaseEndedByClock
+    ) {
         plan.grace = None;
     }
     if !alone.is_empty() {

@@ -4,10 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use dynamokv_sim::{Plan, Report, wire};
+use dynamokv_sim::{Fault, Plan, Report, wire};
 
 fn run(seed: u64) -> Report {
-    wire::run(Plan::new(seed, OPERATIONS), true)
+    let further: &[Fault] = if seed.is_multiple_of(2) {
+        &[Fault::Registers]
+    } else {
+        &[]
+    };
+    wire::run(Plan::new(seed, OPERATIONS).with(further), true)
 }
 
 #[test]
@@ -26,6 +31,14 @@ fn promises_are_kept_over_grpc_and_a_seed_repeats() {
         assert_eq!(difference, None, "{}", report.plan);
         assert_eq!(report.digest, again.digest, "{}", report.plan);
         assert!(report.counts.get("writes acknowledged") > Some(&0));
+        for what in [
+            "register writes applied",
+            "increments applied",
+            "leases granted",
+        ] {
+            let is_expected = report.plan.has(Fault::Registers);
+            assert_eq!(report.counts.contains_key(what), is_expected, "{what}");
+        }
         digests.insert(report.digest);
     }
     assert_eq!(

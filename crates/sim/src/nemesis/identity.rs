@@ -91,12 +91,12 @@ impl Nemesis {
         let by = self.dice.within(0, 2 * CLOCK_LEAP_MAX_MS) as i64 - CLOCK_LEAP_MAX_MS as i64;
         let before = self.leapt.replace((place, by));
         if let Some((place, by)) = before {
-            self.world.host(place, |host| host.jump_clock(-by));
+            self.world.jump_clock(place, -by);
         }
         // Clocks are wrong at the start of a machine more often than at any other time.
         if self.dice.chance(700) {
             self.crash(place, (Duration::ZERO, LONG));
         }
-        self.world.host(place, |host| host.jump_clock(by));
+        self.world.jump_clock(place, by);
     }
 }

@@ -15,6 +15,7 @@ use crate::history::Key;
 use crate::host;
 use crate::network::Place;
 use crate::record::Record;
+use crate::registers::Machines;
 
 /// One place.
 pub(super) struct Cell {
@@ -98,6 +99,8 @@ impl Cell {
             (plug, inner.seeds.number())
         };
         self.note(format_args!("starts"));
+        let now = self.record.now();
+        self.record.leaps(|leaps| leaps.note_start(now));
         let record = Arc::clone(&self.record);
         let node = Node::builder(self.config.clone())
             .engine(Arc::clone(&plug) as _)
@@ -157,6 +160,11 @@ impl Cell {
         self.inner.lock().slow = slow;
     }
 
+    /// By how many milliseconds the wall clock is off.
+    pub(super) fn clock_skew_ms(&self) -> i64 {
+        self.clock_skew_ms.load(Ordering::Relaxed)
+    }
+
     /// Moves the wall clock.
     pub(super) fn jump_clock(&self, by_ms: i64) {
         self.clock_skew_ms.fetch_add(by_ms, Ordering::Relaxed);
@@ -164,5 +172,16 @@ impl Cell {
 
     fn note(&self, what: std::fmt::Arguments<'_>) {
         self.record.note(Place::Node(self.place), what);
+    }
+}
+
+impl Machines for Vec<Arc<Cell>> {
+    fn jump_clocks(&self, by_ms: i64) {
+        self.iter().for_each(|cell| cell.jump_clock(by_ms));
+    }
+
+    /// No cluster is upgraded on this path.
+    fn have_receipts(&self) -> bool {
+        true
     }
 }

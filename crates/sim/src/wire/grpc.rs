@@ -3,22 +3,27 @@
 use std::error::Error;
 use std::time::Duration;
 
-use dynamokv::rpc::channel_over;
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::rpc::pb::admin_client::AdminClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
 use dynamokv::rpc::pb::{
-    DeleteRequest, DeleteResponse, GetRequest, GetResponse, PutRequest, PutResponse,
+    ChangeSettingsRequest, DeleteRequest, DeleteResponse, GetRequest, GetResponse, PutRequest,
+    PutResponse, SettingChange, SettingsRequest,
 };
+use dynamokv::rpc::{channel_over, failure_in, status_of};
+use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Response, Status};
 
 use super::network::Turmoil;
+use crate::admin::{CREATION_MAX, keyspace_in};
 use crate::host;
 use crate::kv::{Kv, Unanswered};
 
 /// One connection to each node, made when it is needed; all clones share them.
 #[derive(Clone)]
 pub(super) struct Grpc {
-    nodes: Vec<KvClient<Channel>>,
+    nodes: Vec<Channel>,
 }
 
 impl Grpc {
@@ -33,14 +38,39 @@ impl Grpc {
                 .http2_keep_alive_interval(KEEP_ALIVE)
                 .keep_alive_timeout(KEEP_ALIVE)
                 .keep_alive_while_idle(true);
-            Ok(KvClient::new(channel_over(&endpoint, Turmoil)))
+            Ok(channel_over(&endpoint, Turmoil))
         };
         let nodes = (0..places).map(client).collect::<Result<_, _>>()?;
         Ok(Self { nodes })
     }
 
     fn node(&self, place: usize) -> Result<KvClient<Channel>, Unanswered> {
-        self.nodes.get(place).cloned().ok_or(Unanswered::NotSent)
+        let channel = self.nodes.get(place).cloned();
+        channel.map(KvClient::new).ok_or(Unanswered::NotSent)
+    }
+
+    /// Orders a keyspace before the faults begin. Returns whether it has opened in time.
+    pub(super) async fn create(&self, keyspace: &str, settings: &str) -> bool {
+        let mut admin = AdminClient::new(self.nodes[0].clone());
+        let order = ChangeSettingsRequest {
+            changes: vec![SettingChange {
+                name: KeyspaceSettings::name_of(keyspace),
+                value: Some(settings.to_owned()),
+            }],
+            ..ChangeSettingsRequest::default()
+        };
+        let opened = async {
+            loop {
+                let known = answered(admin.settings(SettingsRequest::default())).await;
+                match keyspace_in(&known.unwrap_or_default(), keyspace) {
+                    Some(setting) if setting.value == settings => return,
+                    Some(_) => {}
+                    None => drop(answered(admin.change_settings(order.clone())).await),
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        timeout(CREATION_MAX, opened).await.is_ok()
     }
 }
 
@@ -65,7 +95,7 @@ impl Kv for Grpc {
 async fn answered<R>(
     asked: impl Future<Output = Result<Response<R>, Status>>,
 ) -> Result<R, Unanswered> {
-    match tokio::time::timeout(PATIENCE, asked).await {
+    match timeout(PATIENCE, asked).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(unanswered(status)),
         Err(_) => Err(Unanswered::Silence),
@@ -77,7 +107,8 @@ fn unanswered(status: Status) -> Unanswered {
     let mut causes = std::iter::successors(status.source(), |error| (*error).source());
     if status.source().is_none() {
         // Without the headers, among which is the real time of day.
-        Unanswered::Status(Status::new(status.code(), status.message()))
+        let bare = || Status::new(status.code(), status.message());
+        Unanswered::Status(failure_in(&status).map_or_else(bare, status_of))
     } else if causes.any(|error| error.is::<ConnectError>()) {
         Unanswered::NotSent
     } else {

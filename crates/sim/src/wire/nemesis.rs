@@ -17,7 +17,7 @@ use crate::record::Record;
 /// What can go wrong here. Segments of a connection arrive once and in order whatever happens to them; disks are lost and
 /// members changed on the fast path alone; and so are clean stops, because a server of tonic's that stops says so to its connections in a random
 /// order.
-pub(super) const FAULTS: [Fault; 10] = [
+pub(super) const FAULTS: [Fault; 11] = [
     Fault::Loss,
     Fault::Delay,
     Fault::Partition,
@@ -28,6 +28,7 @@ pub(super) const FAULTS: [Fault; 10] = [
     Fault::FailingDisk,
     Fault::FullDisk,
     Fault::ClockJump,
+    Fault::Registers,
 ];
 
 /// Makes faults, and mends them.
@@ -154,6 +155,10 @@ impl Nemesis {
             Fault::ClockJump => {
                 let jump = self.dice.within(0, 2 * CLOCK_JUMP_MAX_MS);
                 cell.jump_clock(jump as i64 - CLOCK_JUMP_MAX_MS as i64);
+                let skews_ms: Vec<i64> =
+                    self.cells.iter().map(|cell| cell.clock_skew_ms()).collect();
+                let now = self.record.now();
+                self.record.leaps(|leaps| leaps.note_jump(now, &skews_ms));
             }
             // Nobody is apart from itself, and who is down cannot fall.
             _ => {}

@@ -8,6 +8,7 @@ use dynamokv::rpc::{Connector, Listener};
 use dynamokv_security::Caller;
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::OPERATOR;
 use crate::host;
 
 /// The network of the simulation that the caller runs in.
@@ -51,7 +52,8 @@ impl Listener for Listening {
         Ok(stream)
     }
 
-    /// As if each host had a certificate: nodes have the role `node`, all others `write`.
+    /// As if each host had a certificate: nodes have the role `node`, the operator `operate`, all
+    /// others `write`.
     fn caller(connection: &TcpStream) -> Caller {
         let address = connection.peer_addr().ok();
         let caller = Caller::at(address);
@@ -59,6 +61,8 @@ impl Listener for Listening {
         let host = host.unwrap_or_default();
         let role = if host::is_node(&host) {
             "node"
+        } else if host == OPERATOR {
+            "operate"
         } else {
             "write"
         };

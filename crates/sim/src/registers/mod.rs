@@ -1,0 +1,96 @@
+//! Clients of a linearizable keyspace, on both paths: of values, of counters and of leases.
+
+mod caller;
+mod counters;
+mod leases;
+mod values;
+
+use std::sync::Arc;
+
+use self::caller::Cluster;
+use self::counters::Counters;
+use self::leases::Leases;
+use self::values::Values;
+use crate::invariants::Violation;
+use crate::kv::Kv;
+use crate::plan::Fault;
+use crate::record::Record;
+
+/// What the clients need of the machines beside their answers.
+pub(crate) trait Machines: Send + Sync {
+    /// Moves all wall clocks.
+    fn jump_clocks(&self, by_ms: i64);
+
+    /// Returns whether every node has the switch `receipts` on.
+    fn have_receipts(&self) -> bool;
+}
+
+/// What the clients were told.
+pub(crate) struct Registers {
+    record: Arc<Record>,
+    machines: Arc<dyn Machines>,
+    values: Values,
+    counters: Counters,
+    leases: Leases,
+}
+
+impl Registers {
+    /// Creates the keyspace by `create`, which returns whether it has opened, if the plan has one.
+    pub(crate) async fn new(
+        record: &Arc<Record>,
+        machines: Arc<dyn Machines>,
+        create: impl AsyncFnOnce(&str, &str) -> bool,
+    ) -> Self {
+        if record.plan().has(Fault::Registers) && !create(KEYSPACE, "linearizable").await {
+            record.break_promise(Violation {
+                invariant: values::NAME,
+                key: None,
+                story: "the keyspace is not created".to_owned(),
+            });
+        }
+        Self {
+            record: Arc::clone(record),
+            machines,
+            values: Values::default(),
+            counters: Counters::default(),
+            leases: Leases::default(),
+        }
+    }
+
+    /// Reads and writes for as long as the others work.
+    pub(crate) async fn work(&self, kv: impl Kv) {
+        if !self.record.plan().has(Fault::Registers) {
+            return std::future::pending().await;
+        }
+        let cluster = &self.cluster(kv, (0..self.record.places()).collect());
+        tokio::join!(
+            biased;
+            self.values.work(cluster),
+            self.counters.work(cluster),
+            self.leases.work(cluster),
+        );
+    }
+
+    /// Makes the checks that follow the end of all faults, through the nodes at these places.
+    pub(crate) async fn end(&self, kv: impl Kv, places: Vec<usize>) {
+        if self.record.plan().has(Fault::Registers) && !places.is_empty() {
+            let cluster = &self.cluster(kv, places);
+            self.values.end(cluster).await;
+            self.counters.end(cluster).await;
+            self.leases.end(cluster).await;
+        }
+    }
+
+    fn cluster<K>(&self, kv: K, places: Vec<usize>) -> Cluster<'_, K> {
+        Cluster {
+            record: &self.record,
+            machines: &*self.machines,
+            kv,
+            places,
+        }
+    }
+}
+
+/// The number of all these clients in the trace.
+pub(crate) const CLIENT: u32 = 990;
+const KEYSPACE: &str = "registers";
