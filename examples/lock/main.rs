@@ -5,20 +5,16 @@
 //! cargo run --example lock -- --holder first
 //! ```
 
-mod lock;
-
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Parser;
-use dynamokv_client::{Client, Error, Result};
-use tokio::time::sleep;
-
-use crate::lock::Lock;
+use dynamokv_client::{Client, Lock, Result};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Takes a lock again and again, and prints its fencing number.
 #[derive(Parser)]
 struct Options {
-    /// A name that no other process uses
+    /// The name that readers of the key see
     #[arg(long)]
     holder: String,
     /// Addresses of nodes
@@ -29,6 +25,8 @@ struct Options {
     seconds: u64,
 }
 
+/// The lock of a holder that has died is free after this time.
+const TTL: Duration = Duration::from_secs(30);
 const WORK: Duration = Duration::from_millis(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -38,18 +36,18 @@ async fn main() -> Result<()> {
     let client = Client::connect(options.node).await?.in_keyspace("locks");
     let end = Instant::now() + Duration::from_secs(options.seconds);
     while Instant::now() < end {
-        match Lock::try_acquire(&client, "printer", &options.holder).await {
-            Ok(Some(lock)) => {
-                println!("{} acquired", lock.fencing_number);
-                sleep(WORK).await;
-                println!("{} released", lock.fencing_number);
-                while lock.release().await.is_err() && Instant::now() < end {
-                    sleep(PAUSE).await;
-                }
-            }
-            Ok(None) => {}
-            Err(error @ (Error::Invalid(_) | Error::Denied(_))) => return Err(error),
-            Err(error) => eprintln!("{error}"),
+        let turn = Lock::acquire(&client, "printer", options.holder.clone(), TTL);
+        let Ok(lock) = timeout_at(end, turn).await else {
+            break;
+        };
+        let lock = lock?;
+        println!("{} acquired", lock.fencing_number());
+        tokio::select! {
+            () = sleep(WORK) => println!("{} released", lock.fencing_number()),
+            () = lock.lost() => println!("{} lost", lock.fencing_number()),
+        }
+        if let Err(error) = lock.release().await {
+            eprintln!("{error}");
         }
         sleep(PAUSE).await;
     }

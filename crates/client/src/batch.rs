@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::call::Started;
 use crate::prepare::{Prepared, versions, written};
-use crate::retry::Step;
+use crate::retry::{Kind, Step};
 use crate::transport::{Answered, AttemptError, Cause, Reply, Request};
 use crate::{Client, Context, NewValue, Result, Transport, Versions, Written};
 
@@ -97,7 +97,7 @@ impl<T: Transport> Client<T> {
             .into_iter()
             .map(|operation| self.job(operation, now))
             .collect();
-        // One random number for all operations, so that they need few nodes.
+        // One random number for all reads, so that they need few nodes.
         let random = self.shared.state.lock().random.u64(..);
         let messages = self.messages(&mut jobs, random, now);
         let asked = messages.into_iter().map(|message| self.ask(message));
@@ -126,7 +126,7 @@ impl<T: Transport> Client<T> {
     }
 
     pub(crate) fn job(&self, operation: Operation, now: Instant) -> Job {
-        let prepared = match operation {
+        let mut prepared = match operation {
             Operation::Get { key } => self.prepare_get(key, &Context::new()),
             Operation::Put {
                 key,
@@ -135,7 +135,7 @@ impl<T: Transport> Client<T> {
             } => self.prepare_put(key, value, &context, false),
             Operation::Delete { key, context } => self.prepare_delete(key, &context),
         };
-        let mut started = self.shared.begin(&prepared, &self.options, now);
+        let mut started = self.shared.begin(&mut prepared, &self.options, now);
         // The first attempt shares its message with others, and a hedge would repeat all of it.
         started.operation.disable_hedge();
         Job { prepared, started }
@@ -151,6 +151,7 @@ impl<T: Transport> Client<T> {
     /// Returns the result of an operation that its first attempt has answered.
     pub(crate) async fn done(&self, job: Job, reply: Reply) -> Result<Done> {
         let attempts = job.started.operation.attempts();
+        self.shared.give_back(job.started.ticket);
         let key = job.prepared.request.key();
         self.outcome(key, reply, attempts).await
     }
@@ -172,14 +173,15 @@ impl<T: Transport> Client<T> {
         let mut open: BTreeMap<NodeId, Message> = BTreeMap::new();
         let mut full = Vec::new();
         for (index, job) in jobs.iter_mut().enumerate() {
-            job.started.random = random;
+            // A write keeps the usual owner of its key, to which other nodes might pass it on.
+            if job.prepared.kind == Kind::Read || topology.ring().is_none() {
+                job.started.random = random;
+            }
             let Step::Send(attempt) = self.shared.step(&mut job.started, now) else {
                 continue;
             };
             let token = job.prepared.token;
-            let chosen = self
-                .shared
-                .choose(&topology, token, &job.started, attempt, now);
+            let chosen = self.shared.choose(&topology, token, &job.started, attempt);
             let Some((node, address)) = chosen else {
                 continue;
             };
@@ -220,6 +222,7 @@ impl<T: Transport> Client<T> {
                 reply: Reply::Batch(batch),
                 ..
             }) if batch.results.len() == indexes.len() => {
+                self.shared.state.lock().health.answered(node);
                 let results = batch.results.into_iter().map(Reply::of);
                 indexes.into_iter().zip(results).collect()
             }

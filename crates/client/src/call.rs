@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_api::Ticket;
 use dynamokv_ring::{NodeId, Token};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use crate::prepare::Prepared;
+use crate::repeat::{Age, Unresolved};
 use crate::retry::{Attempt, Kind, RetryState, Step};
 use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
 use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
-use crate::{Options, Result, Topology, route};
+use crate::{Error, Options, Result, Topology, route};
 
 /// A response, and how often the request was sent.
 pub(crate) struct Completed {
@@ -26,6 +28,9 @@ pub(crate) struct Started {
     pub(crate) operation: RetryState,
     /// Selects the replica that is tried first.
     pub(crate) random: u64,
+    /// The slot of an automatic idempotency key.
+    pub(crate) ticket: Option<Ticket>,
+    age: Age,
     kind: Kind,
     start: Instant,
 }
@@ -40,12 +45,27 @@ impl<T: Transport> Shared<T> {
     ) -> Result<Completed> {
         prepared.protect_condition();
         let _counted = self.sharing.begin();
-        let started = self.begin(&prepared, options, Instant::now());
+        let started = self.begin(&mut prepared, options, Instant::now());
         self.run(started, prepared).await
     }
 
-    pub(crate) fn begin(&self, prepared: &Prepared, options: &Options, now: Instant) -> Started {
-        let kind = prepared.kind;
+    /// Begins a request, and gives a repeatable write an idempotency key if it needs one.
+    pub(crate) fn begin(
+        &self,
+        prepared: &mut Prepared,
+        options: &Options,
+        now: Instant,
+    ) -> Started {
+        let (mut kind, mut ticket) = (prepared.kind, None);
+        let (mut age, mut is_repeat) = (Age::new(None, now), false);
+        if let Some(identity) = prepared.request.identity() {
+            (age, is_repeat) = (identity.age(now), identity.is_repeat());
+            if kind == (Kind::Write { repeatable: true }) && identity.needs_key() {
+                *identity.idempotency_key = ticket.insert(self.slots.take()).key();
+            } else if identity.idempotency_key.is_empty() {
+                kind = Kind::Write { repeatable: false };
+            }
+        }
         let mut state = self.state.lock();
         state.retries.earn();
         let mut hedge_after = None;
@@ -67,9 +87,17 @@ impl<T: Transport> Shared<T> {
         if let Request::DeleteRange(_) = prepared.request {
             operation.prolong_attempts();
         }
+        if is_repeat {
+            operation.begin_as_repeat();
+        }
+        if prepared.is_linearizable() {
+            operation.repeat_anywhere();
+        }
         Started {
             operation,
             random,
+            ticket,
+            age,
             kind,
             start: now,
         }
@@ -81,22 +109,56 @@ impl<T: Transport> Shared<T> {
         mut started: Started,
         mut prepared: Prepared,
     ) -> Result<Completed> {
+        let mut result = self.attempt_all(&mut started, &mut prepared).await;
+        match (&mut result, prepared.request.identity()) {
+            // The slot is not used again, so that the caller can repeat or settle the write.
+            (Err(Error::Unknown(details)), Some(identity)) => {
+                let write = Unresolved::new(identity.idempotency_key.clone(), started.age);
+                details.unresolved = write.map(Box::new);
+            }
+            _ => self.give_back(started.ticket),
+        }
+        result
+    }
+
+    /// Frees the slot of a write whose outcome is known.
+    pub(crate) fn give_back(&self, ticket: Option<Ticket>) {
+        if let Some(ticket) = ticket {
+            self.slots.give_back(ticket);
+        }
+    }
+
+    async fn attempt_all(
+        self: &Arc<Self>,
+        started: &mut Started,
+        prepared: &mut Prepared,
+    ) -> Result<Completed> {
         let mut in_flight = FuturesUnordered::new();
+        // The node of the latest attempt while it has not answered, and since when.
+        let mut awaited: Option<(NodeId, Instant)> = None;
         loop {
             let now = Instant::now();
-            let until = match self.step(&mut started, now) {
-                Step::Fail(error) => return Err(error),
+            let until = match self.step(started, now) {
+                Step::Fail(error) => {
+                    // Calls with a short timeout end before their attempt does.
+                    if let Some((node, _)) = awaited.filter(|(_, sent)| now - *sent >= SILENCE_MIN)
+                    {
+                        self.note_unreachable(node);
+                    }
+                    return Err(error);
+                }
                 Step::Wait(until) => until.into(),
                 Step::Send(attempt) => {
                     let topology = self.topology();
-                    let chosen = self.choose(&topology, prepared.token, &started, attempt, now);
+                    let chosen = self.choose(&topology, prepared.token, started, attempt);
                     let Some((node, address)) = chosen else {
                         started.operation.no_node_left(now.into());
                         continue;
                     };
-                    self.sent(&mut started, node);
+                    self.sent(started, node);
+                    awaited = Some((node, now));
                     if started.operation.is_uncertain() {
-                        prepared.mark_repeated();
+                        prepared.request.mark_repeated(started.age);
                     }
                     let (request, timeout) = (prepared.request.clone(), attempt.timeout);
                     let is_first = started.operation.attempts() == 1;
@@ -111,15 +173,16 @@ impl<T: Transport> Shared<T> {
             else {
                 continue;
             };
+            awaited.take_if(|(awaited, _)| *awaited == node);
             match result {
                 Ok(answered) => {
-                    self.answered(node, &started);
+                    self.answered(node, started);
                     return Ok(Completed {
                         reply: answered.reply,
                         attempts: started.operation.attempts(),
                     });
                 }
-                Err(failed) => self.failed(&mut started, node, failed),
+                Err(failed) => self.failed(started, node, failed),
             }
         }
     }
@@ -141,19 +204,16 @@ impl<T: Transport> Shared<T> {
         token: Token,
         started: &Started,
         attempt: Attempt,
-        now: Instant,
     ) -> Option<(NodeId, String)> {
         let again = attempt.node.filter(|node| topology.is_reachable(*node));
         let node = again.or_else(|| {
             let health = &self.state.lock().health;
-            let avoided = |node| health.is_avoided(node, now.into());
-            route::next(
-                topology,
-                token,
-                started.operation.tried(),
-                avoided,
-                started.random,
-            )
+            let avoided = |node| health.is_avoided(node);
+            let tried = started.operation.tried();
+            let next = route::next(topology, token, tried, avoided, started.random)?;
+            // A silent node would leave a write unknown, so those that answer are asked again.
+            let has_better = || tried.iter().any(|node| !avoided(*node));
+            (started.kind == Kind::Read || !avoided(next) || !has_better()).then_some(next)
         })?;
         let address = topology.node(node)?.address.clone();
         Some((node, address))
@@ -214,11 +274,16 @@ impl<T: Transport> Shared<T> {
     }
 
     /// Records a failed attempt.
-    pub(crate) fn failed(&self, started: &mut Started, node: NodeId, failed: AttemptError) {
+    pub(crate) fn failed(
+        self: &Arc<Self>,
+        started: &mut Started,
+        node: NodeId,
+        failed: AttemptError,
+    ) {
         let now = Instant::now().into();
         match failed.cause {
             Cause::Said(_) => self.state.lock().health.answered(node),
-            Cause::NotSent | Cause::Lost => self.note_unreachable(node, now),
+            Cause::NotSent | Cause::Lost => self.note_unreachable(node),
         }
         let failed = failed.at(&self.topology().names().of(node));
         let retries = &mut self.state.lock().retries;
@@ -233,6 +298,9 @@ async fn next<F: Future>(in_flight: &mut FuturesUnordered<F>) -> F::Output {
         None => std::future::pending().await,
     }
 }
+
+/// Shortest wait for an answer after which the end of a call counts against the node.
+const SILENCE_MIN: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests;

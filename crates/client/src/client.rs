@@ -10,6 +10,7 @@ use dynamokv_ring::{NodeId, Placement};
 use tonic::transport::Channel;
 
 use crate::prepare::{versions, written};
+use crate::repeat::Age;
 use crate::resolver::resolve_siblings;
 use crate::shared::Shared;
 use crate::{
@@ -29,6 +30,8 @@ pub struct Client<T = Grpc> {
     pub(crate) options: Options,
     pub(crate) ttl: Option<Duration>,
     pub(crate) keeps_ttl: bool,
+    /// Of a handle whose writes are repeats.
+    pub(crate) repeats: Option<Age>,
     pub(crate) resolver: Arc<dyn Resolver>,
 }
 
@@ -114,6 +117,7 @@ impl<T: Transport> Client<T> {
             options: Options::default(),
             ttl: None,
             keeps_ttl: false,
+            repeats: None,
             resolver: Arc::new(KeepSiblings),
         })
     }
@@ -217,7 +221,7 @@ impl<T: Transport> Client<T> {
     /// Those of the read, with nothing written, or those of [`put_with`](Self::put_with).
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<NewValue>) -> Result<Written> {
         let key = key.into();
-        let seen = self.seen(key.clone()).await?;
+        let seen = self.seen_for_write(key.clone()).await?;
         self.put_with(key, value, &seen.context).await
     }
 
@@ -244,9 +248,9 @@ impl<T: Transport> Client<T> {
     /// Those of the read, with nothing deleted, or those of [`delete_with`](Self::delete_with).
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Option<Written>> {
         let key = key.into();
-        let seen = self.seen(key.clone()).await?;
+        let seen = self.seen_for_write(key.clone()).await?;
         if seen.values == 0 {
-            return Ok(None);
+            return self.delete_nothing(key).await;
         }
         self.delete_with(key, &seen.context).await.map(Some)
     }
@@ -309,6 +313,7 @@ impl<T> Clone for Client<T> {
             options: self.options.clone(),
             ttl: self.ttl,
             keeps_ttl: self.keeps_ttl,
+            repeats: self.repeats,
             resolver: Arc::clone(&self.resolver),
         }
     }

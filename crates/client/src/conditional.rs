@@ -77,13 +77,10 @@ impl<T: Transport> Client<T> {
     }
 
     async fn renew(&self, key: Bytes, if_version: Option<u64>) -> Result<Written> {
-        let mut client = self.clone();
-        client.keeps_ttl = false;
-        let mut prepared = client.prepare_put(key, NewValue::default(), &Context::new(), false);
-        if let Request::Put(put) = &mut prepared.request {
-            *put = std::mem::take(put).touching_if(true);
+        let prepared = self.prepare_valueless(key, |mut put| {
             put.if_version = if_version;
-        }
+            put.touching_if(true)
+        });
         let completed = self.shared.call(prepared, &self.options).await;
         let completed = completed.map_err(refusal)?;
         written(completed.reply, completed.attempts)
@@ -110,19 +107,23 @@ impl Prepared {
         *context = Bytes::from_static(b"if");
     }
 
-    /// Tells the nodes that an earlier attempt may have been applied.
-    pub(crate) fn mark_repeated(&mut self) {
-        match &mut self.request {
-            Request::Put(put) => put.repeated = true,
-            Request::Delete(delete) => delete.repeated = true,
-            _ => {}
+    /// Returns whether only a linearizable key accepts the request.
+    pub(crate) fn is_linearizable(&self) -> bool {
+        match &self.request {
+            Request::Put(put) => {
+                put.if_version.is_some() || put.increment.is_some() || put.settle.is_some()
+            }
+            Request::Delete(delete) => delete.if_version.is_some(),
+            _ => false,
         }
     }
 }
 
 fn refusal(error: Error) -> Error {
     let present = match &error {
-        Error::Precondition(details) => details.present_version,
+        Error::Precondition(details) if details.reason == Reason::VersionDiffers => {
+            details.present_version
+        }
         _ => None,
     };
     present.map_or(error, |present| Error::VersionDiffers { present })

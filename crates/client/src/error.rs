@@ -1,9 +1,13 @@
 //! The error type of this crate.
 
 use std::fmt;
+use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_api::{Failure, Reason};
 use dynamokv_quorum::{Answer, ErrorKind};
+
+use crate::repeat::Unresolved;
 
 /// Why a call failed. [`outcome`](Error::outcome) tells whether it had an effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -35,8 +39,9 @@ pub enum Error {
     /// Too few replicas answered. Nothing was written or read: retry later.
     #[error("{0}")]
     NotApplied(Details),
-    /// The write may be applied now or later, since some replicas may have it. Read before you
-    /// write again.
+    /// The write may be applied now or later, since some replicas may have it. Repeat it by
+    /// [`Client::repeat_of`](crate::Client::repeat_of). A write to a linearizable key can also be
+    /// [settled](crate::Client::settle).
     #[error("{0}")]
     Unknown(Details),
     /// The nodes are overloaded. Nothing was done: retry later, with backoff.
@@ -84,6 +89,8 @@ pub struct Details {
     pub limit: Option<u64>,
     /// Becomes [`Error::VersionDiffers`] in the calls that have a condition.
     pub(crate) present_version: Option<u64>,
+    /// Boxed, so that results stay small.
+    pub(crate) unresolved: Option<Box<Unresolved>>,
 }
 
 /// The effect of a failed call.
@@ -144,6 +151,11 @@ impl Error {
         }
     }
 
+    /// Returns whether a linearizable key has refused all attempts of the write.
+    pub(crate) fn is_final(&self) -> bool {
+        Failure::from(self.clone()).is_final()
+    }
+
     pub(crate) fn of(kind: ErrorKind, details: Details) -> Self {
         match kind {
             ErrorKind::Invalid => Self::Invalid(details),
@@ -173,6 +185,29 @@ impl From<Error> for Failure {
 }
 
 impl Details {
+    /// The idempotency key of a write with an unknown outcome, also an automatic one.
+    pub fn idempotency_key(&self) -> Option<&Bytes> {
+        Some(&self.unresolved.as_ref()?.idempotency_key)
+    }
+
+    /// The time from the first attempt of that write until now; `None` if it is not known.
+    pub fn age(&self) -> Option<Duration> {
+        self.unresolved.as_ref()?.age.now()
+    }
+
+    /// Removes the cause of the last failure, which would claim that nothing was done.
+    pub(crate) fn clear_cause(&mut self) {
+        (self.reason, self.limit, self.present_version) = (Reason::Other, None, None);
+    }
+
+    /// Says that a failure without effect has followed an attempt with an unknown outcome.
+    pub(crate) fn note_earlier_attempt(&mut self) {
+        self.clear_cause();
+        let last = self.message.replace("not applied: ", "");
+        self.message =
+            format!("an earlier attempt may have been applied; the last one failed: {last}");
+    }
+
     pub(crate) fn of(failure: Failure, attempts: u32) -> Self {
         Self {
             message: failure.message,
@@ -181,6 +216,7 @@ impl Details {
             reason: failure.reason,
             limit: failure.limit,
             present_version: failure.present_version,
+            unresolved: None,
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Response, Status};
 
-use crate::lock::Mutex;
+use crate::mutex::Mutex;
 use crate::progress::{Progress, TrackedChannel};
 use crate::security::ClientSecurity;
 use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::lock::Mutex;
+use crate::mutex::Mutex;
 use crate::shared::Shared;
 use crate::transport::{AttemptError, Cause, Reply, Request, Transport};
 

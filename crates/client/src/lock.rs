@@ -1,17 +1,154 @@
-//! A mutex of the standard library that a panic does not poison. Nothing here is left half changed:
-//! a panic can only come from code of the caller, which runs outside of the locks.
+//! A lock on one key of a linearizable keyspace.
 
-use std::sync::{MutexGuard, PoisonError};
+mod lease;
 
-#[derive(Debug, Default)]
-pub(crate) struct Mutex<T>(std::sync::Mutex<T>);
+use std::time::Duration;
 
-impl<T> Mutex<T> {
-    pub(crate) fn new(value: T) -> Self {
-        Self(std::sync::Mutex::new(value))
+use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use self::lease::{Lease, is_transient};
+use crate::{Client, Context, Details, Error, NewValue, Result, Transport};
+
+/// A lock on one key of a linearizable keyspace. It renews itself in the background after a third
+/// of its ttl, so the ttl only limits how long a holder that has died blocks the others.
+///
+/// Dropping it stops the renewals, and releases it in the background while the runtime runs.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use dynamokv_client::{Client, Lock};
+///
+/// # async fn print(_: u64) {}
+/// # async fn run() -> dynamokv_client::Result<()> {
+/// let locks = Client::connect(["n1:7070"]).await?.in_keyspace("locks");
+/// let lock = Lock::acquire(&locks, "printer", "ann", Duration::from_secs(5)).await?;
+/// tokio::select! {
+///     () = print(lock.fencing_number()) => {}
+///     () = lock.lost() => eprintln!("another process may have the printer"),
+/// }
+/// lock.release().await
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "dropping a lock releases it"]
+pub struct Lock {
+    fencing_number: u64,
+    /// Until when no rival can have the lock. Once that has passed, it does not change.
+    valid_until: watch::Receiver<Instant>,
+    /// Ends the renewals, also by being dropped.
+    release: oneshot::Sender<Released>,
+}
+
+/// Sends the result of a release.
+type Released = oneshot::Sender<Result<()>>;
+
+impl Lock {
+    /// Waits until the lock is free, and takes it. It reads the key every 20 to 40 ms, and also waits
+    /// while the cluster is unavailable; `tokio::time::timeout` limits that. Waiters have no order.
+    ///
+    /// # Errors
+    /// Those of [`try_acquire`](Self::try_acquire) that no retry can correct.
+    pub async fn acquire<T: Transport>(
+        client: &Client<T>,
+        key: impl Into<Bytes>,
+        holder: impl Into<NewValue>,
+        ttl: Duration,
+    ) -> Result<Self> {
+        let (key, holder) = (key.into(), holder.into());
+        loop {
+            match Self::try_acquire(client, key.clone(), holder.clone(), ttl).await {
+                Ok(Some(lock)) => return Ok(lock),
+                Err(error) if !is_transient(&error) => return Err(error),
+                Ok(None) | Err(_) => until_free(client, &key).await?,
+            }
+        }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Takes the lock if it is free. `holder` becomes the value of the key, for its readers; it need
+    /// not be unique. `ttl` is at least 1 ms. A lock whose ttl is shorter than a write takes is
+    /// [lost](Self::lost) at once.
+    ///
+    /// If the future is dropped or fails, a lock that it has taken is released in the background.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the keyspace is not linearizable or the ttl is out of range, and those
+    /// of [`Client::put_with`].
+    pub async fn try_acquire<T: Transport>(
+        client: &Client<T>,
+        key: impl Into<Bytes>,
+        holder: impl Into<NewValue>,
+        ttl: Duration,
+    ) -> Result<Option<Self>> {
+        if ttl < TTL_MIN {
+            let message = format!("ttl: {ttl:?}, but that of a lock must be at least 1 ms");
+            return Err(Error::Invalid(Details::of(Failure::malformed(message), 0)));
+        }
+        let (acquired, result) = oneshot::channel();
+        tokio::spawn(Lease::new(client, key.into(), holder.into(), ttl).run(acquired));
+        result.await.unwrap_or_else(|_| Err(interrupted()))
+    }
+
+    /// A number that is greater than that of every earlier holder; renewals do not change it. A
+    /// holder can be paused beyond its ttl, so the resource must refuse numbers below the greatest
+    /// that it has seen.
+    pub fn fencing_number(&self) -> u64 {
+        self.fencing_number
+    }
+
+    /// Returns whether no rival can have the lock now. That holds for 99 % of the ttl, counted on
+    /// the monotonic clock from the first attempt of the write that took or last renewed it. Once
+    /// it is `false`, it stays so.
+    pub fn is_held(&self) -> bool {
+        // The time is read under the borrow, so that no renewal comes in between.
+        let valid_until = self.valid_until.borrow();
+        Instant::now() < *valid_until
+    }
+
+    /// Waits until the lock [is held](Self::is_held) no longer: no renewal has succeeded in time,
+    /// or a renewal has found that another client has written the key.
+    pub async fn lost(&self) {
+        let mut valid_until = self.valid_until.clone();
+        while self.is_held() {
+            let end = *valid_until.borrow_and_update();
+            if let Ok(Err(_)) = timeout_at(end, valid_until.changed()).await {
+                sleep_until(end).await;
+            }
+        }
+    }
+
+    /// Frees the lock, unless a rival has it by now.
+    ///
+    /// # Errors
+    /// Those of [`Client::put_with`]. The release then goes on in the background, and the lock is
+    /// free after its ttl in any case.
+    pub async fn release(self) -> Result<()> {
+        let (released, result) = oneshot::channel();
+        self.release.send(released).map_err(|_| interrupted())?;
+        result.await.unwrap_or_else(|_| Err(interrupted()))
     }
 }
+
+/// Waits by reads, which store nothing, until the key has no value.
+async fn until_free<T: Transport>(client: &Client<T>, key: &Bytes) -> Result<()> {
+    loop {
+        let jitter = client.shared.state.lock().random.f64();
+        sleep(POLL_PAUSE_MIN.mul_f64(1.0 + jitter)).await;
+        match client.read(key.clone(), &Context::new()).await {
+            Ok(read) if read.is_empty() => return Ok(()),
+            Err(error) if !is_transient(&error) => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+fn interrupted() -> Error {
+    let message = "the runtime of the lock has stopped; the lock is free after its ttl";
+    let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
+    Error::Unknown(Details::of(failure, 0))
+}
+
+const TTL_MIN: Duration = Duration::from_millis(1);
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);

@@ -26,13 +26,15 @@ pub struct Options {
 
 /// How a write can be repeated safely when its outcome is unknown.
 ///
-/// The node that coordinated a write applies it once per key, as long as it remembers the key. If
+/// A linearizable key applies a write once, whichever nodes its attempts reach. In other keyspaces
+/// the node that coordinated a write applies it once per key, as long as it remembers the key. If
 /// that node does not answer, the write goes to another one and is concurrent with the first
 /// attempt; readers get the equal values as one. If the first attempt was replaced in the meantime,
 /// the second one becomes a sibling of the replacement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Idempotency {
-    /// A new key for each write.
+    /// A new key for each write. After an unknown outcome, the error
+    /// [has it](crate::Details::idempotency_key).
     #[default]
     Automatic,
     /// This key of 1 to 64 bytes, for a caller that may repeat the write itself. Use it for one

@@ -76,7 +76,7 @@ impl<T: Transport> Pipeline<T> {
         };
         let topology = self.client.topology();
         let token = job.prepared.token;
-        let (node, address) = shared.choose(&topology, token, &job.started, attempt, now)?;
+        let (node, address) = shared.choose(&topology, token, &job.started, attempt)?;
         let (request, timeout) = (job.prepared.request.clone(), attempt.timeout);
         let sent = self
             .lanes

@@ -1,5 +1,7 @@
 //! Converts calls to requests, and responses to results.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dynamokv_api::{Failure, QuorumMode, Values};
 use dynamokv_proto::pb;
@@ -45,60 +47,71 @@ impl<T: Transport> Client<T> {
         context: &Context,
         return_values: bool,
     ) -> Prepared {
-        let (idempotency_key, kind) = self.idempotency();
         let token = self.token(&key);
         let (key, item) = self.name(key);
-        Prepared {
-            token,
-            kind,
-            request: Request::Put(pb::PutRequest::guarded(pb::PutRequest {
-                keyspace: self.keyspace().to_owned(),
-                key,
-                value: value.bytes,
-                content_type: value.content_type,
-                context: context.as_bytes().clone(),
-                w: self.options.w,
-                mode: mode(self.options.mode),
-                return_values,
-                idempotency_key,
-                ttl_ms: self.ttl.map(|ttl| {
-                    u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
-                }),
-                keep_ttl: self.keeps_ttl,
-                item,
-                ..pb::PutRequest::default()
-            })),
+        let put = pb::PutRequest {
+            keyspace: self.keyspace().to_owned(),
+            key,
+            value: value.bytes,
+            content_type: value.content_type,
+            context: context.as_bytes().clone(),
+            w: self.options.w,
+            mode: mode(self.options.mode),
+            return_values,
+            ttl_ms: self.ttl.map(millis),
+            keep_ttl: self.keeps_ttl,
+            item,
+            ..pb::PutRequest::default()
+        };
+        self.prepare_write(token, Request::Put(put.guarded()))
+    }
+
+    /// Prepares a put that sends no value; `complete` says what it does instead.
+    pub(crate) fn prepare_valueless(
+        &self,
+        key: Bytes,
+        complete: impl FnOnce(pb::PutRequest) -> pb::PutRequest,
+    ) -> Prepared {
+        let mut client = self.clone();
+        client.keeps_ttl = false;
+        let mut prepared = client.prepare_put(key, NewValue::default(), &Context::new(), false);
+        if let Request::Put(put) = &mut prepared.request {
+            *put = complete(std::mem::take(put));
         }
+        prepared
     }
 
     pub(crate) fn prepare_delete(&self, key: Bytes, context: &Context) -> Prepared {
-        let (idempotency_key, kind) = self.idempotency();
         let token = self.token(&key);
         let (key, item) = self.name(key);
-        Prepared {
-            token,
-            kind,
-            request: Request::Delete(pb::DeleteRequest {
-                keyspace: self.keyspace().to_owned(),
-                key,
-                context: context.as_bytes().clone(),
-                w: self.options.w,
-                mode: mode(self.options.mode),
-                idempotency_key,
-                item,
-                ..pb::DeleteRequest::default()
-            }),
-        }
+        let delete = pb::DeleteRequest {
+            keyspace: self.keyspace().to_owned(),
+            key,
+            context: context.as_bytes().clone(),
+            w: self.options.w,
+            mode: mode(self.options.mode),
+            item,
+            ..pb::DeleteRequest::default()
+        };
+        self.prepare_write(token, Request::Delete(delete))
     }
 
-    /// Returns the idempotency key of the next write, and how the write may be repeated.
-    fn idempotency(&self) -> (Bytes, Kind) {
-        let (key, repeatable) = match &self.options.idempotency {
-            Idempotency::Automatic => (self.shared.new_idempotency_key(), true),
-            Idempotency::Key(key) => (key.clone(), true),
-            Idempotency::Off => (Bytes::new(), false),
-        };
-        (key, Kind::Write { repeatable })
+    /// Adds what the handle says about repeats. An automatic idempotency key is added when the
+    /// request begins.
+    fn prepare_write(&self, token: Token, mut request: Request) -> Prepared {
+        let idempotency = &self.options.idempotency;
+        if let (Idempotency::Key(key), Some(identity)) = (idempotency, request.identity()) {
+            identity.idempotency_key.clone_from(key);
+        }
+        if let Some(age) = self.repeats {
+            request.mark_repeated(age);
+        }
+        let repeatable = *idempotency != Idempotency::Off;
+        Prepared {
+            token,
+            kind: Kind::Write { repeatable },
+            request,
+        }
     }
 
     /// The token of a key, or of the partition key in a handle for items.
@@ -154,6 +167,11 @@ pub(crate) fn written(reply: Reply, attempts: u32) -> Result<Written> {
 /// A response of another type than the request, which a correct transport never returns.
 pub(crate) fn mismatched_response(attempts: u32) -> Error {
     Error::Internal(Details::of(Failure::mismatch(), attempts))
+}
+
+/// Rounds up: a ttl of zero has a meaning of its own, and an age must not be too low.
+pub(crate) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 fn mode(mode: QuorumMode) -> i32 {

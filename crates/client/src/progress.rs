@@ -12,7 +12,7 @@ use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Bytes, Service, http};
 use tonic::transport::Channel;
 
-use crate::lock::Mutex;
+use crate::mutex::Mutex;
 
 /// When the last part of a response arrived.
 #[derive(Debug, Clone)]

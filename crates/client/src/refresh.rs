@@ -117,16 +117,10 @@ impl<T: Transport> Shared<T> {
     /// the seeds.
     fn topology_sources(&self, known: &Topology) -> Vec<String> {
         let mut state = self.state.lock();
-        let now = Instant::now().into();
         let reporter = state.reporter.take();
         let mut others: Vec<_> = known.nodes().iter().collect();
         state.random.shuffle(&mut others);
-        others.sort_by_key(|node| {
-            (
-                Some(node.id) != reporter,
-                state.health.is_avoided(node.id, now),
-            )
-        });
+        others.sort_by_key(|node| (Some(node.id) != reporter, state.health.is_avoided(node.id)));
         let nodes = others.into_iter().map(|node| node.address.clone());
         let nodes = nodes
             .filter(|address| !address.is_empty())

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dynamokv_api::Method;
+use dynamokv_api::{Failure, Method};
 use dynamokv_quorum::{ErrorKind, Retry};
 use dynamokv_ring::NodeId;
 
@@ -66,6 +66,12 @@ pub(crate) struct RetryState {
     tried: Vec<NodeId>,
     /// Whether an attempt may have been applied.
     uncertain: bool,
+    /// Whether the caller has made such an attempt before.
+    is_repeat: bool,
+    /// Whether the node that reports an unknown outcome gets the next attempt.
+    stays: bool,
+    /// Whether the next retry at another node takes no token.
+    moves_freely: bool,
     finished: bool,
     last: Option<AttemptError>,
 }
@@ -95,6 +101,9 @@ impl RetryState {
             sent: 0,
             tried: Vec::new(),
             uncertain: false,
+            is_repeat: false,
+            stays: true,
+            moves_freely: kind != Kind::Read,
             finished: false,
             last: None,
         }
@@ -158,6 +167,16 @@ impl RetryState {
         self.sending = Method::TIMEOUT_MAX;
     }
 
+    /// Records that the caller has sent the write before, with an unknown outcome.
+    pub(crate) fn begin_as_repeat(&mut self) {
+        self.is_repeat = true;
+    }
+
+    /// Repeats an unknown write at another node, for a key that remembers its attempts itself.
+    pub(crate) fn repeat_anywhere(&mut self) {
+        self.stays = false;
+    }
+
     /// Disables the hedge.
     pub(crate) fn disable_hedge(&mut self) {
         self.hedge_at = None;
@@ -172,7 +191,8 @@ impl RetryState {
     }
 
     /// Records a failed attempt. Another one takes a token from `retries`, unless this one never
-    /// reached a node.
+    /// reached a node. A write also moves to another node once without a token: a node that fails
+    /// takes more writes with it than any budget holds.
     pub(crate) fn failed(
         &mut self,
         node: NodeId,
@@ -188,7 +208,11 @@ impl RetryState {
         if cause != Cause::NotSent || !self.last.as_ref().is_some_and(has_answer) {
             self.last = Some(failed);
         }
-        let next = after(self.kind, cause);
+        let next = match after(self.kind, cause) {
+            // A node that is cut off from the others reports the same each time.
+            Next::SameLater if !std::mem::take(&mut self.stays) => Next::ElsewhereLater,
+            next => next,
+        };
         if next == Next::Fail {
             self.finished = true;
             return;
@@ -198,7 +222,9 @@ impl RetryState {
             return;
         }
         self.hedge_at = None;
-        if self.attempts_left == 0 || (cause != Cause::NotSent && !retries.spend()) {
+        let moves = next != Next::SameLater && cause != Cause::Said(ErrorKind::Overloaded);
+        let is_free = cause == Cause::NotSent || (moves && std::mem::take(&mut self.moves_freely));
+        if self.attempts_left == 0 || !(is_free || retries.spend()) {
             self.finished = true;
             return;
         }
@@ -211,7 +237,7 @@ impl RetryState {
 
     /// Returns whether an attempt may have been applied.
     pub(crate) fn is_uncertain(&self) -> bool {
-        self.uncertain
+        self.uncertain || self.is_repeat
     }
 
     /// The nodes tried in this round.
@@ -232,6 +258,8 @@ impl RetryState {
         });
         let is_write = self.kind != Kind::Read;
         let kind = match failed.cause {
+            Cause::Said(kind) if failed.failure.is_final() => kind,
+            _ if self.is_repeat && !is_mistaken(&failed.failure) => ErrorKind::Unknown,
             _ if self.uncertain || (is_write && silent) => ErrorKind::Unknown,
             // A failed read has no effect that could be unknown.
             Cause::NotSent | Cause::Lost | Cause::Said(ErrorKind::Unknown) => ErrorKind::NotApplied,
@@ -239,17 +267,26 @@ impl RetryState {
         };
         let mut details = Details::of(failed.failure, self.sent);
         if kind == ErrorKind::Unknown && failed.cause != Cause::Said(kind) {
-            // The last attempt's cause would claim that nothing was done.
-            (details.reason, details.limit, details.present_version) = (Reason::Other, None, None);
-            if retry(failed.cause) != Retry::IfIdempotent {
-                let last = details.message.replace("not applied: ", "");
-                details.message = format!(
-                    "an earlier attempt may have been applied; the last one failed: {last}"
-                );
+            match retry(failed.cause) {
+                Retry::IfIdempotent => details.clear_cause(),
+                Retry::Safe | Retry::Never => details.note_earlier_attempt(),
             }
         }
         Error::of(kind, details)
     }
+}
+
+/// Returns whether the caller must correct the request or its setup. A caller that repeats what is
+/// unknown would never stop if it were not told so.
+fn is_mistaken(failure: &Failure) -> bool {
+    matches!(
+        (failure.kind, failure.reason),
+        (ErrorKind::Invalid | ErrorKind::Denied, _)
+            | (
+                ErrorKind::Precondition,
+                Reason::FeatureOff | Reason::KeyspaceUnknown
+            )
+    )
 }
 
 /// Pauses between attempts: exponential backoff. Half of each pause is random, the longest ones

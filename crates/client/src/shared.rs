@@ -2,10 +2,8 @@
 
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use dynamokv_api::Slots;
 use dynamokv_ring::NodeId;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -13,7 +11,7 @@ use tokio::task::AbortHandle;
 use crate::budget::Budget;
 use crate::health::Health;
 use crate::latency::Percentile;
-use crate::lock::Mutex;
+use crate::mutex::Mutex;
 use crate::sharing::Sharing;
 use crate::stats::Attempts;
 use crate::{ClientConfig, Topology, Transport};
@@ -29,7 +27,8 @@ pub(crate) struct Shared<T> {
     /// Notified when the topology may have changed.
     pub(crate) stale: Arc<Notify>,
     refresher: Mutex<Option<AbortHandle>>,
-    idempotency_keys: IdempotencyKeys,
+    /// The automatic idempotency keys.
+    pub(crate) slots: Slots,
 }
 
 /// State that changes with each request.
@@ -68,7 +67,7 @@ impl<T: Transport> Shared<T> {
             sharing: Sharing::default(),
             stale: Arc::default(),
             refresher: Mutex::default(),
-            idempotency_keys: IdempotencyKeys::default(),
+            slots: Slots::new(random()),
         }
     }
 
@@ -87,17 +86,6 @@ impl<T: Transport> Shared<T> {
             self.stale.notify_one();
         }
     }
-
-    /// Records that a request did not reach the node. Its address may have changed, so the topology
-    /// is refreshed.
-    pub(crate) fn note_unreachable(&self, node: NodeId, now: Instant) {
-        self.state.lock().health.failed(node, now);
-        self.stale.notify_one();
-    }
-
-    pub(crate) fn new_idempotency_key(&self) -> Bytes {
-        self.idempotency_keys.next()
-    }
 }
 
 impl<T> Drop for Shared<T> {
@@ -108,49 +96,9 @@ impl<T> Drop for Shared<T> {
     }
 }
 
-/// Idempotency keys: 16 random bytes of this client and a counter.
-struct IdempotencyKeys {
-    client: [u64; 2],
-    count: AtomicU64,
-}
-
-impl Default for IdempotencyKeys {
-    fn default() -> Self {
-        Self {
-            client: [random(), random()],
-            count: AtomicU64::new(0),
-        }
-    }
-}
-
-impl IdempotencyKeys {
-    fn next(&self) -> Bytes {
-        let mut key = BytesMut::with_capacity(24);
-        for part in self.client {
-            key.put_u64(part);
-        }
-        key.put_u64(self.count.fetch_add(1, Ordering::Relaxed));
-        key.freeze()
-    }
-}
-
 /// Random bits of the operating system, through the hash seeds of the standard library.
 pub(crate) fn random() -> u64 {
     std::collections::hash_map::RandomState::new()
         .build_hasher()
         .finish()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn idempotency_keys_are_unique() {
-        let clients = [IdempotencyKeys::default(), IdempotencyKeys::default()];
-        let names: BTreeSet<Bytes> = (0..200).map(|n| clients[n % 2].next()).collect();
-        assert_eq!(names.len(), 200);
-    }
 }

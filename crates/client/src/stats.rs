@@ -1,7 +1,6 @@
 //! Statistics of a client, for monitoring.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
 
 use dynamokv_proto::pb;
 use dynamokv_ring::Token;
@@ -22,7 +21,7 @@ pub struct Stats {
     pub hedges: u64,
     /// Known nodes.
     pub nodes: usize,
-    /// Nodes that failed recently; they are used only if no other is left.
+    /// Nodes that failed and have not answered since; they are used only if no other is left.
     pub nodes_avoided: usize,
 }
 
@@ -50,7 +49,7 @@ impl<T: Transport> Client<T> {
         let Shared {
             attempts, state, ..
         } = &*self.shared;
-        let (topology, now) = (self.topology(), Instant::now());
+        let topology = self.topology();
         let state = state.lock();
         let nodes = topology.nodes().iter();
         Stats {
@@ -58,7 +57,7 @@ impl<T: Transport> Client<T> {
             hedges: attempts.hedges.load(Relaxed),
             nodes: topology.nodes().len(),
             nodes_avoided: nodes
-                .filter(|node| state.health.is_avoided(node.id, now))
+                .filter(|node| state.health.is_avoided(node.id))
                 .count(),
         }
     }

@@ -16,7 +16,8 @@ use crate::{Client, Options};
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
 /// if that is safe. The keyspace and options of this handle do not apply: the requests have their
-/// own. A write without an idempotency key gets one, so that it can be repeated.
+/// own. A write without an idempotency key gets one, so that it can be repeated. The age of a
+/// repeat grows by the time that it spends here.
 impl<T: Transport> Store for Client<T> {
     fn call<'a>(
         &'a self,
@@ -43,13 +44,10 @@ impl<T: Transport> Client<T> {
             ..Options::default()
         };
         let token = Token::of(request.keyspace().as_bytes(), &request.key);
-        let mut kind = Kind::Read;
-        if let Operation::Write(write) = &mut request.operation {
-            kind = Kind::Write { repeatable: true };
-            if write.idempotency_key.is_empty() {
-                write.idempotency_key = self.shared.new_idempotency_key();
-            }
-        }
+        let kind = match request.operation {
+            Operation::Write(_) | Operation::DeleteRange(_) => Kind::Write { repeatable: true },
+            _ => Kind::Read,
+        };
         let listed = |request| async {
             Ok(Keys::from(self.shared.list_keys(request, &options).await?).into())
         };
@@ -58,10 +56,7 @@ impl<T: Transport> Client<T> {
             KvRequest::Put(put) => Request::Put(put),
             KvRequest::Delete(delete) => Request::Delete(delete),
             KvRequest::Range(range) => Request::Range(range),
-            KvRequest::DeleteRange(range) => {
-                kind = Kind::Write { repeatable: true };
-                Request::DeleteRange(range)
-            }
+            KvRequest::DeleteRange(range) => Request::DeleteRange(range),
             KvRequest::ListKeys(list) => return listed(Request::ListKeys(list)).await,
             KvRequest::ListPartitionKeys(list) => {
                 return listed(Request::ListPartitionKeys(list)).await;

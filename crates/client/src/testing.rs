@@ -13,7 +13,7 @@ use dynamokv_ring::{Member, NodeId, PartitionRing, Placement};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::Receiver;
 
-use crate::lock::Mutex;
+use crate::mutex::Mutex;
 use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
 use crate::{Client, ClientConfig, Topology};
 

@@ -53,6 +53,19 @@ async fn a_batch_sends_one_message_to_each_node_and_keeps_the_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_of_a_batch_goes_to_the_usual_owner() {
+    let fake = Fake::new(5);
+    let client = fake.client(ClientConfig::default()).await;
+    let key = |number: usize| format!("key {number}");
+    let puts = (0..50).map(|number| Operation::put(key(number), "v", Context::new()));
+    for (number, done) in client.batch(puts).await.into_iter().enumerate() {
+        let alone = client.put_with(key(number), "v", &Context::new()).await;
+        let owner = alone.unwrap().coordinator;
+        assert!(matches!(done, Ok(Done::Written(written)) if written.coordinator == owner));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn unanswered_operations_are_retried_elsewhere_if_safe() {
     let fake = Fake::new(5);
     fake.behavior(2, Behavior::Bad(Duration::ZERO, Cause::Lost));
@@ -65,7 +78,8 @@ async fn unanswered_operations_are_retried_elsewhere_if_safe() {
     {
         assert_eq!(key_of(done), format!("key {number}"));
     }
-    tokio::time::advance(Duration::from_secs(10)).await;
+    // This client avoids the node by now.
+    let client = fake.client(ClientConfig::default()).await;
     let without = client.with(Options {
         idempotency: Idempotency::Off,
         ..Options::default()

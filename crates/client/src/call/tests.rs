@@ -51,14 +51,45 @@ async fn a_dead_node_costs_one_attempt_and_is_then_avoided() {
         met, 1,
         "one request at most fails before the node is avoided"
     );
-    // After the pause it is tried again, and then used like any other node.
+    // Time alone does not bring it back.
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(client.stats().nodes_avoided, 1);
+    // It answers a probe, and is then used like any other node.
     fake.behaviors.lock().clear();
-    tokio::time::advance(Duration::from_secs(1)).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
     fake.asked.lock().clear();
     for number in 0..100 {
         client.get(format!("key {number}")).await.unwrap();
     }
     assert!(fake.asked().contains(&NodeId(2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_node_gets_one_write_whatever_the_timeout() {
+    for timeout in [500, 1_000, 4_000] {
+        let fake = Fake::new(3);
+        let client = fake.client(ClientConfig::default()).await.with(Options {
+            timeout: Some(timeout * MILLI),
+            ..Options::default()
+        });
+        let owner = put(&client).await.unwrap().coordinator;
+        fake.behavior(owner.0, Behavior::Good(Duration::from_secs(60)));
+        fake.asked.lock().clear();
+        assert_eq!(put(&client).await.is_ok(), timeout > 1_000);
+        for _ in 0..100 {
+            tokio::time::sleep(300 * MILLI).await;
+            assert_eq!(put(&client).await.unwrap().attempts, 1);
+        }
+        // Nor is it the last resort of a write that the others refuse.
+        for other in (1..=3).filter(|node| *node != owner.0) {
+            let refuses = Cause::Said(ErrorKind::NotApplied);
+            fake.behavior(other, Behavior::Bad(Duration::ZERO, refuses));
+        }
+        let error = put(&client).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::NotApplied, "{error}");
+        let asked = fake.asked();
+        assert_eq!(asked.iter().filter(|node| **node == owner).count(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

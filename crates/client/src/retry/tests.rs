@@ -205,6 +205,66 @@ fn a_write_with_unknown_outcome_is_retried_at_the_same_node() {
 }
 
 #[test]
+fn a_write_leaves_a_node_that_keeps_reporting_an_unknown_outcome() {
+    for (is_linearizable, expected) in [(false, [1, 1, 2]), (true, [1, 2, 3])] {
+        let mut driven = Driven::new(Kind::Write { repeatable: true }, None);
+        if is_linearizable {
+            driven.operation.repeat_anywhere();
+        }
+        for node in expected.map(NodeId) {
+            assert_eq!(driven.send(), node);
+            driven.fail(node, Cause::Said(ErrorKind::Unknown));
+        }
+    }
+}
+
+#[test]
+fn a_write_moves_to_another_node_once_without_budget() {
+    for (cause, attempts) in [(Cause::Lost, 2), (Cause::Said(ErrorKind::Overloaded), 1)] {
+        let mut driven = Driven::new(Kind::Write { repeatable: true }, None);
+        driven.retries = Budget::new(0.0, 0);
+        for _ in 0..attempts {
+            let node = driven.send();
+            driven.fail(node, cause);
+        }
+        assert!(matches!(driven.step(), Step::Fail(_)), "{cause:?}");
+    }
+}
+
+#[test]
+fn only_a_final_refusal_ends_the_uncertainty() {
+    use ErrorKind::{Invalid, Precondition, Unknown};
+    // The refusal, and the error after a lost attempt and for a caller's repeat.
+    for (kind, reason, after_loss, of_repeat) in [
+        (Precondition, Reason::Settled, Precondition, Precondition),
+        (
+            Precondition,
+            Reason::OutOfBounds,
+            Precondition,
+            Precondition,
+        ),
+        (Precondition, Reason::NotFound, Unknown, Unknown),
+        (Precondition, Reason::FeatureOff, Unknown, Precondition),
+        (Invalid, Reason::KeyspaceKind, Unknown, Invalid),
+    ] {
+        for (is_repeat, expected) in [(false, after_loss), (true, of_repeat)] {
+            let mut driven = Driven::new(Kind::Write { repeatable: true }, None);
+            if is_repeat {
+                driven.operation.begin_as_repeat();
+            } else {
+                let node = driven.send();
+                driven.fail(node, Cause::Lost);
+            }
+            let node = driven.send();
+            let refusal = AttemptError::said(Failure::new(kind, reason, "no"), None);
+            let operation = &mut driven.operation;
+            operation.failed(node, refusal, driven.now, &mut driven.retries);
+            assert_eq!(operation.error().kind(), expected, "{reason:?}");
+        }
+    }
+}
+
+#[test]
 fn a_slow_read_is_hedged_once() {
     let mut driven = Driven::new(Kind::Read, Some(Duration::from_millis(20)));
     let start = driven.now;

@@ -2,6 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod late_answers;
+mod linearizable;
+mod lock;
+mod lossy;
 mod slow_line;
 
 use std::collections::BTreeSet;

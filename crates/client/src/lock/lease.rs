@@ -1,0 +1,209 @@
+//! The task that takes, renews and releases a lock. No write of it is ever cancelled, so it always
+//! knows the version of the key or can find it out.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Lock, Released};
+use crate::repeat::Unresolved;
+use crate::retry::Pauses;
+use crate::{Client, Error, Idempotency, NewValue, Result, Transport};
+
+/// The key of a lock, as its holder knows it.
+pub(super) struct Lease<T> {
+    client: Client<T>,
+    key: Bytes,
+    holder: NewValue,
+    ttl: Duration,
+    /// `None` while the key is not this holder's.
+    grant: Option<Grant>,
+    /// A write with an unknown outcome, and when it was first sent.
+    unresolved: Option<(Unresolved, Instant)>,
+}
+
+/// The write that took or last renewed the lock.
+#[derive(Clone, Copy)]
+struct Grant {
+    version: u64,
+    /// The time of its first attempt.
+    sent: Instant,
+}
+
+#[derive(Clone, Copy)]
+enum Step {
+    /// Takes the lock, or renews it if it is taken.
+    Hold,
+    Release,
+}
+
+impl<T: Transport> Lease<T> {
+    pub(super) fn new(client: &Client<T>, key: Bytes, holder: NewValue, ttl: Duration) -> Self {
+        let mut client = client.expiring_after(ttl);
+        client.options.idempotency = Idempotency::Automatic;
+        (client.keeps_ttl, client.repeats) = (false, None);
+        Self {
+            client,
+            key,
+            holder,
+            ttl,
+            grant: None,
+            unresolved: None,
+        }
+    }
+
+    /// Takes the lock, sends it to `acquired`, and renews it until it is released or dropped.
+    pub(super) async fn run(mut self, acquired: oneshot::Sender<Result<Option<Lock>>>) {
+        let config = &self.client.shared.config;
+        let timeout = self.client.options.timeout.unwrap_or(config.timeout);
+        // The receivers may be gone. A lock that is not received is dropped, and so released.
+        match self.take(timeout).await {
+            Ok(Some(fencing_number)) => {
+                let (validity, valid_until) = watch::channel(self.valid_until());
+                let (release, asked) = oneshot::channel();
+                let _ = acquired.send(Ok(Some(Lock {
+                    fencing_number,
+                    valid_until,
+                    release,
+                })));
+                if let Some(released) = self.renew_until(asked, &validity).await {
+                    let _ = released.send(self.persist(Step::Release, timeout).await);
+                }
+            }
+            other => drop(acquired.send(other.map(|_| None))),
+        }
+        let patience = self.ttl.min(CLEANUP_MAX);
+        if let Err(error) = self.persist(Step::Release, patience).await {
+            tracing::debug!(%error, "releasing a lock failed");
+        }
+    }
+
+    /// Returns the fencing number; `None` if a rival has the lock.
+    async fn take(&mut self, timeout: Duration) -> Result<Option<u64>> {
+        self.persist(Step::Hold, timeout).await?;
+        let taken = self.grant.map(|grant| grant.version);
+        // After a slow write the key usually has most of its ttl left, but only a renewal proves it.
+        if taken.is_some() && self.valid_until() <= Instant::now() {
+            self.persist(Step::Hold, timeout).await?;
+        }
+        Ok(taken)
+    }
+
+    /// Renews the lock while it is valid. Returns when it is released, or `None` when it is dropped.
+    async fn renew_until(
+        &mut self,
+        mut asked: oneshot::Receiver<Released>,
+        validity: &watch::Sender<Instant>,
+    ) -> Option<Released> {
+        let mut retry_at = None;
+        while let Some(grant) = self.grant {
+            let due = retry_at.unwrap_or(grant.sent + self.ttl / 3);
+            if let Ok(released) = timeout_at(due, &mut asked).await {
+                return released.ok();
+            }
+            if *validity.borrow() <= Instant::now() {
+                break;
+            }
+            let renewed = self.hold().await;
+            retry_at = renewed.err().map(|error| {
+                tracing::debug!(%error, "renewing a lock failed");
+                Instant::now() + (self.ttl / 20).min(RETRY_PAUSE_MAX)
+            });
+            validity.send_modify(|until| {
+                if Instant::now() < *until {
+                    *until = self.valid_until();
+                }
+            });
+        }
+        asked.await.ok()
+    }
+
+    /// A hundredth of the ttl is left for clocks that run at different rates.
+    fn valid_until(&self) -> Instant {
+        let end = |grant: Grant| grant.sent + (self.ttl - self.ttl / 100);
+        self.grant.map_or_else(Instant::now, end)
+    }
+
+    /// Takes a step again after transient errors, until `patience` has passed.
+    async fn persist(&mut self, step: Step, patience: Duration) -> Result<()> {
+        let seed = self.client.shared.state.lock().random.u64(..);
+        let mut pauses = Pauses::new(&self.client.shared.config, seed);
+        let began = Instant::now();
+        loop {
+            let result = match step {
+                Step::Hold => self.hold().await,
+                Step::Release => self.release().await,
+            };
+            match result {
+                Err(error) if is_transient(&error) && began.elapsed() < patience => {
+                    sleep(pauses.next()).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn hold(&mut self) -> Result<()> {
+        if self.settle().await? {
+            return Ok(());
+        }
+        let (key, sent) = (self.key.clone(), Instant::now());
+        let written = match self.grant {
+            Some(grant) => self.client.touch_if(key, grant.version).await,
+            None => self.client.create(key, self.holder.clone()).await,
+        };
+        self.grant = match written {
+            Ok(written) => written.version.map(|version| Grant { version, sent }),
+            Err(error) if error.is_final() => None,
+            Err(error) => {
+                let write = error
+                    .details()
+                    .and_then(|details| details.unresolved.clone());
+                self.unresolved = write.map(|write| (*write, sent));
+                return Err(error);
+            }
+        };
+        Ok(())
+    }
+
+    /// An unknown delete needs no settling: no later holder has its version.
+    async fn release(&mut self) -> Result<()> {
+        self.settle().await?;
+        if let Some(Grant { version, .. }) = self.grant {
+            let deleted = self.client.compare_and_set(self.key.clone(), version, None);
+            match deleted.await {
+                Err(error) if !error.is_final() => return Err(error),
+                Ok(_) | Err(_) => self.grant = None,
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the write with an unknown outcome, if there is one. Returns whether it was applied.
+    async fn settle(&mut self) -> Result<bool> {
+        let Some((write, sent)) = self.unresolved.clone() else {
+            return Ok(false);
+        };
+        let (key, age) = (self.key.clone(), write.age.now());
+        let written = self.client.settle(key, write.idempotency_key, age).await?;
+        let applied = written.and_then(|written| written.version);
+        let grant = applied.map(|version| Grant { version, sent });
+        (self.grant, self.unresolved) = (grant.or(self.grant), None);
+        Ok(applied.is_some())
+    }
+}
+
+/// Returns whether the same call may succeed later.
+pub(super) fn is_transient(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::NotApplied(_) | Error::Unknown(_) | Error::Overloaded(_)
+    )
+}
+
+/// Longest pause after a failed renewal.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Longest time for which a lock is released in the background.
+const CLEANUP_MAX: Duration = Duration::from_secs(60);

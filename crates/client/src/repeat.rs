@@ -1,0 +1,202 @@
+//! Writes with an unknown outcome, which are repeated or settled.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::prepare::{millis, written};
+use crate::{Client, Error, Idempotency, Request, Result, Seen, Transport, Written};
+
+impl<T: Transport> Client<T> {
+    /// Returns a handle whose writes are repeats of a first attempt that was sent `age` ago. The
+    /// handle keeps counting from now on. It needs the [`Idempotency::Key`] of that attempt.
+    ///
+    /// A linearizable key answers a repeat as it has answered the first attempt, or applies it now.
+    /// A repeat that reaches no majority stays [`Error::Unknown`]. [`Error::Invalid`] and
+    /// [`Error::Denied`] refuse the repeat alone, and tell nothing of the first attempt.
+    #[must_use]
+    pub fn repeating(&self, age: Duration) -> Self {
+        let mut client = self.clone();
+        client.repeats = Some(Age::new(Some(age), Instant::now()));
+        client
+    }
+
+    /// Returns a handle that [repeats](Self::repeating) the write that has failed with `error`: make
+    /// the same call on it. Returns `None` if the outcome is known, or the write had no idempotency
+    /// key.
+    pub fn repeat_of(&self, error: &Error) -> Option<Self> {
+        let write = error.details()?.unresolved.as_deref()?;
+        let mut client = self.clone();
+        client.options.idempotency = Idempotency::Key(write.idempotency_key.clone());
+        client.repeats = Some(write.age);
+        Some(client)
+    }
+
+    /// Ends a write to a linearizable key whose outcome is unknown. Returns its result if it was
+    /// applied, and `None` if it was not and never will be.
+    ///
+    /// The [`Details`](crate::Details) of its error have `idempotency_key` and `age`, the time
+    /// since its first attempt. Without an age the nodes assume half of `idempotency-window-s`.
+    ///
+    /// # Errors
+    /// [`Error::Unknown`] if no majority answers: settle it again. It stays unknown if the key has
+    /// forgotten writes of that age. [`Error::Invalid`] if the keyspace is not linearizable.
+    pub async fn settle(
+        &self,
+        key: impl Into<Bytes>,
+        idempotency_key: impl Into<Bytes>,
+        age: Option<Duration>,
+    ) -> Result<Option<Written>> {
+        let mut client = self.clone();
+        client.options.idempotency = Idempotency::Key(idempotency_key.into());
+        (client.repeats, client.ttl) = (Some(Age::new(age, Instant::now())), None);
+        let prepared = client.prepare_valueless(key.into(), |put| put.settling_if(true));
+        match self.shared.call(prepared, &self.options).await {
+            Ok(completed) => written(completed.reply, completed.attempts).map(Some),
+            Err(error) if error.is_final() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads the context for a write. If that is a repeat, a failed read leaves it unknown.
+    pub(crate) async fn seen_for_write(&self, key: Bytes) -> Result<Seen> {
+        match (self.seen(key).await, self.repeated_write()) {
+            (
+                Err(
+                    Error::NotApplied(mut details)
+                    | Error::Overloaded(mut details)
+                    | Error::Damaged(mut details)
+                    | Error::Internal(mut details),
+                ),
+                Some(write),
+            ) => {
+                details.note_earlier_attempt();
+                details.unresolved = Some(Box::new(write));
+                Err(Error::Unknown(details))
+            }
+            (seen, _) => seen,
+        }
+    }
+
+    /// Ends the delete of a key without values. If it is a repeat, its first attempt may have
+    /// deleted them, or may still delete a later value.
+    pub(crate) async fn delete_nothing(&self, key: Bytes) -> Result<Option<Written>> {
+        let Some(write) = self.repeated_write() else {
+            return Ok(None);
+        };
+        let settled = self.settle(key, write.idempotency_key, write.age.now());
+        match settled.await {
+            // In an ordinary keyspace that attempt deletes only what its context covers.
+            Err(Error::Invalid(details)) if details.reason == crate::Reason::KeyspaceKind => {
+                Ok(None)
+            }
+            settled => settled,
+        }
+    }
+
+    fn repeated_write(&self) -> Option<Unresolved> {
+        let (Some(age), Idempotency::Key(key)) = (self.repeats, &self.options.idempotency) else {
+            return None;
+        };
+        Unresolved::new(key.clone(), age)
+    }
+}
+
+/// The time since the first attempt of a write, which keeps growing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Age {
+    /// `None` if the caller has not told it. A guess could be too low, and the write be applied
+    /// twice.
+    then: Option<Duration>,
+    at: Instant,
+}
+
+impl Age {
+    pub(crate) fn new(then: Option<Duration>, at: Instant) -> Self {
+        Self { then, at }
+    }
+
+    pub(crate) fn now(self) -> Option<Duration> {
+        Some(self.then?.saturating_add(self.at.elapsed()))
+    }
+}
+
+/// What a repeat of a write needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Unresolved {
+    pub(crate) idempotency_key: Bytes,
+    pub(crate) age: Age,
+}
+
+impl Unresolved {
+    /// Returns `None` for a write without an idempotency key.
+    pub(crate) fn new(idempotency_key: Bytes, age: Age) -> Option<Self> {
+        (!idempotency_key.is_empty()).then_some(Self {
+            idempotency_key,
+            age,
+        })
+    }
+}
+
+/// The fields of a put or delete that relate it to its other attempts.
+pub(crate) struct Identity<'a> {
+    pub(crate) idempotency_key: &'a mut Bytes,
+    repeated: &'a mut bool,
+    age_ms: &'a mut Option<u64>,
+    settles: bool,
+}
+
+impl Identity<'_> {
+    /// Returns whether an earlier attempt may have been applied.
+    pub(crate) fn is_repeat(&self) -> bool {
+        *self.repeated || self.names_an_attempt()
+    }
+
+    /// Returns whether a new idempotency key is missing. One that only the caller knows is left to
+    /// the nodes to demand.
+    pub(crate) fn needs_key(&self) -> bool {
+        self.idempotency_key.is_empty() && !self.names_an_attempt()
+    }
+
+    /// The age of the first attempt, which is this one unless it is a repeat.
+    pub(crate) fn age(&self, now: Instant) -> Age {
+        let told = self.age_ms.map(Duration::from_millis);
+        Age::new(told.or((!self.is_repeat()).then_some(Duration::ZERO)), now)
+    }
+
+    fn names_an_attempt(&self) -> bool {
+        self.settles || self.age_ms.is_some()
+    }
+}
+
+impl Request {
+    /// Returns `None` unless the request is a put or a delete.
+    pub(crate) fn identity(&mut self) -> Option<Identity<'_>> {
+        match self {
+            Self::Put(put) => Some(Identity {
+                idempotency_key: &mut put.idempotency_key,
+                repeated: &mut put.repeated,
+                age_ms: &mut put.age_ms,
+                settles: put.settle.is_some(),
+            }),
+            Self::Delete(delete) => Some(Identity {
+                idempotency_key: &mut delete.idempotency_key,
+                repeated: &mut delete.repeated,
+                age_ms: &mut delete.age_ms,
+                settles: false,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Tells the nodes that an earlier attempt may have been applied.
+    pub(crate) fn mark_repeated(&mut self, age: Age) {
+        if let Some(identity) = self.identity() {
+            (*identity.repeated, *identity.age_ms) = (true, age.now().map(millis));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,99 @@
+//! A client of real nodes whose writes or their responses get lost.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dynamokv_client::{
+    Answered, AttemptError, Cause, Client, ClientConfig, Failed, Grpc, Request, Transport,
+};
+use dynamokv_proto::pb::{PipelineRequest, PipelineResponse};
+use dynamokv_testkit::{PATIENCE, TestNode, cluster, eventually, set_keyspace};
+use futures_util::stream::BoxStream;
+use tokio::sync::mpsc::Receiver;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Loss {
+    Request,
+    Response,
+}
+
+/// What the next attempts of writes lose, and how many of them.
+#[derive(Clone, Default)]
+pub(crate) struct Losses(Arc<Mutex<Option<(Loss, u32)>>>);
+
+impl Losses {
+    /// Loses all attempts of the next write.
+    pub(crate) fn next_write(&self, loss: Loss) {
+        self.set(loss, ClientConfig::default().attempts_max);
+    }
+
+    pub(crate) fn set(&self, loss: Loss, attempts: u32) {
+        *self.0.lock().unwrap() = Some((loss, attempts));
+    }
+
+    pub(crate) fn are_over(&self) -> bool {
+        self.0.lock().unwrap().is_none_or(|(_, left)| left == 0)
+    }
+
+    fn take(&self) -> Option<Loss> {
+        let mut losses = self.0.lock().unwrap();
+        let (loss, left) = losses.as_mut()?;
+        *left = left.checked_sub(1)?;
+        Some(*loss)
+    }
+}
+
+pub(crate) struct Lossy(Grpc, Losses);
+
+impl Transport for Lossy {
+    async fn ask(&self, to: &str, request: Request, time: Duration) -> Result<Answered, Failed> {
+        Ok(self.attempt(to, request, time).await?)
+    }
+
+    async fn attempt(
+        &self,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Answered, AttemptError> {
+        let is_write = matches!(request, Request::Put(_) | Request::Delete(_));
+        match is_write.then(|| self.1.take()).flatten() {
+            None => return self.0.attempt(address, request, timeout).await,
+            Some(Loss::Response) => drop(self.0.attempt(address, request, timeout).await),
+            Some(Loss::Request) => {}
+        }
+        Err(AttemptError::new(Cause::Lost, "lost by the test"))
+    }
+
+    fn pipeline(
+        &self,
+        address: &str,
+        requests: Receiver<PipelineRequest>,
+    ) -> BoxStream<'static, Result<PipelineResponse, Failed>> {
+        self.0.pipeline(address, requests)
+    }
+
+    fn keep_only(&self, addresses: &[&str]) {
+        self.0.keep_only(addresses);
+    }
+}
+
+/// Starts three nodes, and returns a patient client of a linearizable keyspace.
+pub(crate) async fn linearizable() -> (Vec<TestNode>, Client<Lossy>, Losses) {
+    let nodes = cluster(3).await;
+    set_keyspace(&nodes, "locks", "linearizable").await;
+    let config = ClientConfig {
+        timeout: PATIENCE,
+        attempt_timeout: PATIENCE / 4,
+        ..ClientConfig::default()
+    };
+    let losses = Losses::default();
+    let transport = Lossy(Grpc::new(PATIENCE, 1 << 20), losses.clone());
+    let client = Client::over(transport, config, nodes.iter().map(TestNode::address));
+    let client = client.await.unwrap().in_keyspace("locks");
+    eventually("receipts are on", async || {
+        client.settle("first", "none", None).await == Ok(None)
+    })
+    .await;
+    (nodes, client, losses)
+}
