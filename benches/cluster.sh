@@ -16,7 +16,8 @@
 # With --nodes: clusters of so many nodes at equal load, so many requests a second; into the same page. With --instructions the nodes
 # run under callgrind, which counts theirs, at two rates: what a request adds. With --memory: what an idle node takes, and what a key
 # takes beyond the engine's own memory; both likewise. With --tls: pipelined puts and lone gets with TLS between all parties and
-# without, on clusters that take turns. With --linearizable: a linearizable keyspace in turn with an ordinary one, and with etcd.
+# without, on clusters that take turns. With --linearizable: a linearizable keyspace in turn with an ordinary one, and with etcd:
+# puts and gets, increments of one key, the end of a lease, and the CPU time of idle nodes.
 #
 #   --quick     one time, 10,000 keys, 64 in flight only, two seconds each; prints the medians and writes nothing
 #   --beside    the same load on three Redis servers (a write waits for one of two replicas) and on three etcd members, in turn with ours:
@@ -77,8 +78,10 @@ value=1024
 workloads=put,get,a,b
 warm_up=2
 memory_keys=1000000
+rest=5
+idling=15
 if [ -n "$quick" ]; then
-    seconds=2 warm_up=1 in_flight=64 times=1 keys=10000 memory_keys=10000
+    seconds=2 warm_up=1 in_flight=64 times=1 keys=10000 memory_keys=10000 rest=1 idling=2
 fi
 
 work=$(mktemp -d)
@@ -221,9 +224,8 @@ start_etcd() {
     until_so 30 "etcd has a leader" grep -q 'ready to serve client requests' "$work"/node{0,1,2}.out
 }
 
-measure_peer() { # STORE NAME
+load() { # LOAD NAME
     "$peers" "$1" "$(joined "${addresses[@]}")" "$(joined "${pids[@]}")" "$seconds" "$keys" 64 >"$results/$2.json"
-    stop_cluster
 }
 
 measure_peers() { # TIME
@@ -231,7 +233,8 @@ measure_peers() { # TIME
     for appendfsync in everysec always; do
         say "time $1 of $times, Redis, appendfsync $appendfsync"
         start_redis "$appendfsync"
-        measure_peer redis "redis_$appendfsync-$1"
+        load redis "redis_$appendfsync-$1"
+        stop_cluster
     done
     measure_etcd "$1"
 }
@@ -239,7 +242,9 @@ measure_peers() { # TIME
 measure_etcd() { # TIME
     say "time $1 of $times, etcd"
     start_etcd
-    measure_peer etcd "etcd-$1"
+    load etcd "etcd-$1"
+    [ -z "$linearizable" ] || load etcd-counter "etcd_counter-$1"
+    stop_cluster
 }
 
 # -- Measuring nodes
@@ -324,6 +329,12 @@ measure_linearizable() { # TIME
         start_cluster sync
         until_so 60 "the keyspace is created" ask keyspace create bench --kind "$kind" --node "${addresses[0]}"
         bench "$kind-$1" put,get --keyspace bench --mode unary --in-flight 1,64
+        sleep "$rest" # for the repairs and compactions that the load has left
+        seconds=$idling idle "idle-$kind-$1"
+        if [ "$kind" = linearizable ]; then
+            load counter "counter-$1"
+            load lease "lease-$1"
+        fi
         stop_cluster
     done
     [ -z "$beside" ] || measure_etcd "$1"
@@ -360,10 +371,8 @@ elif [ -n "$memory" ]; then
     what=memory
 elif [ -n "$linearizable" ]; then
     what=linearizable
-    if [ -n "$beside" ]; then
-        command -v etcd >/dev/null || { say "--beside needs etcd"; exit 2; }
-        peers=$(example peers)
-    fi
+    [ -z "$beside" ] || command -v etcd >/dev/null || { say "--beside needs etcd"; exit 2; }
+    peers=$(example peers)
 elif [ -n "$tls" ]; then
     what=tls
     "$bin" certs create --dir "$work/certs" >/dev/null

@@ -3,12 +3,13 @@
 settled NODES              exits with 0 if the ring on standard input is that of so many live nodes, and no change is open
 half WORKLOAD FILE         half of the greatest throughput of a workload in a result of `dynamokv bench`
 idle SECONDS PIDS ADMINS   CPU time and memory of nodes, as JSON, after so long
-print WHAT FOLDER          the tables of matrix, scale, instructions, memory or tls
+print WHAT FOLDER          the tables of matrix, scale, instructions, memory, tls or linearizable
 write WHAT FOLDER PAGE     the same, between the marks of a page
 
 Both print every run of the matrix too.
 """
 
+import ctypes
 import datetime
 import json
 import os
@@ -26,8 +27,9 @@ MODES = ["unary", "pipelined"]
 DURABILITIES = ["sync", "os"]
 MIXES = {"put": "put", "get": "get", "a": "50/50", "b": "95/5"}
 AT = 64
-# Other stores, by the name of their results, and when they acknowledge a write.
 KINDS = ("ordinary", "linearizable")
+COUNTERS = ("counter", "etcd_counter")
+# Other stores, by the name of their results, and when they acknowledge a write.
 PEERS = {
     "redis_everysec": ("Redis, `WAIT 1`, `appendfsync everysec`", "2 of 3, fsync each second"),
     "redis_always": ("Redis, `WAIT 1`, `appendfsync always`", "fsync by 2 of 3"),
@@ -47,7 +49,7 @@ class Results:
                 self.baselines.append(json.loads(path.read_text()))
             elif match:
                 self.take(json.loads(path.read_text())["runs"], *match.groups())
-            elif peer in PEERS or peer in KINDS:
+            elif peer in (*PEERS, *KINDS, *COUNTERS):
                 self.take(json.loads(path.read_text())["runs"], peer, "peer")
         self.times = max((len(runs) for runs in self.runs.values()), default=0)
 
@@ -289,7 +291,29 @@ def linearizable(folder):
         ordinary, ours = (results.latency(*key, action=action, quantile="p50") for key in lone)
         rows.append([f"median of a lone {workload}, ms", number(ours), number(ordinary), quotient(ours, ordinary), "", ""])
     head = ["", "linearizable", "ordinary", "ratio", "etcd", "ratio"]
-    return "\n\n".join([made(results.times), table(head, rows), *results.failed]) + "\n"
+    return "\n\n".join([made(results.times), table(head, rows), recipes(results, folder), *results.failed]) + "\n"
+
+
+def recipes(results, folder):
+    """A counter, a lock and idle registers, each beside what it is compared with."""
+    def read(name):
+        return [json.loads(path.read_text()) for path in Path(folder).glob(f"{name}-*.json")]
+
+    def compared(name, ours, other_name, other):
+        return [name, other_name, number(ours), number(other), quotient(ours, other)]
+
+    increments, etcd = (results.rate(each, "peer", "increment", AT) for each in COUNTERS)
+    puts = results.rate("linearizable", "peer", "put", AT)
+    keys = f"{results.runs['linearizable', 'peer', 'put', AT][0]['plan']['records']:,}"
+    ordinary, registers = (statistics.median(100 * sum(each["cpu_s"]) / each["elapsed_s"] for each in read(f"idle-{kind}")) for kind in KINDS)
+    takeovers = [seconds for each in read("lease") for seconds in each]
+    rows = [
+        compared(f"increments of one key a second, {AT} in flight", increments, f"puts over {keys} linearizable keys", puts),
+        compared("the same", increments, "etcd, in a loop of read and compare", etcd),
+        compared(f"% of a core for three idle nodes with {keys} registers", registers, "as many ordinary keys", ordinary),
+        ["seconds until a rival has a lock of 5 s", "", f"{min(takeovers):.3f} to {max(takeovers):.3f}", "", ""],
+    ]
+    return table(["", "compared with", "result", "the other", "ratio"], rows, left=2)
 
 
 def made(times):
@@ -342,9 +366,11 @@ def idle(seconds, pids, admins):
 
 
 def cpu_s(pid):
-    """Of all threads, since the start. The name, in brackets, may have spaces."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Of all threads, since the start. The ticks of /proc are too coarse for an idle node."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return time.clock_gettime(clock.value)
 
 
 def rss(pid):

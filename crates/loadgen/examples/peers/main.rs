@@ -1,27 +1,41 @@
-//! Loads another store as `dynamokv bench` loads this one, and prints the results as JSON.
-//! benches/cluster.sh --beside shows them beside those of DynamoKV.
+//! Loads that `dynamokv bench` lacks: its own on other stores, counters and locks. Prints the
+//! results as JSON, for benches/cluster.sh.
 //!
-//! `cargo run --release -p dynamokv-loadgen --example peers -- redis|etcd ADDRESSES PIDS SECONDS
-//! RECORDS IN_FLIGHT`. Redis writes go to the first address, and each waits for one replica.
+//! `cargo run --release -p dynamokv-loadgen --example peers -- LOAD ADDRESSES PIDS SECONDS RECORDS
+//! IN_FLIGHT`
+//!
+//! | `LOAD` | measures |
+//! |---|---|
+//! | `redis`, `etcd` | puts and gets. Redis writes go to the first address and wait for one replica |
+//! | `counter` | increments of one key in DynamoKV's linearizable keyspace `bench` |
+//! | `etcd-counter` | the same in etcd, by a loop of read and compare |
+//! | `lease` | the seconds until a rival gets a lock of 5 s in that keyspace |
 
+mod counter;
 mod etcd;
+mod lease;
 mod redis;
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_client::Client;
 use dynamokv_loadgen::{
-    Contexts, Failure, FailureKind, Pace, Plan, Processes, Results, Session, Target, ValueSize,
+    Contexts, Failure, FailureKind, Pace, Pattern, Plan, Processes, Results, Session, Target,
+    ValueSize,
 };
+
+use crate::counter::{Counter, Increments};
+use crate::etcd::Etcd;
 
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [store, addresses, pids, seconds, records, in_flight] = args.as_slice() else {
-        return Err("usage: peers redis|etcd ADDRESSES PIDS SECONDS RECORDS IN_FLIGHT".into());
+    let [name, addresses, pids, seconds, records, in_flight] = args.as_slice() else {
+        return Err("usage: peers LOAD ADDRESSES PIDS SECONDS RECORDS IN_FLIGHT".into());
     };
     let addresses: Vec<&str> = addresses.split(',').collect();
     let pids: Vec<u32> = pids.split(',').map(str::parse).collect::<Result<_, _>>()?;
@@ -31,13 +45,27 @@ async fn main() -> Result<()> {
         records: records.parse()?,
         in_flight: in_flight.parse()?,
     };
-    let results = match store.as_str() {
+    let json = match name.as_str() {
         "redis" => load.run(redis::Redis::new(addresses[0])).await?,
-        "etcd" => load.run(etcd::Etcd::connect(&addresses).await?).await?,
-        other => return Err(format!("unknown store {other:?}: use redis or etcd").into()),
+        "etcd" => load.run(Etcd::connect(&addresses).await?).await?,
+        "counter" => load.count(client(&addresses).await?).await?,
+        "etcd-counter" => load.count(Etcd::connect(&addresses).await?).await?,
+        "lease" => {
+            let (holder, rival) = (client(&addresses).await?, client(&addresses).await?);
+            serde_json::to_string(&lease::takeovers(&holder, &rival).await?)?
+        }
+        other => {
+            let known = "redis, etcd, counter, etcd-counter or lease";
+            return Err(format!("unknown load {other:?}: use {known}").into());
+        }
     };
-    println!("{}", serde_json::to_string(&results)?);
+    println!("{json}");
     Ok(())
+}
+
+async fn client(addresses: &[&str]) -> Result<Client> {
+    let client = Client::connect(addresses.iter().copied()).await?;
+    Ok(client.in_keyspace("bench"))
 }
 
 struct Load {
@@ -48,35 +76,55 @@ struct Load {
 }
 
 impl Load {
-    async fn run(&self, store: impl Target) -> Result<Results> {
+    async fn run(&self, store: impl Target) -> Result<String> {
         let mut results = Results::new([].into());
         let session = Session::new(store, self.records);
         session.fill(VALUE, self.in_flight, SEED).await?;
         for workload in ["put", "get", "a"] {
-            let (mix, pattern) = Plan::workload(workload)?;
-            let run = session.run(Plan {
-                mix,
-                pattern: if workload == "a" {
-                    dynamokv_loadgen::Pattern::Uniform
-                } else {
-                    pattern
-                },
-                records: self.records,
-                value: VALUE,
-                pace: Pace::Closed {
-                    in_flight: self.in_flight,
-                },
-                warm_up: WARM_UP,
-                duration: self.duration,
-                contexts: Contexts::Blind,
-                seed: SEED,
-            })?;
+            let run = session.run(self.plan(workload)?)?;
             let name = format!("{workload}, {} in flight", self.in_flight);
             results
                 .runs
                 .push(run.metered(self.meter.clone()).drive(name).await);
         }
-        Ok(results)
+        Ok(serde_json::to_string(&results)?)
+    }
+
+    /// Fails unless the counter has risen by the number of increments that succeeded.
+    async fn count(&self, store: impl Counter) -> Result<String> {
+        let counter = Increments(store);
+        let before = counter.sum().await?;
+        // One increment by a loop can take seconds, and would not count if it began in a warm-up.
+        let run = Session::new(counter.clone(), self.records).run(Plan {
+            warm_up: Duration::ZERO,
+            ..self.plan("put")?
+        })?;
+        let name = format!("increment, {} in flight", self.in_flight);
+        let run = run.metered(self.meter.clone()).drive(name).await;
+        let risen = u64::try_from(counter.sum().await? - before)?;
+        if !(run.operations..=run.operations + run.failed).contains(&risen) {
+            let told = run.operations;
+            return Err(format!("{told} increments succeeded, but the sum is {risen}").into());
+        }
+        let mut results = Results::new([].into());
+        results.runs.push(run);
+        Ok(serde_json::to_string(&results)?)
+    }
+
+    fn plan(&self, workload: &str) -> Result<Plan> {
+        Ok(Plan {
+            mix: Plan::workload(workload)?.0,
+            pattern: Pattern::Uniform,
+            records: self.records,
+            value: VALUE,
+            pace: Pace::Closed {
+                in_flight: self.in_flight,
+            },
+            warm_up: WARM_UP,
+            duration: self.duration,
+            contexts: Contexts::Blind,
+            seed: SEED,
+        })
     }
 }
 
