@@ -34,6 +34,9 @@ target/installed/bin/dynamokv --version
 step "the release, with RocksDB"
 cargo build --release --locked -p dynamokv-cli
 
+step "one counter through a gateway, under faults"
+tests/counter.py target/release/dynamokv
+
 # Not where no Docker engine can be had (77); it says so itself.
 step "containers"
 tests/docker.sh target/release/dynamokv || [ $? -eq 77 ]
