@@ -163,8 +163,9 @@ impl<'a, T: Transport> Proposer<'a, T> {
     /// Returns what phase 1 would, if no other node is known to have proposed since the promise.
     fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<(u64, Register)> {
         let own = own.filter(|own| promise == Some(self.promise(own.accepted)))?;
-        (own.promised == own.register.next_ballot(own.accepted) && self.has_live_quorum())
-            .then_some((own.promised, own.register))
+        let is_last = own.promised == own.register.next_ballot(own.accepted)
+            || planted::is(Bug::PromiseOutlivesStage);
+        (is_last && self.has_live_quorum()).then_some((own.promised, own.register))
     }
 
     /// Phase 2. Returns the promise of the next ballot if the value is chosen.

@@ -24,8 +24,8 @@ use crate::workers::{Ended, Worker};
 
 /// Gossip intervals between two sweeps.
 const EVERY: u32 = 5;
-/// One of so many sweeps reads all registers, which finds damaged ones.
-const READ_ALL_EVERY: u32 = 720;
+/// So often a sweep reads all registers, which finds damaged ones.
+const READ_ALL_EVERY: Duration = Duration::from_secs(3_600);
 /// Pauses for a full page in which nothing was to do, and for each partition, so that clients do not
 /// notice a sweep.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 const FRESH_MS: u64 = 1_000;
 
 pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Worker) -> Ended {
-    let mut sweeps = 0;
+    let mut read_all = Instant::now();
     loop {
         worker
             .rest(registers.config.gossip_interval() * EVERY)
@@ -42,7 +42,10 @@ pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Wo
         if !has_registers(registers) {
             continue;
         }
-        sweeps = (sweeps + 1) % READ_ALL_EVERY;
+        let reads_all = read_all.elapsed() >= READ_ALL_EVERY;
+        if reads_all {
+            read_all = Instant::now();
+        }
         let view = registers.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
             let mut owners = view.current.owners_of(*id).iter();
@@ -52,7 +55,7 @@ pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Wo
         let groups = groups(&view, led);
         let (mut done, total) = (0, groups.iter().map(Vec::len).sum());
         for group in groups {
-            if let Err(error) = sweep(registers, &view, &group, sweeps == 0, worker).await {
+            if let Err(error) = sweep(registers, &view, &group, reads_all, worker).await {
                 worker.failed(format_args!("registers not compared: {error}"));
             }
             done += group.len();
@@ -71,6 +74,9 @@ async fn sweep<T: Transport>(
 ) -> Result<(), ReplicaError> {
     let peers = Peers::new(registers, Arc::clone(view), group[0]);
     let (live, due_ms) = (peers.live(), due_ms(registers));
+    if !peers.owners.could_decide(&live) {
+        return Err(ReplicaError::Failed("too few owners are live".to_owned()));
+    }
     let others = live.iter().filter(|node| **node != registers.me);
     let theirs = join_all(others.map(|node| {
         let partitions = group.iter().map(|id| id.0).collect();
@@ -94,10 +100,8 @@ async fn sweep<T: Transport>(
         }
         expired.extend(own.into_iter().flat_map(|own| own.expired));
     }
-    if peers.owners.could_decide(&live) {
-        let rounds = stream::iter(expired).map(|key| expire(registers, key, worker));
-        rounds.buffer_unordered(ROUNDS_AT_ONCE).count().await;
-    }
+    let rounds = stream::iter(expired).map(|key| expire(registers, key, worker));
+    rounds.buffer_unordered(ROUNDS_AT_ONCE).count().await;
     if differing.is_empty() {
         return Ok(());
     }

@@ -41,6 +41,8 @@ pub(crate) struct Network {
     pub(crate) keeps_hints: Arc<AtomicBool>,
     /// How long the answers of a node to scans, to prepares and about the catalog take.
     pub(crate) delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    /// What owners of registers were asked.
+    pub(crate) actions: Arc<Mutex<Vec<Action>>>,
 }
 
 impl Network {
@@ -128,6 +130,7 @@ impl ReplicaTransport for Network {
         _: Duration,
     ) -> Result<Bytes, ReplicaError> {
         let action = Request::decode(request.clone()).unwrap().action;
+        self.actions.lock().extend(action.clone());
         let answer = self.reach(to)?.ask_acceptor(fence, request).await;
         if let Some(Action::Prepare(_)) = action {
             self.delay(to).await;

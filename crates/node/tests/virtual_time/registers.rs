@@ -1,11 +1,15 @@
-//! A linearizable write has a known outcome if no node fails and no other client writes its key.
+//! Linearizable keys while no node fails: outcomes are known, and rounds are few.
 
 use std::time::Duration;
 
 use dynamokv::Parts;
+use dynamokv::ring::TokenRange;
 use dynamokv::storage::ObjectKey;
 use dynamokv::vclock::CausalContext;
-use tokio::time::sleep;
+use dynamokv_api::{Increment, Outcome, Request, Store, Trusted, Write};
+use dynamokv_register::Action;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use crate::network::{Network, members, put, set_keyspace};
 
@@ -50,5 +54,83 @@ async fn a_repair_does_not_outbid_a_write_until_its_time_is_over() {
         put(&nodes[1], &key, Some("missed"), CausalContext::new()).await;
         network.apart.lock().clear();
         put_slowly(&network, &nodes, &key).await;
+    }
+}
+
+async fn write(through: &Parts<Network>, key: &str, write: Write) -> Outcome {
+    let request = Request::new("locks", key.to_owned(), write);
+    through.service().send(&Trusted, request).await
+}
+
+fn count(network: &Network, is_counted: impl Fn(&Action) -> bool) -> usize {
+    network.actions.lock().drain(..).filter(is_counted).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rival_gets_a_lock_right_after_its_ttl_through_any_node() {
+    let network = Network::default();
+    let nodes = cluster(&network).await;
+    sleep(Duration::from_secs(30)).await;
+    for (index, ttl_ms) in [1, 20, 900, 5_000, 1, 20].into_iter().enumerate() {
+        let (key, ttl) = (index.to_string(), Duration::from_millis(ttl_ms));
+        let mut take = Write::put("holder");
+        (take.if_version, take.ttl) = (Some(0), Some(ttl));
+        let asked = Instant::now();
+        write(&nodes[index % 3], &key, take.clone()).await.unwrap();
+        while write(&nodes[index / 2], &key, take.clone()).await.is_err() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let late = asked.elapsed().checked_sub(ttl).unwrap();
+        assert!(late <= Duration::from_millis(3), "{late:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_writes_of_all_nodes_share_the_rounds_of_one_owner() {
+    let network = Network::default();
+    let nodes = cluster(&network).await;
+    sleep(Duration::from_secs(30)).await;
+    let add = |index: usize| {
+        write(
+            &nodes[index % 3],
+            "hits",
+            Write::increment(Increment::by(1)),
+        )
+    };
+    let mut numbers = Vec::new();
+    for outcome in join_all((0..600).map(add)).await {
+        let values = dynamokv_api::Values::try_from(outcome.unwrap()).unwrap();
+        let number = str::from_utf8(&values.values[0].bytes).unwrap().parse();
+        numbers.push((values.version, number.unwrap()));
+    }
+    numbers.sort_unstable();
+    assert!(
+        numbers
+            .into_iter()
+            .map(|(_, number): (_, u32)| number)
+            .eq(1..=600)
+    );
+    let accepts = count(&network, |action| matches!(action, Action::Accept(_)));
+    assert!(accepts <= 2 * 10, "{accepts}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_registers_are_not_listed_and_yet_expire() {
+    let network = Network::default();
+    let nodes = cluster(&network).await;
+    for key in 0..50 {
+        let mut put = Write::put("v");
+        put.ttl = Some(Duration::from_secs(100));
+        write(&nodes[0], &key.to_string(), put).await.unwrap();
+    }
+    sleep(Duration::from_secs(60)).await;
+    network.actions.lock().clear();
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(
+        count(&network, |action| matches!(action, Action::Survey(_))),
+        0
+    );
+    for node in &nodes {
+        assert!(!node.store().has_registers(TokenRange::ALL).unwrap());
     }
 }
