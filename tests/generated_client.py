@@ -154,6 +154,27 @@ def conditions(api: Api) -> None:
     assert api.put("default", "a", b"", if_match="*").parsed.reason == "keyspace_kind"
 
 
+def counters(api: Api) -> None:
+    def post(**options: object) -> Any:
+        return api.call("post_key", "locks", "stock", **options).parsed
+
+    assert post(increment=5) == 5
+    assert post(increment=-2, min_=0, idempotency_key="sale") == 3
+    assert post(increment=-2, min_=0, idempotency_key="sale", age_ms=500) == 3
+    assert post(increment=-4, min_=0).reason == "out_of_bounds"
+    settled = post(settle=True, idempotency_key="sale")
+    assert (settled.applied, settled.value) == (True, 3)
+    assert post(settle=True, idempotency_key="late", age_ms=0).applied is False
+    assert post(increment=1, idempotency_key="late").reason == "settled"
+
+    added = api.batch("locks", "increment", {"key": "stock"}, {"key": "stock", "by": 6})
+    assert [result.value for result in added.results] == [4, 10]
+    asked = api.batch("locks", "settle", {"key": "stock", "idempotency_key": "sale"})
+    assert asked.results[0].applied is True
+    api.put("locks", "stock", b"many")
+    assert post(increment=1).reason == "not_a_number"
+
+
 def batches_and_pages(api: Api) -> None:
     keys = [f"row-{number}" for number in range(100)]
     written = api.batch("rows", "put", *({"key": key, "text": key} for key in keys))
@@ -222,7 +243,7 @@ def main() -> None:
         api = Api(http, Path(folder))
         create = ["keyspace", "create", "locks", "--kind", "linearizable"]
         subprocess.run([program, *create, "--node", grpc], check=True)
-        of_one_key = (values_and_siblings, replacing, expiry, conditions)
+        of_one_key = (values_and_siblings, replacing, expiry, conditions, counters)
         for check in (*of_one_key, batches_and_pages, items):
             check(api)
         wrong_port(grpc)

@@ -1,3 +1,4 @@
+use std::borrow::Cow;
 use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
@@ -37,7 +38,7 @@ pub(crate) enum Error {
         /// The error.
         cause: Box<Error>,
         /// What to do next.
-        advice: &'static str,
+        advice: Cow<'static, str>,
     },
     /// A data directory or snapshot has damaged data.
     #[error("{} is damaged", .0.display())]
@@ -117,8 +118,8 @@ impl Error {
     }
 
     /// Returns the same error with another hint.
-    pub(crate) fn with_hint(self, advice: &'static str) -> Self {
-        let cause = Box::new(self);
+    pub(crate) fn with_hint(self, advice: impl Into<Cow<'static, str>>) -> Self {
+        let (cause, advice) = (Box::new(self), advice.into());
         Self::WithHint { cause, advice }
     }
 
@@ -133,6 +134,14 @@ impl Error {
     /// error.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Io { error, .. } if error.kind() == io::ErrorKind::BrokenPipe)
+    }
+
+    /// Returns whether nothing was done, but may be later.
+    pub(crate) fn is_not_done(&self) -> bool {
+        match self {
+            Self::WithHint { cause, .. } => cause.is_not_done(),
+            error => matches!(error, Self::NotDone(_)),
+        }
     }
 
     fn code(&self) -> u8 {
@@ -155,7 +164,7 @@ impl Error {
     }
 
     /// What to do next.
-    pub(crate) fn advice(&self) -> &'static str {
+    pub(crate) fn advice(&self) -> &str {
         match self {
             Self::WithHint { advice, .. } => advice,
             Self::Usage(_) => "correct what the message names; `dynamokv help` lists all options",
@@ -204,14 +213,14 @@ impl Error {
             kind: &'static str,
             exit_code: u8,
             message: String,
-            advice: &'static str,
+            advice: String,
         }
         Shape {
             error: Inner {
                 kind: self.kind(),
                 exit_code: self.code(),
                 message: self.to_string(),
-                advice: self.advice(),
+                advice: self.advice().to_owned(),
             },
         }
     }

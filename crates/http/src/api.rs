@@ -18,6 +18,7 @@ use crate::codec::admit;
 use crate::items::{delete_range, range};
 use crate::key::{delete_key, get_key, put_key, touch_key};
 use crate::keys::{list_keys, list_partition_keys};
+use crate::post::post_key;
 use crate::problem::Problem;
 use crate::request_ids;
 use crate::unsupported;
@@ -46,10 +47,11 @@ impl Default for Limits {
 /// as those of a [`Server`](crate::Server) do; any other is refused.
 pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
     let admission = Limit::new(limits.requests_max, "requests are in progress");
-    let shared = Arc::new(Shared { store, limits });
+    let shared = Arc::new(Shared::new(store, limits));
     let key = get(get_key)
         .put(put_key)
         .patch(touch_key)
+        .post(post_key)
         .delete(delete_key);
     let items = get(range).delete(delete_range);
     Router::new()

@@ -1,19 +1,34 @@
 //! The store behind the routes, as one caller reaches it.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use dynamokv_api::{ErrorKind, Failure, Reason, Request, Response, Store};
+use dynamokv_api::{
+    ErrorKind, Failure, Operation, Reason, Request, Response, Slots, Store, Values,
+};
 use dynamokv_security::Access;
 
 use crate::Limits;
-use crate::problem::Problem;
+use crate::problem::{Outcome, Problem};
+use crate::repeat::Failed;
 
 /// The state of the routes.
 pub(crate) struct Shared {
-    pub(crate) store: Arc<dyn Store>,
-    pub(crate) limits: Limits,
+    store: Arc<dyn Store>,
+    limits: Limits,
+    slots: Slots,
+}
+
+impl Shared {
+    pub(crate) fn new(store: Arc<dyn Store>, limits: Limits) -> Self {
+        Self {
+            store,
+            limits,
+            slots: Slots::new(RandomState::new().hash_one(0)),
+        }
+    }
 }
 
 /// The store together with the caller of a request.
@@ -28,6 +43,29 @@ impl Backend {
         R: TryFrom<Response, Error = Failure>,
     {
         self.shared.store.send(&self.caller, request).await
+    }
+
+    /// Sends an increment or a write with a condition. If it has no idempotency key it gets one, so
+    /// that the caller can resolve an unknown outcome.
+    pub(crate) async fn send_linearizable(&self, mut request: Request) -> Result<Values, Failed> {
+        let ticket = match &mut request.operation {
+            Operation::Write(write) if write.idempotency_key.is_empty() && !write.is_repeat() => {
+                let ticket = self.shared.slots.take();
+                write.idempotency_key = ticket.key();
+                ticket
+            }
+            _ => return Ok(self.send(request).await?),
+        };
+        match self.send(request).await {
+            Err(failure) if Outcome::of(&failure) == Outcome::Unknown => Err(Failed {
+                failure,
+                chosen_key: Some(String::from_utf8_lossy(&ticket.key()).into()),
+            }),
+            reply => {
+                self.shared.slots.give_back(ticket);
+                Ok(reply?)
+            }
+        }
     }
 
     pub(crate) fn limits(&self) -> &Limits {

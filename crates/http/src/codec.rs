@@ -24,6 +24,7 @@ use hyper_util::service::TowerToHyperService;
 use crate::AllowedHosts;
 use crate::activity::Activity;
 use crate::problem::Problem;
+use crate::repeat;
 use crate::stream::Stream;
 use crate::unread_body::UnreadBody;
 
@@ -119,7 +120,9 @@ fn authorized(
 pub(crate) async fn admit(State(limit): State<Limit>, request: Request, next: Next) -> Response {
     match limit.admit(1) {
         Ok(_permit) => next.run(request).await,
-        Err(error) => Problem::from(Failure::from(error)).into_response(),
+        Err(error) => {
+            Problem::from(repeat::unparsed(request.uri(), Failure::from(error))).into_response()
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::backend::Backend;
 use crate::etag::{Comparison, Tags};
+use crate::repeat::Failed;
 
 /// The conditions of a request. All must hold.
 #[derive(Debug)]
@@ -90,9 +91,14 @@ impl Conditions {
         &self,
         backend: &Backend,
         request: Request,
-    ) -> Result<Values, Failure> {
+    ) -> Result<Values, Failed> {
         if self.is_empty() {
-            return backend.send(request).await;
+            return match &request.operation {
+                Operation::Write(write) if write.increment.is_some() => {
+                    backend.send_linearizable(request).await
+                }
+                _ => Ok(backend.send(request).await?),
+            };
         }
         let (began, only) = (Instant::now(), self.only_version());
         let (mut version, mut waited) = (only.unwrap_or(NO_VERSION), Duration::ZERO);
@@ -104,24 +110,26 @@ impl Conditions {
                 if only.is_none() && !write.idempotency_key.is_empty() {
                     return Err(Failure::malformed(
                         "idempotency-key: the condition allows several versions, so a repeat could be applied again; send `if-match` with one etag, or no idempotency key",
-                    ));
+                    ).into());
                 }
                 write.if_version = Some(version);
                 write.repeated &= version != NO_VERSION;
             }
-            let failure = match backend.send(attempt).await {
+            let failed = match backend.send_linearizable(attempt).await {
                 Ok(written) => return Ok(written),
-                Err(failure) => failure,
+                Err(failed) => failed,
             };
-            version = match failure.present_version {
-                Some(present) if only.is_none() && self.allow(present) => present,
-                _ => return Err(self.named_in(failure)),
+            // A missing value is refused whatever the version.
+            let may_pass = only.is_none() && failed.failure.reason != Reason::NotFound;
+            version = match failed.failure.present_version {
+                Some(present) if may_pass && self.allow(present) => present,
+                _ => return Err(self.named_in(failed)),
             };
             waited = began.elapsed();
             if waited >= request.timeout.unwrap_or(CONTENDED_MAX) {
                 let message = "other writes of the key came first each time; the request had no effect, retry with backoff";
                 let (kind, reason) = (ErrorKind::Overloaded, Reason::Overloaded);
-                return Err(Failure::new(kind, reason, message));
+                return Err(Failure::new(kind, reason, message).into());
             }
         }
     }
@@ -146,10 +154,17 @@ impl Conditions {
     }
 
     /// Names the header where the store names its own field.
-    fn named_in(&self, mut failure: Failure) -> Failure {
-        let name = self.if_match.as_ref().map_or(IF_NONE_MATCH, |_| IF_MATCH);
-        failure.message = failure.message.replace("if_version:", &format!("{name}:"));
-        failure
+    fn named_in(&self, mut failed: Failed) -> Failed {
+        let message = &mut failed.failure.message;
+        *message = message.replace("if_version:", &format!("{}:", self.header()));
+        failed
+    }
+
+    /// The name of the header that has a condition, unless they [are empty](Self::is_empty).
+    pub(crate) fn header(&self) -> &'static str {
+        self.if_match
+            .as_ref()
+            .map_or("if-none-match", |_| "if-match")
     }
 }
 

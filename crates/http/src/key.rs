@@ -19,6 +19,7 @@ use crate::backend::Backend;
 use crate::condition::Conditions;
 use crate::path::KeyPath;
 use crate::problem::Problem;
+use crate::repeat::{self, Failed};
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
 use crate::{body, context, etag};
 
@@ -66,6 +67,8 @@ pub(crate) struct WriteOptions {
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
     #[serde(default, deserialize_with = "crate::flag::parse")]
     repeated: bool,
+    /// In a repeat: milliseconds since the first attempt was sent.
+    age_ms: Option<u64>,
     /// Whether the write replaces all values that the key has, without a context.
     #[serde(default, deserialize_with = "crate::flag::parse")]
     replace: bool,
@@ -162,7 +165,7 @@ pub(crate) async fn put_key(
     write.value = Some(body::read(body, "a value", backend.limits().value_bytes_max).await?);
     let mut request = options.request(path, write);
     // The time for the body counts towards the timeout.
-    request.charge(received.elapsed())?;
+    repeat::charge(&mut request, received.elapsed())?;
     let reply = conditions.write(&backend, request).await?;
     Ok(etag::tagged(written(&reply.context), reply.version))
 }
@@ -219,14 +222,14 @@ pub(crate) async fn delete_key(
     {
         Ok(reply) => Ok(written(&reply.context)),
         // Nodes of earlier releases name no reason.
-        Err(failure)
+        Err(Failed { failure, .. })
             if is_blind
                 && failure.kind == ErrorKind::Invalid
                 && matches!(failure.reason, Reason::ContextRequired | Reason::Other) =>
         {
             Err(context_required().into())
         }
-        Err(failure) => Err(failure.into()),
+        Err(failed) => Err(failed.into()),
     }
 }
 
@@ -241,9 +244,8 @@ impl WriteOptions {
     fn write(&self, headers: &HeaderMap) -> Result<Write, Problem> {
         let mut write = Write::default();
         write.context = context::of_request(headers)?;
-        write.idempotency_key = idempotency_key(headers)?;
+        repeat::identify(&mut write, headers, self.repeated, self.age_ms)?;
         write.ttl = self.ttl_ms.map(Duration::from_millis);
-        write.repeated = self.repeated;
         (write.replace, write.keep_ttl) = (self.replace, self.keep_ttl);
         Ok(write)
     }
@@ -278,16 +280,6 @@ fn written(context: &[u8]) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     context::add_to(response.headers_mut(), context);
     response
-}
-
-fn idempotency_key(headers: &HeaderMap) -> Result<Bytes, Problem> {
-    let Some(key) = headers.get("idempotency-key") else {
-        return Ok(Bytes::new());
-    };
-    if key.is_empty() {
-        return Err(Problem::bad_request("idempotency-key: empty"));
-    }
-    Ok(Bytes::copy_from_slice(key.as_bytes()))
 }
 
 pub(crate) fn query<T>(options: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {

@@ -7,6 +7,7 @@ use dynamokv_api::{ErrorKind as Kind, Failure, Reason};
 use serde::Serialize;
 
 use crate::etag;
+use crate::repeat::Failed;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -28,6 +29,9 @@ pub(crate) struct Problem {
     /// The version of the key, if a condition did not hold; 0 if it does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     present_version: Option<u64>,
+    /// The idempotency key that the server has chosen for a write whose outcome is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    idempotency_key: Option<Box<str>>,
 }
 
 /// The effect of a failed request.
@@ -36,8 +40,21 @@ pub(crate) struct Problem {
 pub(crate) enum Outcome {
     /// Nothing was changed, and nothing will be.
     NotApplied,
-    /// A write may be applied now or later: read before you write again.
+    /// A write may be applied now or later: repeat it with its idempotency key, or settle it.
     Unknown,
+}
+
+impl Outcome {
+    pub(crate) fn of(failure: &Failure) -> Self {
+        match failure.kind {
+            Kind::Invalid
+            | Kind::Precondition
+            | Kind::NotApplied
+            | Kind::Overloaded
+            | Kind::Denied => Self::NotApplied,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 impl Problem {
@@ -51,21 +68,14 @@ impl Problem {
             reason: None,
             limit: None,
             present_version: None,
+            idempotency_key: None,
         }
     }
 
     /// Creates the problem of a failure.
     pub(crate) fn of(status: StatusCode, failure: Failure) -> Self {
-        let outcome = match failure.kind {
-            Kind::Invalid
-            | Kind::Precondition
-            | Kind::NotApplied
-            | Kind::Overloaded
-            | Kind::Denied => Outcome::NotApplied,
-            _ => Outcome::Unknown,
-        };
         Self {
-            outcome,
+            outcome: Outcome::of(&failure),
             reason: (failure.reason != Reason::Other).then(|| failure.reason.name()),
             limit: failure.limit,
             present_version: failure.present_version,
@@ -104,6 +114,25 @@ impl From<Failure> for Problem {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::of(status, failure)
+    }
+}
+
+impl From<Failed> for Problem {
+    fn from(
+        Failed {
+            failure,
+            chosen_key,
+        }: Failed,
+    ) -> Self {
+        let mut problem = Self::from(failure);
+        if let Some(key) = &chosen_key {
+            problem.detail = format!(
+                "{}; send `idempotency-key: {key}` and `age_ms` in a repeat, or in `POST ...?settle`",
+                problem.detail
+            );
+        }
+        problem.idempotency_key = chosen_key;
+        problem
     }
 }
 

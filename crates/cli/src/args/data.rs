@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
 use super::KeyBytes;
 use super::certs::time;
@@ -51,6 +52,26 @@ pub(crate) struct Key {
     /// Sort key: use this item of the key
     #[arg(long, value_name = "TEXT")]
     pub(crate) sort: Option<KeyBytes>,
+}
+
+/// Options that make several commands one write.
+#[derive(Debug, Args)]
+pub(crate) struct Repeat {
+    /// Name of the write, 1 to 64 bytes: attempts with the same one are applied once [default: a
+    /// new one]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) idempotency_key: Option<String>,
+    /// Time since the first attempt with this idempotency key was sent, such as `20s`
+    #[arg(long, value_name = "TIME", value_parser = age, requires = "idempotency_key")]
+    pub(crate) age: Option<Duration>,
+    /// When that attempt was sent, in milliseconds since the Unix epoch; instead of --age
+    #[arg(
+        long,
+        value_name = "MS",
+        requires = "idempotency_key",
+        conflicts_with = "age"
+    )]
+    pub(crate) sent_ms: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -108,6 +129,8 @@ pub(crate) struct PutArgs {
     #[arg(long, conflicts_with = "blind")]
     pub(crate) keep_ttl: bool,
     #[command(flatten)]
+    pub(crate) repeat: Repeat,
+    #[command(flatten)]
     pub(crate) quorum: Quorum,
 }
 
@@ -125,7 +148,47 @@ pub(crate) struct TouchArgs {
     #[arg(long, value_name = "VERSION")]
     pub(crate) if_version: Option<u64>,
     #[command(flatten)]
+    pub(crate) repeat: Repeat,
+    #[command(flatten)]
     pub(crate) quorum: Quorum,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct IncrementArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    /// The key
+    pub(crate) key: KeyBytes,
+    /// The amount; a negative one subtracts
+    #[arg(default_value_t = 1, allow_negative_numbers = true)]
+    pub(crate) by: i64,
+    /// Refuse a result below this
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub(crate) min: Option<i64>,
+    /// Refuse a result above this
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub(crate) max: Option<i64>,
+    /// Let a key that this creates expire after this time, such as `30m`, or `never` [default: that
+    /// of the keyspace]
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    pub(crate) ttl: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) repeat: Repeat,
+    #[command(flatten)]
+    pub(crate) keyspace: Keyspace,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("idempotency_key", |arg| arg.required(true).help("That of the write")))]
+pub(crate) struct SettleArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    /// The key
+    pub(crate) key: KeyBytes,
+    #[command(flatten)]
+    pub(crate) repeat: Repeat,
+    #[command(flatten)]
+    pub(crate) keyspace: Keyspace,
 }
 
 #[derive(Debug, Args)]
@@ -150,11 +213,20 @@ pub(crate) struct DeleteArgs {
     #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
     pub(crate) to: Option<String>,
     #[command(flatten)]
+    pub(crate) repeat: Repeat,
+    #[command(flatten)]
     pub(crate) quorum: Quorum,
 }
 
 /// The options of `delete` that a range cannot have.
-const ONE_VALUE: [&str; 3] = ["sort", "context", "if_version"];
+const ONE_VALUE: [&str; 6] = [
+    "sort",
+    "context",
+    "if_version",
+    "idempotency_key",
+    "age",
+    "sent_ms",
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct RangeArgs {
@@ -198,11 +270,24 @@ pub(crate) struct KeysArgs {
 fn ttl(text: &str) -> Result<Duration, String> {
     match text {
         "never" => Ok(Duration::ZERO),
-        text => match text.strip_suffix("ms").map(str::parse) {
-            Some(Ok(0)) => Err("must be more than 0, or `never`".to_owned()),
-            Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
-            _ if text.ends_with(['s', 'm', 'h', 'd']) => time(text),
-            _ => Err("write a number and a unit: `90d`, `12h`, `30m`, `45s` or `300ms`".to_owned()),
+        text => match span(text)? {
+            Duration::ZERO => Err("must be more than 0, or `never`".to_owned()),
+            ttl => Ok(ttl),
         },
+    }
+}
+
+fn age(text: &str) -> Result<Duration, String> {
+    match text {
+        "0s" => Ok(Duration::ZERO),
+        text => span(text),
+    }
+}
+
+fn span(text: &str) -> Result<Duration, String> {
+    match text.strip_suffix("ms").map(str::parse) {
+        Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
+        _ if text.ends_with(['s', 'm', 'h', 'd']) => time(text),
+        _ => Err("write a number and a unit: `90d`, `12h`, `30m`, `45s` or `300ms`".to_owned()),
     }
 }

@@ -20,7 +20,8 @@ pub(crate) use change::{
     SetReplicasArgs, SettingsArgs,
 };
 pub(crate) use data::{
-    DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs, TouchArgs,
+    DeleteArgs, GetArgs, IncrementArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs,
+    Repeat, SettleArgs, TouchArgs,
 };
 pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
 pub(crate) use key::KeyBytes;
@@ -79,6 +80,13 @@ pub(crate) enum Command {
     Touch(TouchArgs),
     /// Deletes the values that a key has now, or its items
     Delete(DeleteArgs),
+    /// Adds to the number in a linearizable key, and prints the result
+    Increment(IncrementArgs),
+    /// Ends a write to a linearizable key whose outcome is unknown, and says whether it was applied
+    #[command(
+        after_help = "Exit codes: 0 applied, 3 not applied and never will be; after any other, the outcome is still unknown."
+    )]
+    Settle(SettleArgs),
     /// Lists the keys of a keyspace
     Keys(KeysArgs),
     /// Shows the items of a key in the order of their sort keys

@@ -12,6 +12,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["set", "write", "insert"], &["put"]),
     (&["read", "cat"], &["get", "show"]),
     (&["del", "rm", "delete"], &["delete", "drop", "revoke"]),
+    (&["incr", "incrby", "decr", "decrement"], &["increment"]),
     (&["ls", "list", "scan"], &["keys", "list"]),
     (&["start", "run"], &["serve"]),
     (&["nodes"], &["members"]),

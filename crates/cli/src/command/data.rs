@@ -11,6 +11,7 @@ use dynamokv_client::{
 };
 use futures_util::StreamExt;
 
+use super::attempt::Attempt;
 use super::{delete_items, printed};
 use crate::args::{
     DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs, TouchArgs,
@@ -52,22 +53,27 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
+    let attempt = Attempt::new(&args.repeat);
+    let condition = args.if_version.or(args.if_absent.then_some(0));
+    let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
+    let advise = |error| attempt.advise(error, target, condition.is_some());
     let value = value(args)?;
-    let (mut client, key) = object(&args.connect, &args.quorum, &args.key).await?;
+    let (mut client, key) = object(&args.connect, &args.quorum, &args.key)
+        .await
+        .map_err(advise)?;
     if let Some(ttl) = args.ttl {
         client = client.expiring_after(ttl);
     }
     if args.keep_ttl {
         client = client.keeping_ttl();
     }
-    let condition = args.if_version.or(args.if_absent.then_some(0));
     let may_lose_ttl = args.ttl.is_none() && !args.keep_ttl && !args.blind && condition != Some(0);
     let mut had_ttl = None;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
         None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
-            let seen = seen(&client, &args.quorum, key).await?;
+            let seen = seen(&client, &args.quorum, key).await.map_err(advise)?;
             had_ttl = Some(seen.expiring > 0);
             (seen.context, Some(seen.values))
         }
@@ -79,11 +85,12 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
             Some(had_ttl) => had_ttl,
             None => look().await.expiring > 0,
         };
+    let writer = attempt.through(&client, options(&args.quorum));
     let written = match condition {
-        Some(version) => client.replace(key.to_owned(), version, value).await,
-        None => client.put_with(key.to_owned(), value, &context).await,
+        Some(version) => writer.replace(key.to_owned(), version, value).await,
+        None => writer.put_with(key.to_owned(), value, &context).await,
     };
-    let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
+    let written = written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
     // The keyspace may have given the new value a ttl.
     if had_ttl {
         let now = look().await;
@@ -95,15 +102,21 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
-    let (mut client, key) = object(&args.connect, &args.quorum, &args.key).await?;
+    let attempt = Attempt::new(&args.repeat);
+    let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
+    let advise = |error| attempt.advise(error, target, args.if_version.is_some());
+    let (mut client, key) = object(&args.connect, &args.quorum, &args.key)
+        .await
+        .map_err(advise)?;
     if let Some(ttl) = args.ttl {
         client = client.expiring_after(ttl);
     }
+    let writer = attempt.through(&client, options(&args.quorum));
     let written = match args.if_version {
-        Some(version) => client.touch_if(key.to_owned(), version).await.map(Some),
-        None => client.touch(key.to_owned()).await,
+        Some(version) => writer.touch_if(key.to_owned(), version).await.map(Some),
+        None => writer.touch(key.to_owned()).await,
     };
-    let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
+    let written = written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
     let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
     show_write(screen, &client, ("renewed", &args.key), None, &written)
 }
@@ -112,27 +125,35 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     if args.items {
         return delete_items::run(args, screen).await;
     }
-    let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
+    let attempt = Attempt::new(&args.repeat);
+    let target = (&args.connect, &*args.quorum.keyspace.name, &args.key.key);
+    let advise = |error| attempt.advise(error, target, args.if_version.is_some());
+    let (client, key) = object(&args.connect, &args.quorum, &args.key)
+        .await
+        .map_err(advise)?;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
         None if args.if_version.is_some() => (Context::new(), None),
         None => {
-            let seen = seen(&client, &args.quorum, key).await?;
-            if seen.values == 0 && has_items(&client, &args.key).await {
+            let seen = seen(&client, &args.quorum, key).await.map_err(advise)?;
+            // The first attempt may have deleted the value.
+            let is_missing = seen.values == 0 && !attempt.is_repeat;
+            if is_missing && has_items(&client, &args.key).await {
                 let message = format!("key {key:?} has no value, only items");
                 return Err(Error::NotFound(message).with_hint(ITEMS_LEFT));
             }
-            if seen.values == 0 {
+            if is_missing {
                 return Err(not_found(&args.key, &args.quorum));
             }
             (seen.context, Some(seen.values))
         }
     };
+    let writer = attempt.through(&client, options(&args.quorum));
     let written = match args.if_version {
-        Some(version) => client.compare_and_set(key.to_owned(), version, None).await,
-        None => client.delete_with(key.to_owned(), &context).await,
+        Some(version) => writer.compare_and_set(key.to_owned(), version, None).await,
+        None => writer.delete_with(key.to_owned(), &context).await,
     };
-    let written = written.map_err(|error| failed(&client, &args.quorum, key, &error))?;
+    let written = written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
     if written.version.is_none() && has_items(&client, &args.key).await {
         note(ITEMS_LEFT);
     }
@@ -258,7 +279,13 @@ async fn object<'a>(
 /// Returns a client with the options of the command line.
 pub(super) async fn client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
     let client = connected(connect).await?;
-    let options = Options {
+    Ok(client
+        .in_keyspace(&quorum.keyspace.name)
+        .with(options(quorum)))
+}
+
+fn options(quorum: &Quorum) -> Options {
+    Options {
         r: quorum.quorum,
         w: quorum.quorum,
         mode: if quorum.strict {
@@ -267,11 +294,10 @@ pub(super) async fn client(connect: &Connect, quorum: &Quorum) -> Result<Client>
             QuorumMode::Sloppy
         },
         ..Options::default()
-    };
-    Ok(client.in_keyspace(&quorum.keyspace.name).with(options))
+    }
 }
 
-async fn connected(connect: &Connect) -> Result<Client> {
+pub(super) async fn connected(connect: &Connect) -> Result<Client> {
     let config = ClientConfig {
         timeout: connect.timeout(),
         ..ClientConfig::default()
@@ -355,6 +381,11 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
         Cause::Config { .. } | Cause::Invalid(_) => Error::Usage(message),
         Cause::Precondition(details) if details.reason == Reason::NotFound => {
             Error::NotFound(message).with_hint("add --ttl to create a key that does not exist")
+        }
+        Cause::Precondition(details) if details.reason == Reason::Settled => Error::Refused(message)
+            .with_hint("send it with a new idempotency key if it is still wanted"),
+        Cause::Precondition(details) if matches!(details.reason, Reason::NotANumber | Reason::OutOfBounds) => {
+            Error::Refused(message).with_hint("`dynamokv get` shows the value, and `dynamokv put` replaces it")
         }
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",

@@ -1,5 +1,6 @@
 //! The commands: each queries nodes and prints a view.
 
+mod attempt;
 mod bench;
 mod certs;
 mod change;
@@ -8,6 +9,7 @@ mod delete_items;
 mod drop_keyspace;
 mod folder;
 mod keyspace;
+mod linearizable;
 mod look;
 mod order;
 mod serve;
@@ -25,6 +27,8 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Put(args) => data::put(&args, screen).await,
         Command::Touch(args) => data::touch(&args, screen).await,
         Command::Delete(args) => data::delete(&args, screen).await,
+        Command::Increment(args) => linearizable::increment(&args, screen).await,
+        Command::Settle(args) => linearizable::settle(&args, screen).await,
         Command::Keys(args) => data::keys(&args, screen).await,
         Command::Range(args) => data::range(&args, screen).await,
         Command::Certs(command) => certs::certs(&command, screen).await,

@@ -6,6 +6,7 @@ mod expiry;
 mod first_steps;
 mod items;
 mod keyspaces;
+mod linearizable;
 mod names;
 mod operators;
 mod orders;

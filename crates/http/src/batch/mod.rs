@@ -1,4 +1,4 @@
-//! Reads, writes, renews and deletes many keys in one request.
+//! Reads and writes many keys in one request.
 
 mod operation;
 mod outcome;
@@ -18,11 +18,12 @@ use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use self::operation::Operation;
+use self::operation::{Op, Operation};
 use self::outcome::{Outcome, Outcomes};
 use crate::backend::Backend;
 use crate::key::{Mode, query};
 use crate::problem::Problem;
+use crate::repeat::{self, Failed};
 use crate::{body, path};
 
 /// The options of all operations.
@@ -96,9 +97,9 @@ fn check_unused(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// What the store has answered to an operation.
 struct Finished {
-    is_write: bool,
+    op: Op,
     is_page: bool,
-    reply: Result<Values, Failure>,
+    reply: Result<Values, Failed>,
 }
 
 /// A batch in progress.
@@ -128,7 +129,7 @@ impl Run {
         let mut finished = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
             let one = Finished {
-                is_write: operation.request.method().is_write(),
+                op: operation.op,
                 is_page: operation.is_page(),
                 reply: self.send(operation).await,
             };
@@ -137,15 +138,15 @@ impl Run {
         finished
     }
 
-    async fn send(&self, operation: Operation) -> Result<Values, Failure> {
+    async fn send(&self, operation: Operation) -> Result<Values, Failed> {
         let (mut request, waited) = (operation.request, self.received.elapsed());
         if waited > Method::TIMEOUT_MAX {
             let limit = Method::TIMEOUT_MAX;
             let message = format!("the batch has taken {limit:?}; send this operation again");
             let (kind, reason) = (ErrorKind::NotApplied, Reason::TooLate);
-            return Err(Failure::new(kind, reason, message));
+            return Err(repeat::unsent(&request, Failure::new(kind, reason, message)).into());
         }
-        request.charge(waited)?;
+        repeat::charge(&mut request, waited)?;
         if request.method().is_write() {
             return operation.conditions.write(&self.backend, request).await;
         }

@@ -7,17 +7,18 @@ use axum::Json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use dynamokv_api::{self as api, Failure, Get, Reason, Request, Write};
+use dynamokv_api::{self as api, Failure, Get, Increment, Reason, Request, Write};
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::{BatchOptions, OPERATIONS_MAX};
 use crate::condition::Conditions;
-use crate::context;
 use crate::path::KeyPath;
+use crate::{context, repeat};
 
 /// A well-formed operation.
 pub(super) struct Operation {
+    pub(super) op: Op,
     pub(super) request: Request,
     pub(super) conditions: Conditions,
 }
@@ -92,11 +93,13 @@ impl<'de> Visitor<'de> for Listed {
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Op {
+pub(super) enum Op {
     Get,
     Put,
     Delete,
     Touch,
+    Increment,
+    Settle,
 }
 
 /// An operation as the caller has written it. `openapi.json` explains the fields.
@@ -120,6 +123,10 @@ struct Fields {
     if_none_match: Option<String>,
     idempotency_key: Option<String>,
     repeated: Option<bool>,
+    age_ms: Option<u64>,
+    by: Option<i64>,
+    min: Option<i64>,
+    max: Option<i64>,
 }
 
 impl Fields {
@@ -137,7 +144,8 @@ impl Fields {
         };
         let conditions =
             Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?;
-        let mut request = if self.op == Op::Get {
+        let op = self.op;
+        let mut request = if op == Op::Get {
             let mut get = Get::default();
             get.after = context::parse("after", self.after.unwrap_or_default().as_bytes())?;
             path.request(get, options.r, options.timeout_ms)
@@ -146,6 +154,7 @@ impl Fields {
         };
         request.mode = options.mode.into();
         Ok(Operation {
+            op,
             request,
             conditions,
         })
@@ -155,19 +164,34 @@ impl Fields {
     fn check_unused(&self) -> Result<(), Failure> {
         let [get, put, delete, touch] =
             [Op::Get, Op::Put, Op::Delete, Op::Touch].map(|op| self.op == op);
+        let [increment, settle] = [Op::Increment, Op::Settle].map(|op| self.op == op);
         let fields = [
+            ("sort", self.sort.is_some(), !increment && !settle),
+            (
+                "sort_base64",
+                self.sort_base64.is_some(),
+                !increment && !settle,
+            ),
             ("after", self.after.is_some(), get),
             ("text", self.text.is_some(), put),
             ("base64", self.base64.is_some(), put),
             ("content_type", self.content_type.is_some(), put),
-            ("ttl_ms", self.ttl_ms.is_some(), put || touch),
+            ("ttl_ms", self.ttl_ms.is_some(), put || touch || increment),
             ("keep_ttl", self.keep_ttl.is_some(), put),
             ("context", self.context.is_some(), put || delete),
             ("replace", self.replace.is_some(), put || delete),
-            ("if_match", self.if_match.is_some(), !get),
-            ("if_none_match", self.if_none_match.is_some(), !get),
+            ("if_match", self.if_match.is_some(), !get && !settle),
+            (
+                "if_none_match",
+                self.if_none_match.is_some(),
+                !get && !settle,
+            ),
             ("idempotency_key", self.idempotency_key.is_some(), !get),
             ("repeated", self.repeated.is_some(), !get),
+            ("age_ms", self.age_ms.is_some(), !get),
+            ("by", self.by.is_some(), increment),
+            ("min", self.min.is_some(), increment),
+            ("max", self.max.is_some(), increment),
         ];
         match fields.iter().find(|(_, given, used)| *given && !used) {
             Some((name, ..)) => Err(Failure::malformed(format!("{name}: this `op` has none"))),
@@ -183,6 +207,12 @@ impl Fields {
                 return Err(Failure::malformed(message));
             }
             (Op::Touch, _) => Write::touch(),
+            (Op::Increment, _) => {
+                let mut increment = Increment::by(self.by.unwrap_or(1));
+                (increment.min, increment.max) = (self.min, self.max);
+                Write::increment(increment)
+            }
+            (Op::Settle, _) => Write::settle(""),
             _ => Write::default(),
         };
         if self.idempotency_key.as_deref() == Some("") {
@@ -195,6 +225,8 @@ impl Fields {
         write.repeated = self.repeated.unwrap_or_default();
         write.replace = self.replace.unwrap_or_default();
         write.keep_ttl = self.keep_ttl.unwrap_or_default();
+        write.age = self.age_ms.map(Duration::from_millis);
+        repeat::check_key("idempotency_key", &write)?;
         Ok(write)
     }
 }

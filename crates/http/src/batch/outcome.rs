@@ -3,11 +3,14 @@
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use dynamokv_api::Value;
+use dynamokv_api::{Failure, Value, Values};
 use serde::Serialize;
 
 use super::Finished;
+use super::operation::Op;
+use crate::post::{Settled, number};
 use crate::problem::Problem;
+use crate::repeat::Failed;
 use crate::{context, etag};
 
 #[derive(Serialize)]
@@ -31,6 +34,10 @@ pub(super) struct Outcome {
     status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
     values: Option<Vec<Found>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    applied: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<i64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     more: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,34 +50,72 @@ pub(super) struct Outcome {
 
 impl From<Finished> for Outcome {
     fn from(finished: Finished) -> Self {
-        let reply = match finished.reply {
-            Ok(reply) => reply,
-            Err(failure) => {
-                let etag = etag::of(failure.present_version);
-                let problem = Problem::from(failure);
-                return Self {
-                    status: problem.status(),
-                    etag,
-                    problem: Some(problem),
-                    ..Self::default()
-                };
-            }
+        let outcome = match finished.op {
+            Op::Get => finished
+                .reply
+                .map(|reply| Self::read(reply, finished.is_page)),
+            Op::Put | Op::Delete | Op::Touch => finished.reply.map(|reply| Self::written(&reply)),
+            Op::Increment => finished.reply.and_then(|reply| Self::incremented(&reply)),
+            Op::Settle => Settled::of(finished.reply).map(Self::settled),
         };
+        outcome.unwrap_or_else(Self::failed)
+    }
+}
+
+impl Outcome {
+    fn new(status: StatusCode, version: Option<u64>) -> Self {
+        Self {
+            status: status.as_u16(),
+            etag: etag::of(version),
+            ..Self::default()
+        }
+    }
+
+    fn read(reply: Values, is_page: bool) -> Self {
         let status = match reply.values.len() {
-            _ if finished.is_write => StatusCode::NO_CONTENT,
-            _ if finished.is_page || reply.more => StatusCode::MULTIPLE_CHOICES,
+            _ if is_page || reply.more => StatusCode::MULTIPLE_CHOICES,
             0 => StatusCode::NOT_FOUND,
             1 => StatusCode::OK,
             _ => StatusCode::MULTIPLE_CHOICES,
         };
-        let values = reply.values.into_iter().map(Found::from);
         Self {
-            status: status.as_u16(),
-            values: (!finished.is_write).then(|| values.collect()),
+            values: Some(reply.values.into_iter().map(Found::from).collect()),
             more: reply.more,
             context: Some(context::text(&reply.context)),
-            etag: etag::of(reply.version),
-            problem: None,
+            ..Self::new(status, reply.version)
+        }
+    }
+
+    fn written(reply: &Values) -> Self {
+        Self {
+            context: Some(context::text(&reply.context)),
+            ..Self::new(StatusCode::NO_CONTENT, reply.version)
+        }
+    }
+
+    fn incremented(reply: &Values) -> Result<Self, Failed> {
+        Ok(Self {
+            value: Some(number(reply).ok_or_else(Failure::mismatch)?),
+            ..Self::new(StatusCode::OK, reply.version)
+        })
+    }
+
+    fn settled(settled: Settled) -> Self {
+        Self {
+            applied: Some(settled.applied),
+            value: settled.value,
+            ..Self::new(StatusCode::OK, settled.version)
+        }
+    }
+
+    fn failed(failed: Failed) -> Self {
+        let etag = etag::of(failed.failure.present_version);
+        let problem = Problem::from(failed);
+        Self {
+            status: problem.status(),
+            etag,
+            problem: Some(problem),
+            ..Self::default()
         }
     }
 }

@@ -235,7 +235,7 @@ async fn errors_name_the_invalid_field() {
             400,
             "keyspace: ",
         ),
-        ("POST", milk.clone(), &[], 405, "POST"),
+        ("TRACE", milk.clone(), &[], 405, "TRACE"),
         ("GET", "/v1/keys/milk".to_owned(), &[], 404, "/v1/keys/milk"),
     ];
     for (method, path, headers, status, words) in table {
@@ -246,8 +246,8 @@ async fn errors_name_the_invalid_field() {
         let has_reason = answer.json()["reason"].is_string();
         assert_eq!(has_reason, status == 400, "{method} {path}");
     }
-    let not_allowed = call(&router, "POST", &milk, &[], "").await;
-    for method in ["GET", "HEAD", "PUT", "DELETE"] {
+    let not_allowed = call(&router, "TRACE", &milk, &[], "").await;
+    for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
         assert!(not_allowed.header("allow").contains(method), "{method}");
     }
 }

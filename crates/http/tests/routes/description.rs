@@ -46,7 +46,8 @@ pub(crate) fn check(method: &str, path: &str, answer: &Answer) {
 }
 
 fn check_fields(at: &str, schema: &Json, value: &Json) {
-    let schema = resolved(schema);
+    // Of alternatives, only the first is an object.
+    let schema = resolved(schema["oneOf"].get(0).unwrap_or(schema));
     for name in schema["required"].as_array().into_iter().flatten() {
         assert!(value.get(name.as_str().unwrap()).is_some(), "{at}: {name}");
     }

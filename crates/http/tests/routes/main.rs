@@ -10,6 +10,7 @@ mod conditions;
 mod connections;
 mod description;
 mod limits;
+mod linearizable;
 mod register;
 mod store;
 

@@ -1,0 +1,111 @@
+//! One attempt of a write, which a later command can repeat or settle.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dynamokv_client::{Client, Idempotency, Options};
+
+use crate::args::{KeyBytes, Repeat};
+use crate::content::{BASE64_MARK, Content};
+use crate::error::Error;
+use crate::node::Connect;
+
+/// The name of a write, and the time of its first attempt.
+pub(super) struct Attempt {
+    pub(super) idempotency_key: String,
+    /// Since the Unix epoch. The advice has this and not an age, which would be too low when it is
+    /// followed: a key that has forgotten the write could then deny it.
+    first_sent: Duration,
+    pub(super) is_repeat: bool,
+}
+
+impl Attempt {
+    pub(super) fn new(repeat: &Repeat) -> Self {
+        let random = |part| RandomState::new().hash_one(part);
+        let drawn = || format!("{:016x}{:016x}", random(0), random(1));
+        let earlier = repeat.sent_ms.map(Duration::from_millis);
+        let earlier = earlier.or(repeat.age.map(|age| now().saturating_sub(age)));
+        Self {
+            idempotency_key: repeat.idempotency_key.clone().unwrap_or_else(drawn),
+            first_sent: earlier.unwrap_or_else(now),
+            is_repeat: earlier.is_some(),
+        }
+    }
+
+    /// The time since the first attempt; `None` if this is the first.
+    pub(super) fn age(&self) -> Option<Duration> {
+        let age = now().saturating_sub(self.first_sent);
+        self.is_repeat.then_some(age)
+    }
+
+    /// Returns a client whose next write is this attempt.
+    pub(super) fn through(&self, client: &Client, options: Options) -> Client {
+        let client = client.with(Options {
+            idempotency: Idempotency::Key(self.idempotency_key.clone().into()),
+            ..options
+        });
+        match self.age() {
+            Some(age) => client.repeating(age),
+            None => client,
+        }
+    }
+
+    /// Adds to an unknown outcome how to resolve it. `is_linearizable` is false if the keyspace may
+    /// be of another kind.
+    pub(super) fn advise(
+        &self,
+        error: Error,
+        (connect, keyspace, key): (&Connect, &str, &KeyBytes),
+        is_linearizable: bool,
+    ) -> Error {
+        let error = match error {
+            Error::Unknown(_) => error,
+            _ if self.is_repeat && error.is_not_done() => Error::Unknown(format!(
+                "an earlier attempt may have been applied, and this one was not sent: {error}"
+            )),
+            _ => return error,
+        };
+        let flags = format!(
+            "--idempotency-key {} --sent-ms {}",
+            quoted(&self.idempotency_key),
+            self.first_sent.as_millis()
+        );
+        let nodes = Vec::from_iter(connect.nodes().map(String::as_str)).join(",");
+        let (nodes, keyspace, key) = (quoted(&nodes), quoted(keyspace), key_argument(key));
+        let settle = format!("dynamokv settle --node {nodes} --keyspace={keyspace} {flags} {key}");
+        let scope = if is_linearizable {
+            ""
+        } else {
+            "if the key is linearizable, "
+        };
+        error.with_hint(format!(
+            "repeat the write with `{flags}`, or {scope}end it with `{settle}`"
+        ))
+    }
+}
+
+fn now() -> Duration {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+}
+
+/// Returns a key as the last words of a command.
+fn key_argument(key: &KeyBytes) -> String {
+    let line = Content::of(key.as_bytes()).as_key();
+    let before = match &line {
+        line if line.starts_with(BASE64_MARK) => "--encoded ",
+        line if line.starts_with('-') => "-- ",
+        _ => "",
+    };
+    format!("{before}{}", quoted(&line))
+}
+
+/// Returns text as one word of a POSIX shell.
+fn quoted(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.,:/@+".contains(&byte);
+    if text.bytes().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,49 @@
+//! Commands that only linearizable keys have.
+
+use dynamokv_client::{Increment, Options};
+
+use super::attempt::Attempt;
+use super::data::{connected, failure};
+use super::printed;
+use crate::args::{IncrementArgs, SettleArgs};
+use crate::error::{Error, Result};
+use crate::output::Screen;
+use crate::view::{Incremented, Settled};
+
+pub(super) async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
+    let (attempt, keyspace, key) = (Attempt::new(&args.repeat), &args.keyspace.name, &args.key);
+    let advise = |error| attempt.advise(error, (&args.connect, keyspace, key), true);
+    let client = connected(&args.connect).await.map_err(advise)?;
+    let mut client = client.in_keyspace(keyspace);
+    if let Some(ttl) = args.ttl {
+        client = client.expiring_after(ttl);
+    }
+    let mut increment = Increment::by(args.by);
+    (increment.min, increment.max) = (args.min, args.max);
+    let client = attempt.through(&client, Options::default());
+    let result = client.increment(key.clone(), increment).await;
+    let result = result.map_err(|error| advise(failure(&key.to_string(), &error)))?;
+    let view = Incremented::new(keyspace, key.as_bytes(), result.value, result.version);
+    printed(screen.show(&view))
+}
+
+pub(super) async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
+    let (attempt, keyspace, key) = (Attempt::new(&args.repeat), &args.keyspace.name, &args.key);
+    let client = connected(&args.connect).await?.in_keyspace(keyspace);
+    let name = attempt.idempotency_key.clone();
+    let written = client.settle(key.clone(), name, attempt.age()).await;
+    let written = written.map_err(|error| match failure(&key.to_string(), &error) {
+        error @ Error::Unknown(_) => error.with_hint(
+            "repeat the command once most owners of the key answer; `dynamokv locate` shows them",
+        ),
+        error => error,
+    })?;
+    let shown = screen.show(&Settled::new(keyspace, key.as_bytes(), written.as_ref()));
+    // Before the result of printing, since a closed pipe counts as success.
+    if written.is_none() {
+        let message = format!("{key}: the write was not applied, and never will be");
+        let hint = "send it with a new idempotency key if it is still wanted";
+        return Err(Error::NotFound(message).with_hint(hint));
+    }
+    printed(shown)
+}

@@ -1,0 +1,173 @@
+//! Increments a linearizable key, or settles a write to it.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::{Body, HttpBody};
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::http::header::ORIGIN;
+use axum::http::{HeaderMap, Uri};
+use axum::response::{IntoResponse, Response};
+use dynamokv_api::{Failure, Increment, Values, Write};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use crate::backend::Backend;
+use crate::condition::Conditions;
+use crate::key::{Mode, query};
+use crate::path::KeyPath;
+use crate::problem::Problem;
+use crate::repeat::{self, Failed};
+use crate::{context, etag};
+
+/// `openapi.json` explains the fields.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PostOptions {
+    increment: Option<String>,
+    min: Option<String>,
+    max: Option<String>,
+    ttl_ms: Option<u64>,
+    #[serde(default, deserialize_with = "crate::flag::parse_bare")]
+    settle: bool,
+    #[serde(default, deserialize_with = "crate::flag::parse")]
+    repeated: bool,
+    age_ms: Option<u64>,
+    w: Option<u32>,
+    #[serde(default)]
+    mode: Mode,
+    timeout_ms: Option<u32>,
+    /// See [`KeyPath`].
+    #[serde(rename = "key")]
+    _key: Option<IgnoredAny>,
+}
+
+/// Adds to the number in a key, or ends a write whose outcome is unknown.
+pub(crate) async fn post_key(
+    backend: Backend,
+    uri: Uri,
+    options: Result<Query<PostOptions>, QueryRejection>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    let (options, path) = (query(options)?, KeyPath::of(&uri)?);
+    let conditions = Conditions::of_write(&headers)?;
+    let write = options.write(&headers, &conditions)?;
+    if !body.is_end_stream() {
+        let detail = "body: POST to a key has none; PUT writes a value";
+        return Err(Problem::bad_request(detail));
+    }
+    // A browser sends a form to any host, with the certificate of its user. Before a request with
+    // this header it asks first.
+    if headers.contains_key(ORIGIN) && write.idempotency_key.is_empty() {
+        let detail = "idempotency-key: missing; a browser must send one";
+        return Err(Problem::bad_request(detail));
+    }
+    let mut request = path.request(write, options.w, options.timeout_ms);
+    request.mode = options.mode.into();
+    let reply = conditions.write(&backend, request).await;
+    if options.settle {
+        let settled = Settled::of(reply)?;
+        return Ok(etag::tagged(Json(settled).into_response(), settled.version));
+    }
+    let reply = reply?;
+    let number = number(&reply).ok_or_else(Failure::mismatch)?;
+    let response = number.to_string().into_response();
+    Ok(etag::tagged(response, reply.version))
+}
+
+impl PostOptions {
+    fn write(&self, headers: &HeaderMap, conditions: &Conditions) -> Result<Write, Problem> {
+        let mut write = match (
+            integer("increment", self.increment.as_deref())?,
+            self.settle,
+        ) {
+            (Some(by), false) => {
+                let mut increment = Increment::by(by);
+                increment.min = integer("min", self.min.as_deref())?;
+                increment.max = integer("max", self.max.as_deref())?;
+                Write::increment(increment)
+            }
+            (None, false) => {
+                return Err(Problem::bad_request(
+                    "increment: missing; POST needs `?increment=1` or `?settle`, and PUT writes a value",
+                ));
+            }
+            (_, true) => {
+                self.check_settle(conditions)?;
+                Write::settle("")
+            }
+        };
+        write.context = context::of_request(headers)?;
+        write.ttl = self.ttl_ms.map(Duration::from_millis);
+        repeat::identify(&mut write, headers, self.repeated, self.age_ms)?;
+        Ok(write)
+    }
+
+    /// Refuses what settling would ignore.
+    fn check_settle(&self, conditions: &Conditions) -> Result<(), Failure> {
+        let fields = [
+            ("increment", self.increment.is_some()),
+            ("min", self.min.is_some()),
+            ("max", self.max.is_some()),
+            ("ttl_ms", self.ttl_ms.is_some()),
+            (conditions.header(), !conditions.is_empty()),
+        ];
+        match fields.iter().find(|(_, is_given)| *is_given) {
+            Some((name, _)) => Err(Failure::malformed(format!(
+                "{name}: `settle` has none; the idempotency key alone names the write"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn integer(name: &str, text: Option<&str>) -> Result<Option<i64>, Failure> {
+    let parse = |text: &str| {
+        text.parse().map_err(|_| {
+            Failure::malformed(if text.starts_with(' ') {
+                format!(
+                    "{name}: begins with a space, which is what `+` means in a query; leave it out"
+                )
+            } else {
+                let (min, max) = (i64::MIN, i64::MAX);
+                format!("{name}: must be an integer from {min} to {max}")
+            })
+        })
+    };
+    text.map(parse).transpose()
+}
+
+/// Returns the new number in the reply to an increment; `None` for any other write.
+pub(crate) fn number(reply: &Values) -> Option<i64> {
+    let value = reply.values.first()?;
+    str::from_utf8(&value.bytes).ok()?.parse().ok()
+}
+
+/// The final outcome of a write.
+#[derive(Clone, Copy, Default, Serialize)]
+pub(crate) struct Settled {
+    pub(crate) applied: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<u64>,
+    /// The new number, if the write is an increment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) value: Option<i64>,
+}
+
+impl Settled {
+    /// # Errors
+    /// The outcome of the write is still unknown.
+    pub(crate) fn of(reply: Result<Values, Failed>) -> Result<Self, Failed> {
+        match reply {
+            Ok(reply) => Ok(Self {
+                applied: true,
+                version: reply.version,
+                value: number(&reply),
+            }),
+            Err(failed) if failed.failure.is_final() => Ok(Self::default()),
+            Err(failed) => Err(failed),
+        }
+    }
+}

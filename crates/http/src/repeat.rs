@@ -1,0 +1,93 @@
+//! What a caller needs to repeat or settle a write whose outcome is unknown.
+
+use std::time::Duration;
+
+use axum::http::{HeaderMap, Uri};
+use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Failure, Operation, Request, Write};
+
+use crate::path::query_value;
+
+/// A write that has failed.
+#[derive(Debug)]
+pub(crate) struct Failed {
+    pub(crate) failure: Failure,
+    /// The idempotency key, if the outcome is unknown and the caller has sent none.
+    pub(crate) chosen_key: Option<Box<str>>,
+}
+
+impl From<Failure> for Failed {
+    fn from(failure: Failure) -> Self {
+        Self {
+            failure,
+            chosen_key: None,
+        }
+    }
+}
+
+/// Gives a write its idempotency key, and says whether it is a repeat.
+pub(crate) fn identify(
+    write: &mut Write,
+    headers: &HeaderMap,
+    repeated: bool,
+    age_ms: Option<u64>,
+) -> Result<(), Failure> {
+    (write.repeated, write.age) = (repeated, age_ms.map(Duration::from_millis));
+    match headers.get("idempotency-key") {
+        Some(key) if key.is_empty() => return Err(Failure::malformed("idempotency-key: empty")),
+        Some(key) => write.idempotency_key = Bytes::copy_from_slice(key.as_bytes()),
+        None => {}
+    }
+    check_key("idempotency-key", write)
+}
+
+/// Refuses a write that refers to an earlier attempt, but does not name it in `field`.
+pub(crate) fn check_key(field: &str, write: &Write) -> Result<(), Failure> {
+    if write.idempotency_key.is_empty() && asks_for_outcome(write) {
+        let message = format!("{field}: missing; send that of the write to repeat or settle");
+        return Err(Failure::malformed(message));
+    }
+    Ok(())
+}
+
+/// Charges the time that a request has waited here.
+///
+/// # Errors
+/// Its timeout has passed.
+pub(crate) fn charge(request: &mut Request, waited: Duration) -> Result<(), Failure> {
+    let charged = request.charge(waited);
+    charged.map_err(|failure| unsent(request, failure))
+}
+
+/// Returns the failure of a request that has not reached the store.
+pub(crate) fn unsent(request: &Request, failure: Failure) -> Failure {
+    match &request.operation {
+        Operation::Write(write) if asks_for_outcome(write) => still_unknown(failure),
+        _ => failure,
+    }
+}
+
+/// As [`unsent`], for a request that was not parsed.
+pub(crate) fn unparsed(uri: &Uri, failure: Failure) -> Failure {
+    let has = |name| query_value(uri, name).is_some();
+    if has("age_ms") || has("settle") {
+        return still_unknown(failure);
+    }
+    failure
+}
+
+fn asks_for_outcome(write: &Write) -> bool {
+    write.settle || write.age.is_some()
+}
+
+/// That a repeat was not sent says nothing of the earlier attempts.
+fn still_unknown(mut failure: Failure) -> Failure {
+    if matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded) {
+        failure.kind = ErrorKind::Unknown;
+        let cause = failure.message;
+        failure.message = format!(
+            "unknown: an earlier attempt may be applied, and this one was not sent: {cause}"
+        );
+    }
+    failure
+}
