@@ -26,6 +26,11 @@ pub struct Now {
 impl Now {
     /// By so much the clocks of two nodes may be off without their notice.
     pub const SKEW_MS: u64 = 1_000;
+
+    /// For how long an answer really stays: a repeat seems younger by the time of its way.
+    pub fn kept_ms(&self) -> u64 {
+        self.window_ms.saturating_add(self.window_ms / 16)
+    }
 }
 
 /// The ttl of a value, on the monotonic clock of the process that has granted it.

@@ -17,6 +17,9 @@ pub(crate) struct Receipts {
     /// No answer after this time was forgotten; 0 if none was.
     #[prost(uint64, tag = "2")]
     forgotten_ms: u64,
+    /// Likewise, of the writes that were repeated: their first attempts may still arrive.
+    #[prost(uint64, tag = "3")]
+    forgotten_repeat_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -39,8 +42,10 @@ struct Receipt {
 
 impl Receipts {
     pub(crate) fn after(forgotten_ms: u64) -> Self {
-        let kept = Vec::new();
-        Self { kept, forgotten_ms }
+        Self {
+            forgotten_ms,
+            ..Self::default()
+        }
     }
 
     /// Returns whether the receipts began a window ago, or have filled all slots since.
@@ -55,14 +60,22 @@ impl Receipts {
             return;
         };
         self.forgotten_ms = self.forgotten_ms.min(latest_ms);
-        self.kept.retain_mut(|receipt| {
+        self.forgotten_repeat_ms = self.forgotten_repeat_ms.min(latest_ms);
+        for receipt in &mut self.kept {
             receipt.time_ms = receipt.time_ms.min(latest_ms);
-            let is_old = receipt.time_ms.saturating_add(now.window_ms) < confirmed_ms;
-            if is_old {
-                self.forgotten_ms = self.forgotten_ms.max(receipt.time_ms);
-            }
-            !is_old
-        });
+        }
+        let is_old = |at: &mut Receipt| at.time_ms.saturating_add(now.kept_ms()) < confirmed_ms;
+        let old = self.kept.extract_if(.., is_old);
+        if let Some(is_repeated) = old.map(|receipt| receipt.is_repeated).max() {
+            self.forget(confirmed_ms.saturating_sub(now.window_ms), is_repeated);
+        }
+    }
+
+    fn forget(&mut self, until_ms: u64, is_repeated: bool) {
+        self.forgotten_ms = self.forgotten_ms.max(until_ms);
+        if is_repeated {
+            self.forgotten_repeat_ms = self.forgotten_repeat_ms.max(until_ms);
+        }
     }
 
     /// Returns the answer that an earlier attempt has fixed. `was_proposed` if this proposer has
@@ -70,8 +83,12 @@ impl Receipts {
     pub(crate) fn find(&self, command: &Command, was_proposed: bool) -> Option<Outcome> {
         let unknown = || Outcome::new(Verdict::Unknown, 0);
         let Some(receipt) = self.kept.iter().find(|at| Some(at.slot) == command.slot) else {
-            let may_be_forgotten = self.forgotten_ms > 0 && command.first_ms <= self.forgotten_ms;
-            return (may_be_forgotten && (command.is_repeat || was_proposed)).then(unknown);
+            let may_be_forgotten = if command.is_repeat || was_proposed {
+                self.forgotten_ms > 0 && command.first_ms <= self.forgotten_ms
+            } else {
+                (1..=self.forgotten_repeat_ms).contains(&command.first_ms)
+            };
+            return may_be_forgotten.then(unknown);
         };
         if receipt.number != command.number {
             return (receipt.number > command.number).then(unknown);
@@ -80,7 +97,9 @@ impl Receipts {
         match receipt.outcome.verdict() {
             Verdict::Applied if !is_same => Some(Outcome::new(Verdict::Reused, 0)),
             Verdict::Applied | Verdict::Settled => Some(receipt.outcome.clone()),
-            // A caller that has seen the refusal may try again under the same plain key.
+            // Another write may follow a refusal under the same plain key, so settling goes on.
+            _ if command.number == 0 && command.call.is_settle() => None,
+            // So may the same write, as a new one, unless attempts may be on their way.
             _ => {
                 let is_attempt = command.number > 0
                     || command.is_repeat
@@ -103,21 +122,23 @@ impl Receipts {
         if outcome.verdict() == Verdict::Settled && planted::is(Bug::SettlementNotKept) {
             return;
         }
-        self.kept.retain(|receipt| receipt.slot != slot);
+        let last = self.kept.iter().position(|receipt| receipt.slot == slot);
+        let last = last.map(|at| self.kept.remove(at));
+        let follows_repeat = last.is_some_and(|last| last.is_repeated && last.number > 0);
         if self.kept.len() >= SLOTS_MAX {
             // A first attempt that arrives after its repeat must still find the answer. So repeats
             // stay longer, in up to half of the slots.
             let mut older_half = self.kept.iter().take(SLOTS_MAX / 2);
             let oldest = older_half.position(|receipt| !receipt.is_repeated);
             let gone = self.kept.remove(oldest.unwrap_or(0));
-            self.forgotten_ms = self.forgotten_ms.max(gone.time_ms);
+            self.forget(gone.time_ms, gone.is_repeated);
         }
         self.kept.push(Receipt {
             slot,
             number: command.number,
             id: command.id,
             time_ms: now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| latest_ms),
-            is_repeated: command.is_repeat,
+            is_repeated: command.is_repeat || follows_repeat,
             outcome,
         });
     }

@@ -5,7 +5,7 @@ use dynamokv_storage::planted::{self, Bug};
 use prost::DecodeError;
 
 use crate::content::Content;
-use crate::functions::{Effect, Ttl};
+use crate::functions::{Call, Effect, Ttl};
 use crate::lease::{Lease, Term};
 use crate::receipts::{Receipts, UNDATED};
 use crate::{Command, Decision, Now, Outcome, Register, Verdict, Watch, Write};
@@ -19,6 +19,8 @@ pub struct Round {
     next_version: u64,
     is_expiry_in_doubt: bool,
     is_changed: bool,
+    /// The last read, whose answer may be as large as the value.
+    read: Option<(Call, Outcome)>,
 }
 
 impl Round {
@@ -65,6 +67,7 @@ impl Round {
             next_version,
             is_expiry_in_doubt: term == Some(Term::InDoubt),
             is_changed,
+            read: None,
         })
     }
 
@@ -81,8 +84,11 @@ impl Round {
             if self.is_expiry_in_doubt {
                 return Outcome::new(Verdict::ExpiryInDoubt, 0);
             }
-            return self.run(command);
+            let known = self.read.take().filter(|(call, _)| *call == command.call);
+            let read = known.unwrap_or_else(|| (command.call.clone(), self.run(command)));
+            return self.read.insert(read).1.clone();
         };
+        self.read = None;
         let mut recent = self.content.register.recent.iter();
         let earlier = recent.find(|write| write.id == command.id);
         let Some(receipts) = &mut self.content.receipts else {
@@ -201,6 +207,8 @@ fn forgotten_before(register: &Register, now: &Now) -> u64 {
         (0, _) => now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| {
             latest_ms.saturating_sub(now.window_ms)
         }),
+        // A touch has left no time.
+        _ if register.expires_ms.is_some() => now.bounds_ms.map_or(UNDATED, |bounds| bounds.1),
         _ => register.time_ms.saturating_add(Now::SKEW_MS),
     }
 }

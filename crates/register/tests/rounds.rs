@@ -96,7 +96,8 @@ proptest! {
             }).collect();
             for ((slot, kind), outcome) in attempts.into_iter().zip(key.round(at(ms), &commands)) {
                 if let Some(first) = answers.insert(slot, outcome.clone()) {
-                    prop_assert_eq!(first, outcome);
+                    let is_settled = outcome.verdict() == Verdict::Settled;
+                    prop_assert!(first == outcome || is_settled && first.verdict() != Verdict::Applied);
                 } else if kind == 2 {
                     prop_assert_eq!(outcome.verdict(), Verdict::Settled);
                 } else if (-3..=9).contains(&(sum + by(slot))) {
@@ -136,8 +137,13 @@ fn a_repeat_is_unknown_only_if_something_as_young_was_forgotten() {
     assert_eq!(key.one(at(5), write(add(1), 9_999, 0, 5)), Verdict::Applied);
     assert_eq!(key.number(), 3_000 + 1 + 1_030 + 1);
 
-    assert_eq!(key.one(at(WINDOW_MS + 9), lost(0)), Verdict::Unknown);
-    assert_eq!(key.one(at(WINDOW_MS + 9), lost(6)), Verdict::Applied);
+    assert_eq!(key.one(at(WINDOW_MS + 9_000), lost(9)), Verdict::Unknown);
+    assert_eq!(
+        key.one(at(WINDOW_MS + 9_000), lost(9_001)),
+        Verdict::Applied
+    );
+    let late = write(add(1), 5_000, 0, 4);
+    assert_eq!(key.one(at(WINDOW_MS + 9_000), late), Verdict::Unknown);
     assert!(key.register.body.unwrap().len() < 100);
 }
 
@@ -153,6 +159,18 @@ fn a_plain_key_is_used_up_by_a_write_and_not_by_a_refusal() {
     let mut other = create(4);
     other.id += 1;
     assert_eq!(key.one(at(4), other), Verdict::Reused);
+}
+
+#[test]
+fn settling_ends_every_write_under_a_plain_key() {
+    let mut key = Key::default();
+    let refused = write(IfVersion::new(5, add(1)).call(), 1, 0, 0);
+    assert_eq!(key.one(at(0), refused), Verdict::VersionDiffers);
+    let settle = repeat(write(Settle::default().call(), 1, 0, 1));
+    assert_eq!(key.one(at(2), settle), Verdict::Settled);
+    let mut delayed = write(add(1), 1, 0, 1);
+    delayed.id += 1;
+    assert_eq!(key.one(at(3), delayed), Verdict::Settled);
 }
 
 #[test]

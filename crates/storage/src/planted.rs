@@ -137,7 +137,8 @@ bugs! {
     VersionsNotPromised = "versions-not-promised",
     /// A refusal is answered before its round is decided.
     RefusedEarly = "refused-early",
-    /// The promise of the next ballot is used although the quorums have changed.
+    /// The promise of the next ballot is used after the quorums have changed, or a catch-up has
+    /// ended it.
     PromiseOutlivesStage = "promise-outlives-stage",
     /// An order is confirmed when the node that took it has it, without a majority.
     OrderConfirmedAlone = "order-confirmed-alone",

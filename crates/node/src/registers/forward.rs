@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::{ErrorKind, Failure};
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
 use dynamokv_register::Command;
 use dynamokv_ring::NodeId;
@@ -55,17 +55,17 @@ pub(super) async fn submit<T: Transport>(
     let (mut is_in_doubt, mut ended) = (false, None);
     for node in owners_before_me(registers, key) {
         let result = Box::pin(pass_on(registers, node, key, &command, deadline)).await;
-        match result.as_ref().map_err(Error::kind) {
-            Ok(decided) if !decided.outcome.verdict().is_of_proposer() => return result,
-            Err(ErrorKind::Unknown) if command.slot.is_some() => {
+        match &result {
+            Ok(decided) if decided.outcome.verdict().is_of_proposer() => {}
+            Ok(_) => return result,
+            Err(error) if error.kind() == ErrorKind::Unknown && command.slot.is_some() => {
                 (is_in_doubt, command.is_repeat) = (true, true);
             }
-            // Another proposer would only interrupt the busy one.
-            Err(ErrorKind::Overloaded) => {
+            Err(error) if is_busy(error) => {
                 ended = Some(result);
                 break;
             }
-            _ => {}
+            Err(_) => {}
         }
     }
     let result = match ended {
@@ -77,6 +77,14 @@ pub(super) async fn submit<T: Transport>(
         _ if is_in_doubt => Err(Error::Interrupted),
         result => result,
     }
+}
+
+/// Returns whether an owner has too much to do. Another proposer would only interrupt it.
+fn is_busy(error: &Error) -> bool {
+    matches!(
+        Failure::from(error).reason,
+        Reason::Overloaded | Reason::TooLate
+    )
 }
 
 /// Returns the owners that answer, in the order in which clients choose them, up to this node.
@@ -120,8 +128,8 @@ async fn pass_on<T: Transport>(
         silence = fall_silent(&peers, to) => Err(silence),
     };
     let submitted = answered.map_err(|error| match error {
-        ReplicaError::Lost(_) => Error::Interrupted,
-        _ => Error::TooLate,
+        ReplicaError::Unreachable(_) | ReplicaError::Refused(_) => Error::NotMember,
+        _ => Error::Interrupted,
     })?;
     if let Some(failure) = submitted.failure.map(Failure::from) {
         return Err(Error::Reported {
@@ -162,6 +170,9 @@ pub(super) async fn serve<T: Transport>(
     submit: Submit,
 ) -> Submitted {
     let decided = async {
+        if !registers.has_receipts() {
+            return Err(Error::FunctionUnknown);
+        }
         let timeout = Duration::from_micros(submit.timeout_us);
         let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
         queue::submit(registers, key, submit.command, deadline).await

@@ -112,7 +112,7 @@ async fn sweep<T: Transport>(
 fn due_ms<T>(registers: &Registers<T>) -> Option<(u64, u64)> {
     let now = registers.now();
     let before = |ms| Some(now.confirmed_ms?.saturating_sub(ms));
-    before(Now::SKEW_MS).zip(before(now.window_ms))
+    before(Now::SKEW_MS).zip(before(now.kept_ms()))
 }
 
 /// A read ends the lease, at the owner that has most likely granted it.
