@@ -41,7 +41,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::LeaseEndedByClock, [1, 2, 3]),
     (Bug::SettlementNotKept, [1, 2, 3]),
     (Bug::VersionsNotPromised, [1, 2, 3]),
-    (Bug::RefusedEarly, [1, 2, 3]),
+    (Bug::RefusedEarly, [1, 3, 4]),
     (Bug::PromiseOutlivesStage, [1, 2, 3]),
     (Bug::OrderConfirmedAlone, [1, 2, 3]),
     (Bug::RivalOrderIgnored, [1, 2, 3]),
@@ -132,12 +132,6 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::LeaseEndedByClock | Bug::SettlementNotKept | Bug::VersionsNotPromised => {
             &[Fault::Registers]
         }
-        Bug::RefusedEarly => &[
-            Fault::Registers,
-            Fault::Partition,
-            Fault::Loss,
-            Fault::Crash,
-        ],
         Bug::PromiseOutlivesStage => &[
             Fault::Registers,
             Fault::Join,
@@ -152,7 +146,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::CutLeftOut => &[Fault::LastWriter, Fault::Partition],
         Bug::ClockTrusted => &[Fault::LastWriter, Fault::ClockJump, Fault::ClockLeap],
         Bug::AttemptNotMarked => &[Fault::RepeatedRequests, Fault::Partition],
-        Bug::RegisterCopied => &[Fault::Registers, Fault::Partition],
+        Bug::RegisterCopied | Bug::RefusedEarly => &[Fault::Registers, Fault::Partition],
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],

@@ -16,7 +16,8 @@ use crate::kv::{Kv, Unanswered};
 use crate::network::Place;
 use crate::record::Record;
 
-/// The nodes, as all clients reach them.
+/// The nodes, as all clients reach them. Calls are boxed, or the futures of all clients together
+/// would overflow the stack of a thread.
 pub(super) struct Cluster<'a, K> {
     pub(super) record: &'a Record,
     pub(super) machines: &'a dyn Machines,
@@ -90,7 +91,7 @@ impl<K: Kv> Cluster<'_, K> {
             key: key.clone(),
             ..GetRequest::default()
         };
-        self.kv.get(place, request).await.ok()
+        Box::pin(self.kv.get(place, request)).await.ok()
     }
 
     /// Sends one attempt.
@@ -106,7 +107,7 @@ impl<K: Kv> Cluster<'_, K> {
                 age_ms,
                 ..request
             };
-            let reply = self.kv.put(place, request).await?;
+            let reply = Box::pin(self.kv.put(place, request)).await?;
             let number = reply.values.first().and_then(|value| number(&value.value));
             Ok((reply.version, number))
         };
@@ -128,7 +129,7 @@ impl<K: Kv> Cluster<'_, K> {
                     age_ms,
                     ..DeleteRequest::default()
                 };
-                let reply = self.kv.delete(place, request).await;
+                let reply = Box::pin(self.kv.delete(place, request)).await;
                 reply.map(|reply| (reply.version, None))
             }
         };
@@ -252,7 +253,11 @@ impl<'a, K: Kv> Caller<'a, K> {
         if !first.holds_for_all_attempts() {
             return second;
         }
-        if second.holds_for_all_attempts() && first != second {
+        // Another write may follow a refusal under a plain key, so settling takes effect there.
+        let is_settled_too = matches!(first, Answer::Refused(_))
+            && second == Answer::Final(Reason::Settled)
+            && Ticket::parse(&write.idempotency_key).is_none();
+        if second.holds_for_all_attempts() && first != second && !is_settled_too {
             let id = &write.idempotency_key;
             let story = format!("{id:?} is answered {first:?}, and its {attempt:?} {second:?}");
             cluster.broken("attempts_have_one_answer", &write.key, &story);

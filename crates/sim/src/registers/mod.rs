@@ -65,9 +65,9 @@ impl Registers {
         let cluster = &self.cluster(kv, (0..self.record.places()).collect());
         tokio::join!(
             biased;
-            self.values.work(cluster),
-            self.counters.work(cluster),
-            self.leases.work(cluster),
+            Box::pin(self.values.work(cluster)),
+            Box::pin(self.counters.work(cluster)),
+            Box::pin(self.leases.work(cluster)),
         );
     }
 

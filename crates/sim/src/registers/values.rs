@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::caller::{Answer, Caller, Change, Cluster};
+use crate::invariants::leases_last::HOLD;
 use crate::invariants::registers_are_linearizable::{Call, Event, Outcome, check};
 use crate::kv::Kv;
 use crate::network::Place;
@@ -119,11 +120,12 @@ impl Values {
     pub(super) async fn end(&self, cluster: &Cluster<'_, impl Kv>) {
         let keys: Vec<usize> = self.0.lock().keys().copied().collect();
         // With expiry the clocks have just been corrected, and the nodes must notice that.
-        let expires = cluster.record.plan().has(Fault::Expiry);
-        let patience = if expires {
-            CLOCKS_COMPARED
-        } else {
-            Duration::ZERO
+        let plan = cluster.record.plan();
+        let patience = match plan.has(Fault::Expiry) {
+            // A value from before the switch has no lease that a node could watch.
+            true if plan.has(Fault::Upgrade) && !plan.has_right_clocks() => CLOCKS_COMPARED + HOLD,
+            true => CLOCKS_COMPARED,
+            false => Duration::ZERO,
         };
         for key in keys {
             let deadline = cluster.record.now() + patience;
