@@ -52,6 +52,9 @@ fn the_generated_code_is_current() {
 
 fn generate(code: tonic_prost_build::Builder, file: Vec<FileDescriptorProto>) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    // Rare fields must not make every put larger.
+    let code = code.boxed(".dynamokv.v1.PutRequest.increment");
+    let code = code.boxed(".dynamokv.v1.PutRequest.settle");
     let code = code.bytes(".").emit_rerun_if_changed(false).out_dir(folder);
     code.compile_fds(FileDescriptorSet { file }).unwrap();
     fs::read(folder.join("dynamokv.v1.rs")).unwrap()

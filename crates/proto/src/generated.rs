@@ -136,13 +136,13 @@ pub struct PutRequest {
     pub touch: ::core::option::Option<TouchKey>,
     /// Adds to the number in a linearizable key. The other fields are empty as for `touch`. Only a new
     /// key gets `ttl_ms`. The response has the new number as its only value, in decimal text.
-    #[prost(message, optional, tag = "18")]
-    pub increment: ::core::option::Option<IncrementKey>,
+    #[prost(message, optional, boxed, tag = "18")]
+    pub increment: ::core::option::Option<::prost::alloc::boxed::Box<IncrementKey>>,
     /// Ends the write with `idempotency_key` to a linearizable key, whose outcome is unknown. The other
     /// fields are empty as for `touch`. If that write was applied, this is answered like it. After
     /// FAILED_PRECONDITION with the reason `settled`, or with its own refusal, it never will be.
-    #[prost(message, optional, tag = "19")]
-    pub settle: ::core::option::Option<SettleKey>,
+    #[prost(message, optional, boxed, tag = "19")]
+    pub settle: ::core::option::Option<::prost::alloc::boxed::Box<SettleKey>>,
     /// In a repeat: milliseconds since the first attempt was sent. A linearizable key answers UNKNOWN
     /// for good only if it has forgotten a write that young. With `repeated` or `settle` alone, it is
     /// half of `idempotency-window-s`.

@@ -164,7 +164,7 @@ impl pb::PutRequest {
     pub fn incrementing(mut self, increment: Option<Increment>) -> Self {
         self.increment = increment.map(|Increment { by, min, max, .. }| {
             let key = std::mem::take(&mut self.key);
-            pb::IncrementKey { key, by, min, max }
+            Box::new(pb::IncrementKey { key, by, min, max })
         });
         self
     }
@@ -175,7 +175,7 @@ impl pb::PutRequest {
     pub fn settling_if(mut self, is_settle: bool) -> Self {
         self.settle = is_settle.then(|| {
             let key = std::mem::take(&mut self.key);
-            pb::SettleKey { key }
+            Box::new(pb::SettleKey { key })
         });
         self
     }
@@ -255,13 +255,14 @@ impl TryFrom<pb::PutRequest> for Request {
             name("touch", key, sort)?;
             write.touch = true;
         }
-        if let Some(pb::IncrementKey { key, by, min, max }) = message.increment {
+        if let Some(pb::IncrementKey { key, by, min, max }) = message.increment.map(|boxed| *boxed)
+        {
             name("increment", key, None)?;
             let increment = write.increment.insert(Increment::by(by));
             (increment.min, increment.max) = (min, max);
         }
-        if let Some(pb::SettleKey { key }) = message.settle {
-            name("settle", key, None)?;
+        if let Some(settle) = message.settle {
+            name("settle", settle.key, None)?;
             write.settle = true;
         }
         (write.content_type, write.return_values) = (message.content_type, message.return_values);

@@ -27,8 +27,17 @@ impl Now {
     /// By so much the clocks of two nodes may be off without their notice.
     pub const SKEW_MS: u64 = 1_000;
 
+    /// Returns the time up to which answers may be forgotten. A young process forgets none: the
+    /// time may have leapt just before its start.
+    pub fn forgettable_ms(&self) -> Option<u64> {
+        let is_old = self.monotonic_us / 1_000 >= self.kept_ms();
+        self.confirmed_ms
+            .filter(|_| is_old)?
+            .checked_sub(self.kept_ms())
+    }
+
     /// For how long an answer really stays: a repeat seems younger by the time of its way.
-    pub fn kept_ms(&self) -> u64 {
+    fn kept_ms(&self) -> u64 {
         self.window_ms.saturating_add(self.window_ms / 16)
     }
 }

@@ -64,7 +64,7 @@ impl Receipts {
         for receipt in &mut self.kept {
             receipt.time_ms = receipt.time_ms.min(latest_ms);
         }
-        let is_old = |at: &mut Receipt| at.time_ms.saturating_add(now.kept_ms()) < confirmed_ms;
+        let is_old = |at: &mut Receipt| Some(at.time_ms) < now.forgettable_ms();
         let old = self.kept.extract_if(.., is_old);
         if let Some(is_repeated) = old.map(|receipt| receipt.is_repeated).max() {
             self.forget(confirmed_ms.saturating_sub(now.window_ms), is_repeated);
@@ -80,11 +80,15 @@ impl Receipts {
 
     /// Returns the answer that an earlier attempt has fixed. `was_proposed` if this proposer has
     /// sent the command in a round that it could not finish.
-    pub(crate) fn find(&self, command: &Command, was_proposed: bool) -> Option<Outcome> {
+    pub(crate) fn find(&self, command: &Command, was_proposed: bool, now: &Now) -> Option<Outcome> {
         let unknown = || Outcome::new(Verdict::Unknown, 0);
         let Some(receipt) = self.kept.iter().find(|at| Some(at.slot) == command.slot) else {
             let may_be_forgotten = if command.is_repeat || was_proposed {
-                self.forgotten_ms > 0 && command.first_ms <= self.forgotten_ms
+                // After a leap forward, the first attempt seems younger than what was forgotten.
+                let is_beyond_window = command.first_ms.saturating_add(now.window_ms) < now.ms;
+                let may_have_leapt = now.confirmed_ms.is_none() && self.kept.len() >= SLOTS_MAX;
+                self.forgotten_ms > 0
+                    && (command.first_ms <= self.forgotten_ms || is_beyond_window || may_have_leapt)
             } else {
                 (1..=self.forgotten_repeat_ms).contains(&command.first_ms)
             };

@@ -97,7 +97,7 @@ impl Round {
         if let Some(earlier) = earlier {
             return Outcome::new(Verdict::Applied, earlier.version);
         }
-        if let Some(known) = receipts.find(command, proposed.is_some())
+        if let Some(known) = receipts.find(command, proposed.is_some(), &self.now)
             && !planted::is(Bug::OwnWriteOverlooked)
         {
             self.is_changed |= command.is_repeat && receipts.note_repeat(command);

@@ -111,8 +111,8 @@ async fn sweep<T: Transport>(
 /// Returns the latest times of an expiry that is over, and of a delete that may be forgotten.
 fn due_ms<T>(registers: &Registers<T>) -> Option<(u64, u64)> {
     let now = registers.now();
-    let before = |ms| Some(now.confirmed_ms?.saturating_sub(ms));
-    before(Now::SKEW_MS).zip(before(now.kept_ms()))
+    let expired_ms = now.confirmed_ms?.saturating_sub(Now::SKEW_MS);
+    Some((expired_ms, now.forgettable_ms().unwrap_or(0)))
 }
 
 /// A read ends the lease, at the owner that has most likely granted it.

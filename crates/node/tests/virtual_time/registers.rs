@@ -123,13 +123,14 @@ async fn idle_registers_are_not_listed_and_yet_expire() {
         put.ttl = Some(Duration::from_secs(100));
         write(&nodes[0], &key.to_string(), put).await.unwrap();
     }
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_secs(30)).await;
     network.actions.lock().clear();
-    sleep(Duration::from_secs(300)).await;
+    sleep(Duration::from_secs(60)).await;
     assert_eq!(
         count(&network, |action| matches!(action, Action::Survey(_))),
         0
     );
+    sleep(Duration::from_secs(200)).await;
     for node in &nodes {
         assert!(!node.store().has_registers(TokenRange::ALL).unwrap());
     }

@@ -114,7 +114,7 @@ impl<K: Kv> Cluster<'_, K> {
         let reply = match &write.change {
             _ if attempt == Attempt::Settle => {
                 let request = PutRequest {
-                    settle: Some(SettleKey { key }),
+                    settle: Some(Box::new(SettleKey { key })),
                     ..PutRequest::default()
                 };
                 put(request).await

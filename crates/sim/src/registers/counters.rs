@@ -54,11 +54,11 @@ impl Counters {
         key: usize,
     ) -> (Write, Answer) {
         let request = PutRequest {
-            increment: Some(IncrementKey {
+            increment: Some(Box::new(IncrementKey {
                 key: name(key),
                 by: 1,
                 ..IncrementKey::default()
-            }),
+            })),
             ..PutRequest::default()
         };
         let write = caller.begin(name(key), Change::Put(Box::new(request)));
