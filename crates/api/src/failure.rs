@@ -110,6 +110,8 @@ reasons! {
     OutOfBounds "out_of_bounds"
     /// The write was settled before it was applied, so it never will be.
     Settled "settled"
+    /// The key no longer has the answer to the write, so its outcome stays unknown.
+    Forgotten "forgotten"
     /// Too few replicas were reachable to begin.
     Unavailable "unavailable"
     /// Too few replicas acknowledged the write.
@@ -243,9 +245,7 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::IdempotencyKeyReused => (Reason::IdempotencyKeyReused, None),
         Error::TooLate => (Reason::TooLate, None),
         Error::Unavailable { .. } | Error::NoMajority { .. } => (Reason::Unavailable, None),
-        Error::Unknown { .. } | Error::Interrupted | Error::Forgotten => {
-            (Reason::Unacknowledged, None)
-        }
+        Error::Unknown { .. } | Error::Interrupted => (Reason::Unacknowledged, None),
         Error::Unreadable { .. } => (Reason::Unreadable, None),
         Error::Refused(_) => (Reason::Refused, None),
         Error::ClockDiffers | Error::ExpiryInDoubt => (Reason::ClockDiffers, None),
@@ -265,6 +265,7 @@ fn cause(error: &Error) -> (Reason, Option<u64>) {
         Error::NotANumber => (Reason::NotANumber, None),
         Error::OutOfBounds { .. } => (Reason::OutOfBounds, None),
         Error::Settled => (Reason::Settled, None),
+        Error::Forgotten => (Reason::Forgotten, None),
         Error::KeyspacePending => (Reason::KeyspacePending, None),
         #[cfg(feature = "storage")]
         Error::Storage(error) => storage_cause(error),

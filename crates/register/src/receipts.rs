@@ -103,14 +103,15 @@ impl Receipts {
             Verdict::Applied | Verdict::Settled => Some(receipt.outcome.clone()),
             // Another write may follow a refusal under the same plain key, so settling goes on.
             _ if command.number == 0 && command.call.is_settle() => None,
-            // So may the same write, as a new one, unless attempts may be on their way.
-            _ => {
+            // So may the same put, as programs wait for a lock, unless attempts may be on their way.
+            Verdict::VersionDiffers | Verdict::NoValue => {
                 let is_attempt = command.number > 0
                     || command.is_repeat
                     || receipt.is_repeated
                     || command.first_ms <= receipt.time_ms;
                 (is_same && is_attempt).then(|| receipt.outcome.clone())
             }
+            _ => is_same.then(|| receipt.outcome.clone()),
         }
     }
 

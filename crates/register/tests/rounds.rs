@@ -162,6 +162,15 @@ fn a_plain_key_is_used_up_by_a_write_and_not_by_a_refusal() {
 }
 
 #[test]
+fn a_refused_increment_stays_refused_although_its_repeat_does_not_say_so() {
+    let take = |ms| write(Increment::new(-1, 0..=9, 0).call(), 1, 0, ms);
+    let mut key = Key::default();
+    assert_eq!(key.one(at(0), take(0)), Verdict::OutOfBounds);
+    key.one(at(1), write(add(5), 2, 0, 1));
+    assert_eq!(key.one(at(2), take(2)), Verdict::OutOfBounds);
+}
+
+#[test]
 fn settling_ends_every_write_under_a_plain_key() {
     let mut key = Key::default();
     let refused = write(IfVersion::new(5, add(1)).call(), 1, 0, 0);

@@ -385,7 +385,7 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
         Cause::Precondition(details) if details.reason == Reason::Settled => Error::Refused(message)
             .with_hint("send it with a new idempotency key if it is still wanted"),
         Cause::Precondition(details) if matches!(details.reason, Reason::NotANumber | Reason::OutOfBounds) => {
-            Error::Refused(message).with_hint("`dynamokv get` shows the value, and `dynamokv put` replaces it")
+            Error::Refused(message).with_hint("`dynamokv get` shows the value, and `dynamokv put --keep-ttl` replaces it")
         }
         Cause::Precondition(_) | Cause::Contended { .. } => Error::Refused(message).with_hint(
             "`dynamokv get` shows the values of the key, `dynamokv keyspace list` the limits of its keyspace",

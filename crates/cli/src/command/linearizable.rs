@@ -32,7 +32,14 @@ pub(super) async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
     let client = connected(&args.connect).await?.in_keyspace(keyspace);
     let name = attempt.idempotency_key.clone();
     let written = client.settle(key.clone(), name, attempt.age()).await;
-    let written = written.map_err(|error| match failure(&key.to_string(), &error) {
+    let written = written.map_err(|cause| match failure(&key.to_string(), &cause) {
+        error
+            if cause
+                .details()
+                .is_some_and(|of| of.reason == dynamokv_client::Reason::Forgotten) =>
+        {
+            error.with_hint("no later attempt can tell; `dynamokv get` shows what the key has now")
+        }
         error @ Error::Unknown(_) => error.with_hint(
             "repeat the command once most owners of the key answer; `dynamokv locate` shows them",
         ),
