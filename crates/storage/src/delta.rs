@@ -98,7 +98,9 @@ impl Eq for Delta {}
 
 /// Returns whether `joined`, a join of `part` and others, equals `part`. O(entries).
 pub(crate) fn is_all_of(part: &State, joined: &State) -> bool {
-    part.len() == joined.len() && part.has_same_context(joined)
+    // A join that would leave no value keeps one, which may be another.
+    let first = |state: &State| state.values().next().map(|(dot, _)| *dot);
+    part.len() == joined.len() && part.has_same_context(joined) && first(part) == first(joined)
 }
 
 /// A state to join: a [`State`], or a [`Delta`] whose bytes are reused if the result equals it.
