@@ -340,9 +340,10 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     };
     let further_keys = counts.get(FURTHER_KEYS).copied().unwrap_or_default();
     let writes = plan.operations as u64;
+    let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
     vec![
         // A request and its retries, each with a read's or a write's tail behind it, until the deadline at the latest.
-        of(OPERATIONS, clients * OPERATIONS_A_CLIENT),
+        of(OPERATIONS, clients * OPERATIONS_A_CLIENT + of_ranges),
         // Markers fold by key: one for each target at most, removed nodes among them.
         of(HINTS, (keys + further_keys) * places * 2),
         of(SIBLINGS, writes.min(SIBLINGS_HARD)),
@@ -386,4 +387,6 @@ const HINTS: &str = "most hints on a node";
 const SIBLINGS: &str = "most siblings of a key";
 const CONTEXT: &str = "most entries of a context";
 const OPERATIONS_A_CLIENT: u64 = 40;
+/// The delete of a range writes so many items at once.
+const RANGE_DELETES: u64 = 64;
 const SIBLINGS_HARD: u64 = 256;
