@@ -24,7 +24,7 @@ use crate::network::Place;
 use crate::orders::Orders;
 use crate::panics;
 use crate::phone::Phone;
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan};
 use crate::ranges::Ranges;
 use crate::record::Record;
 use crate::registers::{self, Registers};

@@ -179,7 +179,12 @@ impl ReplicaTransport for Wires {
         request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, ReplicaError> {
-        let asked = Request::new("register".to_owned(), request.len());
+        let of_round = dynamokv::register::Request::decode(request.clone());
+        let asked = Request {
+            // A write that is passed on would be another attempt, of which its sender knows nothing.
+            repeatable: of_round.is_ok_and(|request| request.action.is_some()),
+            ..Request::new("register".to_owned(), request.len())
+        };
         let serve = serve!(request => ask_acceptor(fence, request));
         self.ask(to, asked, timeout, serve).await?
     }
