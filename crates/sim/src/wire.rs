@@ -7,8 +7,8 @@
 //!
 //! A seed repeats, but for what these libraries take from the machine: the `date` header of each reply is the real time of day
 //! (it shows in no event), and h2 remembers the streams that it reset for one real second (in a run that is so slow that a
-//! message for such a stream comes later, it is answered by one segment more). A proposer resets the streams that its quorum
-//! did not need, so a run with registers may not repeat.
+//! message for such a stream comes later, it is answered by one segment more). A run with registers may not repeat; the
+//! cause is not known.
 
 mod cell;
 mod grpc;
