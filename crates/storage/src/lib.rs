@@ -26,6 +26,7 @@ pub use deprecated::*;
 pub use engine::{Batch, Engine, EngineStatistics, Family, MemoryEngine, Snapshot};
 pub use engine::{Draft, FolderKind, LogEngine, LogOptions, open_folder, open_folder_read_only};
 pub use engine::{Failing, FaultEngine, FaultPoint};
+pub use engine::{Loss, ScrubPage};
 #[cfg(feature = "rocksdb")]
 pub use engine::{RocksEngine, RocksOptions};
 pub use error::{Damage, Error, Result};

@@ -202,6 +202,22 @@ impl Engine for Plug {
         self.engine.check_room()
     }
 
+    fn losses(&self) -> Vec<Loss> {
+        self.engine.losses()
+    }
+
+    fn scrub(&self, from: u64, limit_bytes: usize) -> Result<Option<ScrubPage>> {
+        self.engine.scrub(from, limit_bytes)
+    }
+
+    fn compaction_failure(&self) -> Option<Error> {
+        self.engine.compaction_failure()
+    }
+
+    fn hold_format(&self, is_held: bool) {
+        self.engine.hold_format(is_held);
+    }
+
     fn lost_synced_writes(&self) -> bool {
         self.engine.lost_synced_writes()
     }

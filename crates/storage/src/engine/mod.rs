@@ -9,9 +9,11 @@ mod fault;
 mod folder;
 mod free_space;
 pub mod log;
+mod loss;
 mod memory;
 #[cfg(feature = "rocksdb")]
 mod rocks;
+mod scrub;
 mod statistics;
 mod tables;
 #[cfg(test)]
@@ -28,9 +30,11 @@ pub use family::Family;
 pub use fault::{Failing, FaultEngine, FaultPoint};
 pub use folder::{FolderKind, open_folder, open_folder_read_only};
 pub use log::{LogEngine, LogOptions};
+pub use loss::Loss;
 pub use memory::MemoryEngine;
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksEngine, RocksOptions};
+pub use scrub::ScrubPage;
 pub use statistics::EngineStatistics;
 
 use crate::{Error, Result};
@@ -173,6 +177,35 @@ pub trait Engine: Send + Sync + 'static {
     fn failure(&self) -> Option<Error> {
         None
     }
+
+    /// The losses that the engine knows of: damaged entries that no write has replaced yet, and
+    /// what was missing at the opening. Reads no disk; O(losses).
+    ///
+    /// While all of them name their entry, the engine keeps working despite its
+    /// [`failure`](Engine::failure), which ends when the last of them is written or deleted.
+    fn losses(&self) -> Vec<Loss> {
+        Vec::new()
+    }
+
+    /// Reads and checks about `limit_bytes` of the entries in the order of the disk, from the
+    /// position `from` on; 0 is the beginning. Repeated calls meet every entry that is not written
+    /// meanwhile, and mend the files that the engine can make again. Returns `None` if the order of
+    /// the disk is that of the keys, as by default: use a [`snapshot`](Engine::snapshot) then.
+    ///
+    /// # Errors
+    /// The engine's failure. Damaged entries are in the result.
+    fn scrub(&self, _from: u64, _limit_bytes: usize) -> Result<Option<ScrubPage>> {
+        Ok(None)
+    }
+
+    /// Why compaction does not advance although it is due; `None` if it does. O(1).
+    fn compaction_failure(&self) -> Option<Error> {
+        None
+    }
+
+    /// Sets whether the engine keeps to the format of files that all releases read, at a cost in
+    /// disk writes. Has no effect once the files have a newer one. Call it before the first write.
+    fn hold_format(&self, _is_held: bool) {}
 }
 
 /// A snapshot of an [`Engine`].

@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::Core;
-use super::files::{self, Files, Folder};
+use super::disk::{self, Folder};
+use super::files::Files;
 use super::record::{self, Position, Step};
 use super::segment;
 use crate::{Error, Result};
@@ -55,7 +56,7 @@ impl Core {
             oldest: first,
         };
         record::write_note(&mut records, start, mark);
-        let copy = Folder(path.into());
+        let copy = Folder::open(path)?;
         let file = copy.create(&segment::log_name(next))?;
         file.write_at(&records, 0)?;
         file.sync()?;
@@ -63,6 +64,6 @@ impl Core {
         let parent = path
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
-        files::sync_folder(parent.unwrap_or(Path::new(".")))
+        disk::sync_folder(parent.unwrap_or(Path::new(".")))
     }
 }

@@ -26,6 +26,7 @@
 mod append;
 mod checkpoint;
 mod compact;
+mod disk;
 mod files;
 mod head;
 mod index;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::files::{self, Files, Folder};
+use super::disk::Folder;
+use super::files::{self, Files};
 use super::head::{Complete, Head};
 use super::keeper::Keeper;
 use super::record::{Position, Step};
@@ -36,7 +37,7 @@ impl LogEngine {
         let path = path.as_ref();
         draft::go_on(path)?;
         let lock = lock(path)?;
-        let files = Arc::new(Folder(path.into()));
+        let files = Arc::new(Folder::open(path).map_err(|error| failed(path, &error))?);
         Self::start(path.into(), Some(lock), files, families, options)
     }
 
@@ -62,7 +63,7 @@ impl LogEngine {
         if !Self::is_in(path) {
             return Err(Error::NoStore { path: path.into() });
         }
-        let files = Arc::new(Folder(path.into()));
+        let files = Arc::new(Folder::open(path).map_err(|error| failed(path, &error))?);
         let found = Found::read(files.as_ref(), []).map_err(|error| failed(path, &error))?;
         let Some(last) = found.index.segments.values().last().cloned() else {
             return Err(Error::NoStore { path: path.into() });
@@ -89,7 +90,8 @@ impl LogEngine {
     /// Returns whether the folder has a log of this engine.
     #[must_use]
     pub fn is_in(path: impl AsRef<Path>) -> bool {
-        let names = Folder(path.as_ref().into()).list().unwrap_or_default();
+        let names = Folder::open(path.as_ref()).and_then(|folder| folder.list());
+        let names = names.unwrap_or_default();
         names.iter().any(|name| {
             segment::number_of_log(name)
                 .or(segment::number_of_index(name))
