@@ -107,6 +107,15 @@ bugs! {
     LogChecksumIgnored = "log-checksum-ignored",
     /// The log engine removes a compacted file before the copies of its values are durable.
     LogRemovedEarly = "log-removed-early",
+    /// The log engine takes the end of a file that was cut short for the end of the log.
+    LogEndTrusted = "log-end-trusted",
+    /// A sync of the log engine does not look for the failure of an earlier one.
+    LogSyncFailureMissed = "log-sync-failure-missed",
+    /// The log engine forgets the keys of values that it cannot read, so older values take their
+    /// place.
+    LogLossForgotten = "log-loss-forgotten",
+    /// The log engine removes a file with deletions, and does not note which older values they hid.
+    LogDeletionDropped = "log-deletion-dropped",
     /// An owner of a register answers before its promise or its accepted value is synced.
     VoteNotSynced = "vote-not-synced",
     /// An owner that may have lost promises or values counts towards a majority.

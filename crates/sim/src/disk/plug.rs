@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::storage::engine::{Entries, KeyRange};
 use dynamokv::storage::{
-    Batch, Engine, Error, Family, FaultEngine, LogEngine, ObjectStore, Result, Snapshot,
+    Batch, Engine, Error, Family, FaultEngine, LogEngine, Loss, ObjectStore, Result, ScrubPage,
+    Snapshot,
 };
 use dynamokv_storage::testing::SimDisk;
 use parking_lot::Mutex;
