@@ -1,5 +1,5 @@
-//! A disk in memory with the faults of real ones: power loss, failed calls, lack of space and
-//! flipped bits.
+//! A disk in memory with the faults of real ones: power loss, failed calls, lack of space or
+//! descriptors, slow reads, flipped bits, and files that are cut short or missing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,6 +23,11 @@ pub struct SimDisk(Arc<Mutex<State>>);
 /// A sector is written whole or not at all.
 const SECTOR_BYTES: usize = 512;
 
+/// The error number of "too many open files".
+const EMFILE: i32 = 24;
+
+type Hook = Arc<dyn Fn() + Send + Sync>;
+
 #[derive(Clone)]
 struct State {
     dice: Dice,
@@ -36,10 +41,26 @@ struct State {
     power_for: Option<u64>,
     /// Calls until one fails.
     works_for: Option<u64>,
+    /// Whether the next sync of unsynced changes of a file fails.
+    fails_next_sync: bool,
     room: u64,
+    open_files_max: usize,
     calls: u64,
+    reads: u64,
+    process: Process,
+}
+
+/// What belongs to the process that uses the disk, and ends with it.
+#[derive(Clone, Default)]
+struct Process {
+    /// Each open file holds a clone.
+    descriptor: Arc<()>,
     /// Called when the power is lost during a call.
-    outage: Option<Arc<dyn Fn() + Send + Sync>>,
+    outage: Option<Hook>,
+    /// Called before each read.
+    read: Option<Hook>,
+    /// Called between the failure of a sync and its report.
+    failed_sync: Option<Hook>,
 }
 
 #[derive(Clone, Default)]
@@ -79,7 +100,7 @@ impl SimDisk {
     #[must_use]
     pub fn copy(&self, seed: u64) -> Self {
         let mut state = self.0.lock().clone();
-        (state.dice, state.outage) = (Dice::new(seed), None);
+        (state.dice, state.process) = (Dice::new(seed), Process::default());
         let copy = Self::holding(state);
         copy.restart();
         copy
@@ -92,7 +113,7 @@ impl SimDisk {
         let mut nothing = State::new(0);
         nothing.power_for = Some(0);
         let mut state = std::mem::replace(&mut *self.0.lock(), nothing);
-        state.outage = None;
+        state.process = Process::default();
         Self::holding(state)
     }
 
@@ -105,7 +126,7 @@ impl SimDisk {
     /// Sets a function that is called when the power is lost during a call, until the next
     /// [`take_over`](Self::take_over).
     pub fn on_outage(&self, tell: impl Fn() + Send + Sync + 'static) {
-        self.0.lock().outage = Some(Arc::new(tell));
+        self.0.lock().process.outage = Some(Arc::new(tell));
     }
 
     /// Ends the process that uses the disk: all later calls fail, and nothing is lost.
@@ -122,6 +143,45 @@ impl SimDisk {
     /// Lets one call fail, after `calls` successful ones. It may take effect in part.
     pub fn fail_after(&self, calls: u64) {
         self.0.lock().works_for = Some(calls);
+    }
+
+    /// Lets the next sync of a file with unsynced changes fail, as it does on Linux.
+    ///
+    /// The failure is reported once. Those changes can be read until a power loss, but no later
+    /// sync writes them. A sync that fails by [`fail_after`](Self::fail_after) has the same effect.
+    pub fn fail_next_sync(&self) {
+        self.0.lock().fails_next_sync = true;
+    }
+
+    /// Sets a function that is called after a sync has failed and before that call returns, until
+    /// the next [`take_over`](Self::take_over). Other threads can use the disk meanwhile.
+    pub fn on_failed_sync(&self, tell: impl Fn() + Send + Sync + 'static) {
+        self.0.lock().process.failed_sync = Some(Arc::new(tell));
+    }
+
+    /// Sets a function that is called before each read, until the next
+    /// [`take_over`](Self::take_over). It makes reads slow by blocking, or by adding to a simulated
+    /// time. Other threads can use the disk meanwhile.
+    pub fn on_read(&self, wait: impl Fn() + Send + Sync + 'static) {
+        self.0.lock().process.read = Some(Arc::new(wait));
+    }
+
+    /// Returns the number of reads so far.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.0.lock().reads
+    }
+
+    /// Limits the number of open files. At the limit, the calls that need a descriptor fail with
+    /// `EMFILE`: creating and opening a file, and listing and syncing the folder.
+    pub fn set_open_files_max(&self, files: usize) {
+        self.0.lock().open_files_max = files;
+    }
+
+    /// Returns the number of handles of files that the process holds.
+    #[must_use]
+    pub fn open_files(&self) -> usize {
+        self.0.lock().open_files()
     }
 
     /// Limits the total size of the files.
@@ -161,6 +221,7 @@ impl SimDisk {
     pub fn restart(&self) {
         let mut state = self.0.lock();
         (state.power_for, state.works_for, state.room) = (None, None, u64::MAX);
+        (state.fails_next_sync, state.open_files_max) = (false, usize::MAX);
     }
 
     /// Flips a bit of the named file, or of any file without a name. Returns the file and the
@@ -168,12 +229,7 @@ impl SimDisk {
     pub fn flip_bit(&self, name: Option<&str>) -> Option<(String, usize)> {
         let mut state = self.0.lock();
         let state = &mut *state;
-        let sizes = state.names.iter().filter(|(found, file)| {
-            let is_asked_for = name.is_none_or(|name| name == found.as_str());
-            is_asked_for && !state.files[**file].bytes.is_empty()
-        });
-        let files: Vec<(String, usize)> = sizes.map(|(name, file)| (name.clone(), *file)).collect();
-        let (name, file) = files.get(state.dice.below(files.len()))?.clone();
+        let (name, file) = state.choose(name, |file| !file.bytes.is_empty())?;
         let content = &mut state.files[file];
         let place = state.dice.below(content.bytes.len());
         let bit = 1 << state.dice.below(8);
@@ -182,6 +238,38 @@ impl SimDisk {
             *byte ^= bit;
         }
         Some((name, place))
+    }
+
+    /// Cuts the named file short, or any file without a name. It loses at least one synced byte
+    /// that is not zero. Returns the file and its new length.
+    pub fn cut_file(&self, name: Option<&str>) -> Option<(String, usize)> {
+        let mut state = self.0.lock();
+        let state = &mut *state;
+        let (name, file) = state.choose(name, |file| file.synced_bytes() > 0)?;
+        let content = &mut state.files[file];
+        let length = state.dice.below(content.synced_bytes());
+        let length = length.min(content.bytes.len());
+        content.change(Change::Cut { length });
+        content.sync();
+        Some((name, length))
+    }
+
+    /// Deletes the named file for good, or any file without a name. Returns the file.
+    pub fn lose_file(&self, name: Option<&str>) -> Option<String> {
+        let mut state = self.0.lock();
+        let (name, file) = state.choose(name, |_| true)?;
+        state.names.remove(&name);
+        state.safe_names.retain(|_, found| *found != file);
+        let makes_it =
+            |change: &Renamed| matches!(change, Renamed::Made { file: made, .. } if *made == file);
+        state.renamed.retain(|change| !makes_it(change));
+        Some(name)
+    }
+
+    /// Returns the names of the files, in order. It is no call of the disk, and never fails.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        self.0.lock().names.keys().cloned().collect()
     }
 
     /// Overwrites the last occurrence of `old` in a file with `new`, which has the same length. Returns
@@ -208,6 +296,14 @@ impl SimDisk {
     fn call(&self) -> io::Result<MutexGuard<'_, State>> {
         let (state, fate) = self.attempt()?;
         fate.error().map_or(Ok(state), Err)
+    }
+
+    fn call_with_descriptor(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.call()?;
+        if state.open_files() >= state.open_files_max {
+            return Err(io::Error::from_raw_os_error(EMFILE));
+        }
+        Ok(state)
     }
 
     /// Fails if the power was lost before: then nothing is done.
@@ -255,10 +351,31 @@ impl State {
             renamed: Vec::new(),
             power_for: None,
             works_for: None,
+            fails_next_sync: false,
             room: u64::MAX,
+            open_files_max: usize::MAX,
             calls: 0,
-            outage: None,
+            reads: 0,
+            process: Process::default(),
         }
+    }
+
+    fn open_files(&self) -> usize {
+        Arc::strong_count(&self.process.descriptor) - 1
+    }
+
+    /// Returns the named file if it fits, or without a name a random file that fits.
+    fn choose(
+        &mut self,
+        name: Option<&str>,
+        fits: fn(&Content) -> bool,
+    ) -> Option<(String, usize)> {
+        let files = self.names.iter().filter(|(found, file)| {
+            name.is_none_or(|name| name == found.as_str()) && fits(&self.files[**file])
+        });
+        let files: Vec<_> = files.collect();
+        let (name, file) = *files.get(self.dice.below(files.len()))?;
+        Some((name.clone(), *file))
     }
 
     /// Returns the outcome of the next call, or `None` if the power is off.
@@ -268,7 +385,7 @@ impl State {
             Some(left) => {
                 *left -= 1;
                 if *left == 0 {
-                    if let Some(tell) = &self.outage {
+                    if let Some(tell) = &self.process.outage {
                         tell();
                     }
                     return Some(Fate::IsCutOff);
@@ -320,6 +437,12 @@ impl Content {
         self.changes.push(change);
     }
 
+    /// Returns the length of what is synced, without the zeros at its end.
+    fn synced_bytes(&self) -> usize {
+        let last = self.safe.iter().rposition(|byte| *byte != 0);
+        last.map_or(0, |last| last + 1)
+    }
+
     fn sync(&mut self) {
         for change in self.changes.drain(..) {
             change.apply(&mut self.safe);
@@ -367,22 +490,22 @@ fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 
 impl Files for SimDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.call()?.names.keys().cloned().collect())
+        Ok(self.call_with_descriptor()?.names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
-        let mut state = self.call()?;
+        let mut state = self.call_with_descriptor()?;
         let file = state.files.len();
         state.files.push(Content::default());
         let name = name.to_owned();
         state.rename(Renamed::Made { name, file });
-        drop(state);
-        Ok(self.handle(file))
+        Ok(self.handle(&state, file))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
-        let file = self.call()?.names.get(name).copied();
-        Ok(self.handle(file.ok_or(io::ErrorKind::NotFound)?))
+        let state = self.call_with_descriptor()?;
+        let file = state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
+        Ok(self.handle(&state, *file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -398,7 +521,7 @@ impl Files for SimDisk {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut state = self.call()?;
+        let mut state = self.call_with_descriptor()?;
         state.renamed.clear();
         state.safe_names = state.names.clone();
         Ok(())
@@ -415,20 +538,29 @@ impl Files for SimDisk {
 }
 
 impl SimDisk {
-    fn handle(&self, file: usize) -> Arc<dyn LogFile> {
-        let disk = self.clone();
-        Arc::new(SimFile { disk, file })
+    fn handle(&self, state: &State, file: usize) -> Arc<dyn LogFile> {
+        Arc::new(SimFile {
+            disk: self.clone(),
+            file,
+            _descriptor: state.process.descriptor.clone(),
+        })
     }
 }
 
 struct SimFile {
     disk: SimDisk,
     file: usize,
+    _descriptor: Arc<()>,
 }
 
 impl LogFile for SimFile {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+        let wait = self.disk.0.lock().process.read.clone();
+        if let Some(wait) = wait {
+            wait();
+        }
         let mut state = self.disk.call()?;
+        state.reads += 1;
         let is_short = state.dice.percent(10);
         let content = &state.files[self.file].bytes;
         let found = content.get(offset as usize..).unwrap_or_default();
@@ -459,7 +591,11 @@ impl LogFile for SimFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let (mut state, fate) = self.disk.attempt()?;
+        let (mut state, mut fate) = self.disk.attempt()?;
+        let is_dirty = !state.files[self.file].changes.is_empty();
+        if fate == Fate::Works && is_dirty && std::mem::take(&mut state.fails_next_sync) {
+            fate = Fate::Fails;
+        }
         let file = &mut state.files[self.file];
         match fate {
             Fate::Works => file.sync(),
@@ -467,6 +603,11 @@ impl LogFile for SimFile {
             // the power loss.
             Fate::Fails => file.changes.clear(),
             Fate::IsCutOff => {}
+        }
+        let tell = state.process.failed_sync.clone();
+        drop(state);
+        if let (Fate::Fails, Some(tell)) = (fate, tell) {
+            tell();
         }
         fate.error().map_or(Ok(()), Err)
     }
