@@ -5,68 +5,82 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{KeyRange, holds_nothing};
+use super::packed_keys::{PackedKeys, shared_bytes};
+use super::{KeyRange, holds_nothing, snug};
 
 /// An ordered map with O(1) snapshots: a clone shares all nodes, and a write copies those on its path
 /// that are still shared.
 #[derive(Clone)]
 pub(super) struct CowMap<V> {
     root: Arc<Node<V>>,
+    /// Heap of all nodes.
+    bytes: usize,
 }
 
-/// Nodes are sorted by key. They are removed when they are empty, and never merged.
+/// A leaf has a value for each key. A branch has one child more than keys: each key is greater than
+/// the entries of the child before it, and not greater than those of the child after it.
+///
+/// All nodes but the root have at least two entries.
 #[derive(Clone)]
-enum Node<V> {
-    Leaf(Vec<(Key, V)>),
-    /// The key of the first child is not used: that child has everything below the second one.
-    Branch(Vec<Child<V>>),
+struct Node<V> {
+    keys: PackedKeys,
+    values: Vec<V>,
+    children: Vec<Arc<Node<V>>>,
 }
 
-/// A key with its [head](head_of), which decides most comparisons without a cache miss: the keys of
-/// objects begin with a hash.
-#[derive(Clone, Default)]
-struct Key {
-    head: u64,
-    bytes: Bytes,
-}
-
-/// A node, and a key that is not greater than its entries and greater than those before it.
-type Child<V> = (Key, Arc<Node<V>>);
-type Entries<'a, V> = Box<dyn DoubleEndedIterator<Item = (&'a Bytes, &'a V)> + 'a>;
+type Entries<'a, V> = Box<dyn DoubleEndedIterator<Item = (Bytes, &'a V)> + 'a>;
 
 /// A node is split at this size. It is small because nearly every write to a large map copies a leaf
 /// while a scan holds a snapshot.
-const NODE_ENTRIES_MAX: usize = 32;
+const ENTRIES_MAX: usize = 64;
+
+/// A node with long keys is split earlier, because an insert moves the keys behind it.
+const PACKED_BYTES_MAX: usize = 16 << 10;
 
 impl<V> Default for CowMap<V> {
     fn default() -> Self {
-        let root = Arc::new(Node::Leaf(Vec::new()));
-        Self { root }
+        let root = Node {
+            keys: PackedKeys::default(),
+            values: Vec::new(),
+            children: Vec::new(),
+        };
+        Self {
+            bytes: root.heap_bytes(),
+            root: Arc::new(root),
+        }
     }
 }
 
 impl<V: Clone> CowMap<V> {
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
         let mut node = self.root.as_ref();
-        loop {
-            match node {
-                Node::Leaf(entries) => return Some(&entries[search(entries, key).ok()?].1),
-                Node::Branch(children) => node = &children[child_for(children, key)].1,
-            }
+        while !node.is_leaf() {
+            node = &node.children[node.keys.count_through(key)];
         }
+        node.values.get(node.keys.search(key).ok()?)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.root.len() == 0
     }
 
+    /// Heap of the map, without what its values point to and what only snapshots still hold. O(1).
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the previous value.
-    pub(super) fn insert(&mut self, key: Bytes, value: V) -> Option<V> {
-        let root = Arc::make_mut(&mut self.root);
-        let old = root.insert(key, value);
-        if let Some(upper) = root.split_if_full() {
-            let lower = (Key::default(), Arc::clone(&self.root));
-            self.root = Arc::new(Node::Branch(vec![lower, upper]));
+    pub(super) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
+        let old = edit(&mut self.root, &mut self.bytes, |root, bytes| {
+            root.insert(key, value, bytes)
+        });
+        if self.root.is_full() {
+            let Self { root, bytes } = std::mem::take(self);
+            self.bytes += bytes;
+            edit(&mut self.root, &mut self.bytes, |above, bytes| {
+                above.children.push(root);
+                above.split_child(0, bytes);
+            });
         }
         old
     }
@@ -74,16 +88,19 @@ impl<V: Clone> CowMap<V> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
         // Copies nothing if there is nothing to remove.
         self.get(key)?;
-        let old = Arc::make_mut(&mut self.root).remove(key);
-        if self.is_empty() {
-            *self = Self::default();
+        let old = edit(&mut self.root, &mut self.bytes, |root, bytes| {
+            root.remove(key, bytes)
+        });
+        if let [only] = self.root.children.as_slice() {
+            self.bytes -= self.root.heap_bytes();
+            self.root = Arc::clone(only);
         }
         old
     }
 
     pub(super) fn remove_range(&mut self, start: &[u8], end: &[u8]) -> Vec<(Bytes, V)> {
         let range = (Bound::Included(start), Bound::Excluded(end));
-        let doomed: Vec<Bytes> = self.range(range).map(|(key, _)| key.clone()).collect();
+        let doomed: Vec<Bytes> = self.range(range).map(|(key, _)| key).collect();
         let removed = doomed.into_iter().filter_map(|key| {
             let value = self.remove(&key)?;
             Some((key, value))
@@ -100,125 +117,151 @@ impl<V: Clone> CowMap<V> {
     }
 }
 
-impl<V: Clone> Node<V> {
-    fn len(&self) -> usize {
-        match self {
-            Self::Leaf(entries) => entries.len(),
-            Self::Branch(children) => children.len(),
-        }
+/// Changes a node, or its copy if it is shared, and keeps `bytes` true.
+fn edit<V: Clone, T>(
+    node: &mut Arc<Node<V>>,
+    bytes: &mut usize,
+    change: impl FnOnce(&mut Node<V>, &mut usize) -> T,
+) -> T {
+    *bytes -= node.heap_bytes();
+    let output = change(Arc::make_mut(node), bytes);
+    *bytes += node.heap_bytes();
+    output
+}
+
+impl<V> Node<V> {
+    fn is_leaf(&self) -> bool {
+        self.children.is_empty()
     }
 
-    fn insert(&mut self, key: Bytes, value: V) -> Option<V> {
-        match self {
-            Self::Leaf(entries) => match search(entries, &key) {
-                Ok(at) => Some(std::mem::replace(&mut entries[at].1, value)),
+    fn len(&self) -> usize {
+        self.values.len() + self.children.len()
+    }
+
+    fn is_full(&self) -> bool {
+        self.len() >= ENTRIES_MAX || self.len() >= 4 && self.keys.packed_bytes() > PACKED_BYTES_MAX
+    }
+
+    fn is_sparse(&self) -> bool {
+        let is_short = self.keys.packed_bytes() < PACKED_BYTES_MAX / 4;
+        self.len() < 2 || self.len() < ENTRIES_MAX / 4 && is_short
+    }
+
+    /// Without the nodes below.
+    fn heap_bytes(&self) -> usize {
+        let with_counts = snug::allocated(size_of::<(usize, usize, Self)>());
+        let entries = snug::heap_bytes(&self.values) + snug::heap_bytes(&self.children);
+        with_counts + self.keys.heap_bytes() + entries
+    }
+}
+
+impl<V: Clone> Node<V> {
+    fn insert(&mut self, key: &[u8], value: V, bytes: &mut usize) -> Option<V> {
+        if self.is_leaf() {
+            return match self.keys.search(key) {
+                Ok(at) => Some(std::mem::replace(&mut self.values[at], value)),
                 Err(at) => {
-                    let head = head_of(&key);
-                    entries.insert(at, (Key { head, bytes: key }, value));
+                    self.keys.insert(at, key);
+                    snug::insert(&mut self.values, at, value);
                     None
                 }
-            },
-            Self::Branch(children) => {
-                let at = child_for(children, &key);
-                let child = Arc::make_mut(&mut children[at].1);
-                let old = child.insert(key, value);
-                if let Some(upper) = child.split_if_full() {
-                    children.insert(at + 1, upper);
-                }
-                old
-            }
+            };
         }
+        let at = self.keys.count_through(key);
+        let old = edit(&mut self.children[at], bytes, |child, bytes| {
+            child.insert(key, value, bytes)
+        });
+        if self.children[at].is_full() {
+            self.split_child(at, bytes);
+        }
+        old
     }
 
-    /// Returns the upper half of a full node.
-    fn split_if_full(&mut self) -> Option<Child<V>> {
-        const HALF: usize = NODE_ENTRIES_MAX / 2;
-        if self.len() < NODE_ENTRIES_MAX {
-            return None;
+    fn remove(&mut self, key: &[u8], bytes: &mut usize) -> Option<V> {
+        if self.is_leaf() {
+            let at = self.keys.search(key).ok()?;
+            self.keys.remove(at);
+            return Some(snug::remove(&mut self.values, at));
         }
-        let (key, upper) = match self {
-            Self::Leaf(lower) => (lower[HALF].0.clone(), Self::Leaf(lower.split_off(HALF))),
-            Self::Branch(lower) => (lower[HALF].0.clone(), Self::Branch(lower.split_off(HALF))),
+        let at = self.keys.count_through(key);
+        let old = edit(&mut self.children[at], bytes, |child, bytes| {
+            child.remove(key, bytes)
+        });
+        if self.children[at].is_sparse() {
+            self.merge_children(at.saturating_sub(1), bytes);
+        }
+        old
+    }
+
+    fn split_child(&mut self, at: usize, bytes: &mut usize) {
+        let (between, upper) = edit(&mut self.children[at], bytes, |child, _| child.split());
+        *bytes += upper.heap_bytes();
+        self.keys.insert(at, &between);
+        snug::insert(&mut self.children, at + 1, Arc::new(upper));
+    }
+
+    /// Returns the upper half and a key between the halves. Neither half keeps spare capacity, so
+    /// the order of the inserts does not matter for the memory.
+    fn split(&mut self) -> (Vec<u8>, Self) {
+        let (half, keys) = (self.len() / 2, self.keys.all());
+        let (mut values, mut children) = (Vec::new(), Vec::new());
+        let (between, lower) = if self.is_leaf() {
+            values = snug::split_off(&mut self.values, half);
+            let mut shortest = keys[half].concat();
+            shortest.truncate(shared_bytes(keys[half - 1], keys[half]) + 1);
+            (shortest, &keys[..half])
+        } else {
+            children = snug::split_off(&mut self.children, half);
+            (keys[half - 1].concat(), &keys[..half - 1])
         };
-        Some((key, Arc::new(upper)))
+        let upper = Self {
+            keys: PackedKeys::new(&keys[half..]),
+            values,
+            children,
+        };
+        self.keys = PackedKeys::new(lower);
+        (between, upper)
     }
 
-    fn remove(&mut self, key: &[u8]) -> Option<V> {
-        match self {
-            Self::Leaf(entries) => {
-                let (_, old) = entries.remove(search(entries, key).ok()?);
-                if entries.len() * 4 < entries.capacity() {
-                    entries.shrink_to_fit();
-                }
-                Some(old)
+    /// Merges the child with the next one, and splits them evenly if that is too much for one.
+    fn merge_children(&mut self, at: usize, bytes: &mut usize) {
+        let (between, upper) = (self.keys.key(at), snug::remove(&mut self.children, at + 1));
+        self.keys.remove(at);
+        *bytes -= upper.heap_bytes();
+        let upper = Arc::unwrap_or_clone(upper);
+        edit(&mut self.children[at], bytes, |lower, _| {
+            let mut keys = lower.keys.all();
+            if !lower.is_leaf() {
+                keys.push([&between, &[]]);
             }
-            Self::Branch(children) => {
-                let at = child_for(children, key);
-                let child = Arc::make_mut(&mut children[at].1);
-                let old = child.remove(key);
-                if child.len() == 0 {
-                    children.remove(at);
-                }
-                old
-            }
+            keys.extend(upper.keys.all());
+            lower.keys = PackedKeys::new(&keys);
+            snug::append(&mut lower.values, upper.values);
+            snug::append(&mut lower.children, upper.children);
+        });
+        if self.children[at].is_full() {
+            self.split_child(at, bytes);
         }
     }
 
     /// `start` must not be greater than `end`.
     fn range(&self, start: Bound<Bytes>, end: Bound<Bytes>) -> Entries<'_, V> {
-        match self {
-            Self::Leaf(entries) => {
-                let from = entries.partition_point(|(key, _)| match &start {
-                    Bound::Included(start) => key.bytes < *start,
-                    Bound::Excluded(start) => key.bytes <= *start,
-                    Bound::Unbounded => false,
-                });
-                let rest = &entries[from..];
-                let count = rest.partition_point(|(key, _)| match &end {
-                    Bound::Included(end) => key.bytes <= *end,
-                    Bound::Excluded(end) => key.bytes < *end,
-                    Bound::Unbounded => true,
-                });
-                Box::new(rest[..count].iter().map(|(key, value)| (&key.bytes, value)))
-            }
-            Self::Branch(children) => {
-                let at = |bound: &Bound<Bytes>, unbounded| match bound {
-                    Bound::Included(key) | Bound::Excluded(key) => child_for(children, key),
-                    Bound::Unbounded => unbounded,
-                };
-                let within = children[at(&start, 0)..=at(&end, children.len() - 1)].iter();
-                Box::new(within.flat_map(move |(_, child)| child.range(start.clone(), end.clone())))
-            }
+        let from = match &start {
+            Bound::Included(start) if self.is_leaf() => self.keys.count_below(start),
+            Bound::Included(start) | Bound::Excluded(start) => self.keys.count_through(start),
+            Bound::Unbounded => 0,
+        };
+        let to = match &end {
+            Bound::Included(end) => self.keys.count_through(end),
+            Bound::Excluded(end) => self.keys.count_below(end),
+            Bound::Unbounded => self.keys.len(),
+        };
+        if self.is_leaf() {
+            return Box::new((from..to).map(|at| (self.keys.key(at), &self.values[at])));
         }
+        let within = self.children[from..=to].iter();
+        Box::new(within.flat_map(move |child| child.range(start.clone(), end.clone())))
     }
-}
-
-/// Returns a number that never falls as keys grow: the count of leading bytes 0xff in four bits, and
-/// the 60 bits after them. The keys of registers and of expiries all begin with nine such bytes.
-fn head_of(key: &[u8]) -> u64 {
-    let run = key.iter().take(15).take_while(|byte| **byte == 0xff);
-    let (run, rest) = key.split_at(run.count());
-    let short = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
-    let next = u64::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(short));
-    (run.len() as u64) << 60 | next >> 4
-}
-
-/// As `binary_search`. The heads are passed in order, so that the processor fetches them ahead.
-fn search<T>(entries: &[(Key, T)], key: &[u8]) -> Result<usize, usize> {
-    let head = head_of(key);
-    let below = entries.iter().take_while(|(other, _)| other.head < head);
-    let from = below.count();
-    let same = entries[from..]
-        .iter()
-        .take_while(|(other, _)| other.head == head);
-    entries[from..from + same.count()]
-        .binary_search_by(|(other, _)| other.bytes.as_ref().cmp(key))
-        .map(|at| from + at)
-        .map_err(|at| from + at)
-}
-
-fn child_for<V>(children: &[Child<V>], key: &[u8]) -> usize {
-    search(&children[1..], key).map_or_else(|at| at, |at| at + 1)
 }
 
 #[cfg(test)]
@@ -241,6 +284,15 @@ mod tests {
         Bytes::copy_from_slice(&number.to_be_bytes())
     }
 
+    fn owned<'a, V>((key, value): (&Bytes, &'a V)) -> (Bytes, &'a V) {
+        (key.clone(), value)
+    }
+
+    fn counted_bytes<V: Clone>(node: &Node<V>) -> usize {
+        let below = node.children.iter().map(|child| counted_bytes(child));
+        node.heap_bytes() + below.sum::<usize>()
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
@@ -252,9 +304,9 @@ mod tests {
             let keys = keys.map(Bytes::from);
             let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
             for (value, key) in keys.enumerate() {
-                prop_assert_eq!(map.insert(key.clone(), value), model.insert(key, value));
+                prop_assert_eq!(map.insert(&key, value), model.insert(key, value));
             }
-            prop_assert!(map.range((Bound::Unbounded, Bound::Unbounded)).eq(model.iter()));
+            prop_assert!(map.range((Bound::Unbounded, Bound::Unbounded)).eq(model.iter().map(owned)));
         }
 
         #[test]
@@ -278,21 +330,22 @@ mod tests {
                         model.retain(|k: &Bytes, _| !(*k >= bytes && k.as_ref() < end.as_slice()));
                     }
                     _ => {
-                        map.insert(bytes.clone(), Bytes::copy_from_slice(&[value]));
+                        map.insert(&bytes, Bytes::copy_from_slice(&[value]));
                         model.insert(bytes, Bytes::copy_from_slice(&[value]));
                     }
                 }
             }
             for (map, model) in frozen.into_iter().chain([(map, model)]) {
+                prop_assert_eq!(map.memory_bytes(), counted_bytes(&map.root));
                 let everything = (Bound::Unbounded, Bound::Unbounded);
-                prop_assert!(map.range(everything).eq(model.iter()));
-                prop_assert!(map.range(everything).rev().eq(model.iter().rev()));
+                prop_assert!(map.range(everything).eq(model.iter().map(owned)));
+                prop_assert!(map.range(everything).rev().eq(model.iter().rev().map(owned)));
                 for (start, end) in &ranges {
                     let (start, end) = (start.to_be_bytes(), end.to_be_bytes());
                     for range in bounds(&start).flat_map(|start| bounds(&end).map(move |end| (start, end))) {
                         let within = model.iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&range, key.as_ref()));
-                        prop_assert!(map.range(range).eq(within.clone()));
-                        prop_assert!(map.range(range).rev().eq(within.rev()));
+                        prop_assert!(map.range(range).eq(within.clone().map(owned)));
+                        prop_assert!(map.range(range).rev().eq(within.rev().map(owned)));
                     }
                 }
                 for key in 0u16..4_000 {
@@ -309,7 +362,7 @@ mod tests {
         let mut map = CowMap::default();
         for removed in [KEYS / 2, KEYS] {
             for number in (0..KEYS).rev() {
-                map.insert(key(number), number);
+                map.insert(&key(number), number);
             }
             let all = map.range((Bound::Unbounded, Bound::Unbounded));
             assert!(all.map(|(_, number)| *number).eq(0..KEYS));
@@ -317,6 +370,42 @@ mod tests {
         }
         assert!(map.is_empty());
         assert_eq!(map.get(&key(0)), None);
+    }
+
+    #[test]
+    fn memory_follows_the_number_of_keys() {
+        const KEYS: u32 = 30_000;
+        let hashed = |number: u32| number.wrapping_mul(0x9e37_79b9);
+        for order in [hashed, |number| number] {
+            let key = |number| [&order(number).to_be_bytes()[..], &[7; 32]].concat();
+            let mut map = CowMap::default();
+            for number in 0..KEYS {
+                map.insert(&key(number), [number; 5]);
+            }
+            assert!(map.memory_bytes() < 76 * KEYS as usize);
+            for number in (0..KEYS).filter(|number| number % 10 != 0) {
+                assert_eq!(map.remove(&key(number)), Some([number; 5]));
+            }
+            assert!(map.memory_bytes() < 90 * KEYS as usize / 10);
+            assert_eq!(map.memory_bytes(), counted_bytes(&map.root));
+        }
+    }
+
+    #[test]
+    fn long_keys_are_found_and_removed() {
+        let key = |number: u32| {
+            let run = vec![(number % 3) as u8; number as usize * 7_919 % 40_000];
+            [&run[..], &number.to_be_bytes()].concat()
+        };
+        let mut map = CowMap::default();
+        for number in 0..300 {
+            assert_eq!(map.insert(&key(number), number), None);
+        }
+        for number in 0..300 {
+            assert_eq!(map.remove(&key(number)), Some(number));
+            assert_eq!(map.memory_bytes(), counted_bytes(&map.root));
+        }
+        assert!(map.is_empty());
     }
 
     #[test]
@@ -332,11 +421,14 @@ mod tests {
 
         let (mut map, copies) = (CowMap::default(), AtomicUsize::new(0));
         for number in 0..10_000 {
-            map.insert(key(number), Counted(&copies));
+            map.insert(&key(number), Counted(&copies));
         }
         assert_eq!(copies.load(Relaxed), 0);
         let _snapshot = map.clone();
-        map.insert(key(5_000), Counted(&copies));
-        assert!((1..32).contains(&copies.load(Relaxed)), "{copies:?}");
+        map.insert(&key(5_000), Counted(&copies));
+        assert!(
+            (1..ENTRIES_MAX).contains(&copies.load(Relaxed)),
+            "{copies:?}"
+        );
     }
 }

@@ -11,9 +11,11 @@ mod free_space;
 pub mod log;
 mod loss;
 mod memory;
+mod packed_keys;
 #[cfg(feature = "rocksdb")]
 mod rocks;
 mod scrub;
+mod snug;
 mod statistics;
 mod tables;
 #[cfg(test)]

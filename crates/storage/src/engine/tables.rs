@@ -28,6 +28,12 @@ impl<V: Clone> Tables<V> {
         self.families.keys().cloned().collect()
     }
 
+    /// Heap of the keys and the trees, without what values point to. O(families).
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let tables = self.families.values();
+        tables.map(|table| table.memory_bytes() as u64).sum()
+    }
+
     /// Refuses a batch with an unknown family before any of it is applied.
     pub(super) fn check(&self, batch: &Batch) -> Result<()> {
         batch
@@ -75,7 +81,7 @@ impl Tables {
                 continue;
             };
             match op {
-                Op::Put { key, value, .. } => drop(table.insert(key, value)),
+                Op::Put { key, value, .. } => drop(table.insert(&key, value)),
                 Op::Delete { key, .. } => drop(table.remove(&key)),
                 Op::DeleteRange { start, end, .. } => drop(table.remove_range(&start, &end)),
             }
@@ -91,14 +97,14 @@ impl Snapshot for Tables {
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
         let entries = self.table(family)?.range(range);
         Ok(Box::new(
-            entries.map(|(key, value)| Ok((key.clone(), value.clone()))),
+            entries.map(|(key, value)| Ok((key, value.clone()))),
         ))
     }
 
     fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
         let entries = self.table(family)?.range(range).rev();
         Ok(Box::new(
-            entries.map(|(key, value)| Ok((key.clone(), value.clone()))),
+            entries.map(|(key, value)| Ok((key, value.clone()))),
         ))
     }
 }

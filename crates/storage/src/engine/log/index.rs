@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::record::{PUT_BYTES, Place, Step, Steps};
 use super::segment::{self, Segment};
 use crate::engine::Family;
@@ -24,12 +22,7 @@ pub(super) struct Index {
 pub(super) struct Size {
     /// In the log, without older versions.
     pub(super) log_bytes: u64,
-    /// In memory, approximately.
-    pub(super) memory_bytes: u64,
 }
-
-/// Memory of an entry with the overhead of allocator and tree.
-const ENTRY_BYTES: u64 = 110;
 
 impl Index {
     pub(super) fn new(families: impl IntoIterator<Item = Family>) -> Self {
@@ -67,7 +60,7 @@ impl Index {
         let Some(table) = self.tables.table_mut(family) else {
             return;
         };
-        if let Some(old) = table.insert(Bytes::copy_from_slice(key), value) {
+        if let Some(old) = table.insert(key, value) {
             self.size.take_off(family, key, old);
         }
         self.size.add(family, key, value);
@@ -100,12 +93,10 @@ impl Index {
 impl Size {
     fn add(&mut self, family: &str, key: &[u8], value: Place) {
         self.log_bytes += log_bytes(family, key, value);
-        self.memory_bytes += ENTRY_BYTES + key.len() as u64;
     }
 
     fn take_off(&mut self, family: &str, key: &[u8], value: Place) {
         self.log_bytes -= log_bytes(family, key, value);
-        self.memory_bytes -= ENTRY_BYTES + key.len() as u64;
     }
 }
 

@@ -314,7 +314,7 @@ impl Core {
     fn statistics(&self) -> EngineStatistics {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (index, counters) = (self.index.read(), &self.counters);
-        let (size, segments) = (index.size, Arc::clone(&index.segments));
+        let (index_bytes, segments) = (index.tables.memory_bytes(), Arc::clone(&index.segments));
         drop(index);
         let pending = self.head.lock().pending.len() as u64;
         EngineStatistics {
@@ -324,7 +324,7 @@ impl Core {
             compaction_written_bytes: count(&counters.copied),
             compaction_pending_bytes: self.excess_bytes(),
             background_errors: count(&counters.errors),
-            memory_bytes: size.memory_bytes + pending,
+            memory_bytes: index_bytes + pending,
             write_buffer_bytes: pending,
             table_bytes: segments.values().map(|s| u64::from(s.written())).sum(),
             ..EngineStatistics::default()
@@ -364,8 +364,8 @@ impl Snapshot for LogSnapshot<'_> {
 }
 
 impl LogSnapshot<'_> {
-    fn entry(&self, (key, value): (&Bytes, &Place)) -> Result<(Bytes, Bytes)> {
-        Ok((Bytes::copy_from_slice(key), self.read(*value)?))
+    fn entry(&self, (key, value): (Bytes, &Place)) -> Result<(Bytes, Bytes)> {
+        Ok((key, self.read(*value)?))
     }
 
     fn read(&self, value: Place) -> Result<Bytes> {

@@ -61,7 +61,7 @@ impl LogEngine {
             match self.core.read(index.segment(*value)?, *value) {
                 Ok(_) => {}
                 Err(Error::Corrupted { .. }) if *family != Family::META => {
-                    damaged.push(key.clone());
+                    damaged.push(key);
                 }
                 Err(error) => return Err(error),
             }
