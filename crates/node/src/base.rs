@@ -7,7 +7,7 @@ use dynamokv_coordinator::{Coordinator, Membership, View};
 use dynamokv_handoff::Entry;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectStore, WriteSeq};
+use dynamokv_storage::{ObjectKey, ObjectStore, WriteSeq};
 
 use crate::NodeConfig;
 use crate::blocking::Blocking;
@@ -51,6 +51,11 @@ pub(crate) use deref_to_base;
 const JOINED_AT_ONCE: usize = 32;
 
 impl<T: Transport> Base<T> {
+    /// See [`Blocking::prefetch`].
+    pub(crate) async fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) {
+        self.blocking.prefetch(&self.store, keys).await;
+    }
+
     /// R for requests that do not name one, under this view.
     pub(crate) fn read_quorum(&self, view: &View) -> NonZeroUsize {
         let copies = view.read_ring().replicas_wanted();
@@ -71,7 +76,7 @@ impl<T: Transport> Base<T> {
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
         let entries: Vec<&Entry> = entries.collect();
-        let mut newest = None;
+        let (mut newest, mut outcome) = (None, Ok(()));
         for some in entries.chunks(JOINED_AT_ONCE) {
             let is_taken = |entry: &&&Entry| {
                 !self.keyspaces.has_ended(entry.key.keyspace())
@@ -81,9 +86,13 @@ impl<T: Transport> Base<T> {
                 .iter()
                 .filter(is_taken)
                 .map(|entry| (&entry.key, &entry.state));
-            newest = newest.max(self.store.join_all(some)?);
+            match self.store.join_all(some) {
+                // The deletes among the later entries make room.
+                Err(full @ dynamokv_storage::Error::DiskFull { .. }) => outcome = Err(full),
+                joined => newest = newest.max(joined?),
+            }
             tokio::task::yield_now().await;
         }
-        Ok(newest)
+        outcome.map(|()| newest)
     }
 }

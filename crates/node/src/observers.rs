@@ -33,6 +33,11 @@ impl Observer for Observers {
             .change(change.token, hash(change.old), hash(change.new));
     }
 
+    fn damaged(&self, key: &ObjectKey) {
+        let (first, last) = (key.token(), key.token());
+        self.trees.mark_suspect(TokenRange { first, last });
+    }
+
     fn cleared(&self, range: TokenRange) {
         self.trees.clear(range);
     }

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
 use dynamokv_ring::{NodeId, PartitionId, Placement, TokenRange};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{Batch, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq};
-use parking_lot::Mutex;
+use dynamokv_storage::waiting;
+use dynamokv_storage::{
+    Batch, Claim, Error, ObjectKey, ObjectStore, RegisterSpan, Result, WriteSeq,
+};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
 use crate::summary::Summary;
@@ -33,6 +36,7 @@ pub struct Acceptor {
     store: Arc<ObjectStore>,
     era: AtomicU64,
     losses: AtomicU64,
+    keeps_damaged: AtomicBool,
     stripes: Vec<Mutex<BTreeMap<PartitionId, Partition>>>,
 }
 
@@ -67,6 +71,7 @@ impl Acceptor {
                 .into(),
             store,
             losses: AtomicU64::new(0),
+            keeps_damaged: AtomicBool::new(false),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
         })
     }
@@ -93,6 +98,26 @@ impl Acceptor {
                 Some(span) => self.store.purge_registers(span, batch),
                 None => self.store.write(batch),
             })
+        })
+    }
+
+    /// Sets whether damaged records are kept, for a node that has the only copies. Reading one is
+    /// then [`Error::Damaged`], and lists leave it out. By default it is deleted, and the node
+    /// becomes a learner until it has the register from the other owners.
+    pub fn keep_damaged(&self, keeps: bool) {
+        self.keeps_damaged.store(keeps, SeqCst);
+    }
+
+    /// Deletes the record of a key if it is damaged or its keyspace is dropped. The node stays a
+    /// voter. Not synced.
+    pub fn delete_damaged(&self, id: PartitionId, key: &ObjectKey) -> Result<()> {
+        self.locked(id, |partition| match self.store.register(key) {
+            Err(Error::Damaged { .. } | Error::KeyspaceDropped { .. }) => {
+                partition.summary = None;
+                partition.written = Some(self.store.delete_register(key, Batch::new())?);
+                Ok(())
+            }
+            read => read.map(drop),
         })
     }
 
@@ -171,15 +196,23 @@ impl Acceptor {
         self.locked(id, |partition| {
             let (mut slot, is_stored) = self.slot(partition, key)?;
             let before = slot.listed(Bytes::new());
+            let stored = is_stored.then(|| (slot.register.version, slot.encoded_len()));
             let is_granted = step(&mut slot)?;
             if (slot.promised, slot.accepted) != (before.promised, before.accepted) {
+                if !is_stored {
+                    self.store.admit_register(key)?;
+                }
                 if slot.register.is_packed() {
                     self.store.begin_receipts()?;
                 }
                 let summary = partition.summary.take();
                 // Encoding fails only for a buffer that cannot grow.
                 let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
-                let seq = self.store.write_register(key, slot.encoded_len(), encode)?;
+                let len = slot.encoded_len();
+                let claim = claim(key, stored, &slot, len);
+                let seq = self
+                    .store
+                    .write_register_claiming(key, claim, len, encode)?;
                 partition.written = Some(seq);
                 partition.summary = summary.map(|mut summary| {
                     let key = key.encode();
@@ -237,7 +270,8 @@ impl Acceptor {
         Ok((response, written))
     }
 
-    /// Lists a page of ascending partitions. Damaged records are deleted, and demote the node.
+    /// Lists a page of ascending partitions. Damaged records are deleted, and demote the node,
+    /// unless it [keeps](Self::keep_damaged) them.
     pub fn list(
         &self,
         ring: &dyn Placement,
@@ -248,7 +282,7 @@ impl Acceptor {
             let (mut records, mut more) = (Vec::new(), false);
             let (mut key_bytes, mut read_bytes) = (0, 0);
             let ranges = ids.iter().map(|id| ring.range_of(*id));
-            let damaged = self.store.walk_registers(ranges, after, |key, record| {
+            let damaged = self.walk(ranges, after, |key, record| {
                 key_bytes += key.key().len();
                 read_bytes += record.len();
                 records.push((key, record));
@@ -279,7 +313,7 @@ impl Acceptor {
 
     /// Returns the digest of a partition; `None` if it has a damaged record. With `due_ms`, also the
     /// registers that have expired by the first time or were deleted by the second. Only the first
-    /// call after the opening or a loss reads the registers.
+    /// call after the opening, a loss or reported damage reads the registers.
     pub fn outline(
         &self,
         ring: &dyn Placement,
@@ -290,7 +324,7 @@ impl Acceptor {
             if partition.summary.is_none() {
                 let (mut summary, mut is_intact) = (Summary::default(), true);
                 let ranges = [ring.range_of(id)];
-                let damaged = self.store.walk_registers(ranges, None, |key, record| {
+                let damaged = self.walk(ranges, None, |key, record| {
                     match decode::<Slot>(record) {
                         Ok(slot) => summary.insert(&slot.listed(key.encode())),
                         Err(_) => is_intact = false,
@@ -302,6 +336,23 @@ impl Acceptor {
             let summary = partition.summary.as_ref();
             Ok(summary.map(|summary| summary.outline(&partition.saved.standing, due_ms)))
         })
+    }
+
+    /// Reports that the disk may have damaged a record of a partition, so that its next
+    /// [`outline`](Self::outline) reads the disk. If the key is known and the record cache still
+    /// has the record, it is written again from there. Not synced.
+    pub fn report_damage(&self, id: PartitionId, key: Option<&ObjectKey>) {
+        let mut stripe = self.stripe(id);
+        if let Some(partition) = stripe.get_mut(&id) {
+            partition.summary = None;
+        }
+        if let Some(key) = key
+            && let Ok(Some(record)) = self.store.register(key)
+        {
+            let append = |stored: &mut Vec<u8>| stored.extend_from_slice(&record);
+            // After a failure, the outline finds the damage.
+            let _ = self.store.write_register(key, record.len(), append);
+        }
     }
 
     /// Deletes a register unless it has promised or accepted another ballot since it was listed.
@@ -352,11 +403,29 @@ impl Acceptor {
         self.stripes.iter().for_each(|stripe| drop(stripe.lock()));
     }
 
+    /// Visits registers, and returns the first damaged ones that are not kept.
+    fn walk(
+        &self,
+        ranges: impl IntoIterator<Item = TokenRange>,
+        after: Option<&ObjectKey>,
+        visit: impl FnMut(ObjectKey, Bytes) -> ControlFlow<()>,
+    ) -> Result<Option<(usize, RegisterSpan)>> {
+        if self.keeps_damaged.load(SeqCst) {
+            self.store.walk_intact_registers(ranges, after, visit)?;
+            return Ok(None);
+        }
+        self.store.walk_registers(ranges, after, visit)
+    }
+
     /// Returns the slot, and whether it has a record.
     fn slot(&self, partition: &mut Partition, key: &ObjectKey) -> Result<(Slot, bool)> {
         match self.store.register(key) {
             Ok(Some(record)) => return Ok((decode(record)?, true)),
             Ok(None) => {}
+            Err(error @ Error::Damaged { .. }) if self.keeps_damaged.load(SeqCst) => {
+                partition.summary = None;
+                return Err(error);
+            }
             Err(Error::Damaged { reason, .. }) => {
                 tracing::warn!(%key, %reason, "damaged register");
                 self.lose(partition, |batch| self.store.delete_register(key, batch))?;
@@ -393,7 +462,7 @@ impl Acceptor {
         id: PartitionId,
         work: impl FnOnce(&mut Partition) -> Result<R, E>,
     ) -> Result<R, E> {
-        let mut stripe = self.stripes[id.0 as usize % STRIPES].lock();
+        let mut stripe = self.stripe(id);
         let partition = match stripe.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(vacant) => {
@@ -417,6 +486,13 @@ impl Acceptor {
         work(partition)
     }
 
+    /// The holder of the lock may be waiting for the disk.
+    fn stripe(&self, id: PartitionId) -> MutexGuard<'_, BTreeMap<PartitionId, Partition>> {
+        let lock = &self.stripes[id.0 as usize % STRIPES];
+        lock.try_lock_for(waiting::BRIEF)
+            .unwrap_or_else(|| waiting::run(|| lock.lock()))
+    }
+
     fn me(&self) -> NodeId {
         NodeId(self.store.options().node)
     }
@@ -429,6 +505,23 @@ impl Partition {
         self.written = Some(write(batch)?);
         self.saved = saved;
         Ok(())
+    }
+}
+
+/// How much of a nearly full disk a slot of `len` bytes may take. `stored` is the version and the
+/// size of the record that it replaces. A delete or an expiry needs a promise first, and a read may
+/// have to accept the same value again.
+fn claim(key: &ObjectKey, stored: Option<(u64, usize)>, slot: &Slot, len: usize) -> Claim {
+    let is_deleted = slot.accepted > 0 && slot.register.value().is_none();
+    let freed = stored.map_or(0, |(_, before)| before.saturating_sub(len));
+    let of_value = if is_deleted {
+        Claim::of_tombstone(key.key().len(), freed)
+    } else {
+        Claim::Write
+    };
+    match stored {
+        Some((version, _)) if version == slot.register.version => of_value.max(Claim::Preparation),
+        _ => of_value,
     }
 }
 

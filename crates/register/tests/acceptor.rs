@@ -138,3 +138,27 @@ fn the_outline_follows_writes_as_a_new_reading_would() {
     assert_eq!((after.expired.len(), after.deleted.len()), (1, 1));
     assert_eq!(after, outline(&open(&disk, 200), (69, 0)));
 }
+
+#[test]
+fn reported_damage_ends_the_outline_unless_the_cache_has_the_record() {
+    let disk: Arc<dyn Engine> = Arc::new(MemoryEngine::new(Family::CLUSTER));
+    let mut options = StoreOptions::new(1, 100);
+    options.cache_bytes = 1 << 20;
+    let acceptor = Acceptor::open(ObjectStore::open(Arc::clone(&disk), options).unwrap()).unwrap();
+    let ring = PartitionRing::new(1, 1, []).unwrap();
+    accept(&acceptor, 10);
+    let outline = || acceptor.outline(&ring, ALL, None).unwrap();
+    let intact = outline();
+
+    let first = acceptor.list(&ring, &[ALL], None).unwrap().listed.remove(0);
+    let snapshot = disk.snapshot();
+    let record = snapshot.range(&Family::OBJECTS, EVERYTHING).unwrap().next();
+    let mut batch = Batch::new();
+    batch.put(&Family::OBJECTS, record.unwrap().unwrap().0, "damaged");
+    disk.write(batch).unwrap();
+    assert_eq!(outline(), intact);
+    acceptor.report_damage(ALL, None);
+    assert_eq!(outline(), None);
+    acceptor.report_damage(ALL, Some(&ObjectKey::decode(&first.key).unwrap()));
+    assert_eq!(outline(), intact);
+}

@@ -67,6 +67,24 @@ fn a_write_that_a_suspended_node_has_received_is_not_done_once_more() {
     }
 }
 
+#[test]
+fn faults_of_files_take_effect_on_the_log_engine() {
+    for (fault, effect) in [
+        (Fault::CutFile, "files damaged"),
+        (Fault::MissingFile, "files damaged"),
+        (Fault::FailingUpkeep, "nodes that ended by themselves"),
+        (Fault::SlowReads, "slow reads"),
+        (Fault::SmallDisks, "values that filled the disks"),
+    ] {
+        let mut plan = Plan::new(2, OPERATIONS);
+        plan.faults.clear();
+        plan.engine = EngineKind::Log;
+        let report = elsewhere(plan.with(&[fault]), false);
+        assert_eq!(report.violation, None, "{}", report.plan);
+        assert!(report.counts.get(effect) > Some(&0), "{fault}");
+    }
+}
+
 /// A key that exceeds a message, and more partitions than one lists, hold up nothing else and are not held up.
 #[test]
 fn what_is_too_much_for_a_message_gets_through_in_the_end() {
@@ -87,6 +105,11 @@ fn what_is_too_much_for_a_message_gets_through_in_the_end() {
     }
 }
 
+/// The plan of a seed that was found before the faults of files were there.
+fn as_found(seed: u64, operations: usize) -> Plan {
+    Plan::new(seed, operations).without(&Fault::FILES)
+}
+
 /// Seeds that once broke a promise, each with what was wrong.
 #[test]
 fn what_was_wrong_once_is_right() {
@@ -96,7 +119,7 @@ fn what_was_wrong_once_is_right() {
     ];
     for (name, seed) in regressions {
         // As they were found: nobody came or left then.
-        let mut plan = Plan::new(seed, 500)
+        let mut plan = as_found(seed, 500)
             .without(&Fault::EXTREMES)
             .without(&Fault::MEMBERSHIP)
             .without(&Fault::IDENTITY);
@@ -137,7 +160,7 @@ fn what_was_wrong_once_is_right() {
     ];
     for (name, seed) in with_members_that_change {
         // As they were found: everybody knew who was who.
-        let mut plan = Plan::new(seed, 500)
+        let mut plan = as_found(seed, 500)
             .without(&Fault::EXTREMES)
             .without(&Fault::IDENTITY)
             .without(&[Fault::MoreReplicas, Fault::KeyspaceDrop, Fault::Registers]);
@@ -166,7 +189,7 @@ fn what_was_wrong_once_is_right() {
         ("damaged_and_given_up", 9000934),
     ];
     for (name, seed) in with_copied_disks {
-        let plan = Plan::new(seed, 500).without(&Fault::EXTREMES).without(&[
+        let plan = as_found(seed, 500).without(&Fault::EXTREMES).without(&[
             Fault::MoreReplicas,
             Fault::Expiry,
             Fault::KeyspaceDrop,
@@ -183,25 +206,25 @@ fn what_was_wrong_once_is_right() {
     ];
     for (name, seed) in with_all_faults {
         let plan =
-            Plan::new(seed, 500).without(&[Fault::Expiry, Fault::KeyspaceDrop, Fault::Registers]);
+            as_found(seed, 500).without(&[Fault::Expiry, Fault::KeyspaceDrop, Fault::Registers]);
         let report = elsewhere(plan, false);
         assert_eq!(report.violation, None, "{name}: {}", report.plan);
     }
     // After a restart, a node did not complete a key at once whose damaged record it had replaced before.
-    let report = elsewhere(Plan::new(61000230, 500), false);
+    let report = elsewhere(as_found(61000230, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
 #[test]
 fn an_emptied_disk_is_not_taken_for_an_old_one_when_the_clock_is_corrected() {
-    let report = elsewhere(Plan::new(62013320, 500).with(&[Fault::Registers]), false);
+    let report = elsewhere(as_found(62013320, 500).with(&[Fault::Registers]), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
 #[test]
 fn a_drop_of_a_keyspace_waits_for_no_node_that_has_left_and_is_down() {
     let report = elsewhere(
-        Plan::new(1013, 500)
+        as_found(1013, 500)
             .with(&[Fault::KeyspaceDrop, Fault::Upgrade])
             .without(&[Fault::Registers]),
         false,
@@ -214,7 +237,7 @@ fn a_drop_of_a_keyspace_waits_for_no_node_that_has_left_and_is_down() {
 #[test]
 fn a_drop_whose_order_has_no_answer_may_be_carried_out() {
     for operations in [142, 500] {
-        let report = elsewhere(Plan::new(43006353, operations), false);
+        let report = elsewhere(as_found(43006353, operations), false);
         assert_eq!(report.violation, None, "{}", report.plan);
     }
 }
@@ -223,14 +246,14 @@ fn a_drop_whose_order_has_no_answer_may_be_carried_out() {
 /// before.
 #[test]
 fn a_drop_waits_for_deliveries_that_are_in_progress() {
-    let report = elsewhere(Plan::new(43011778, 500), false);
+    let report = elsewhere(as_found(43011778, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
 /// The repair of a register waited for a lost message, and reads of that key waited for the repair.
 #[test]
 fn a_read_does_not_wait_for_a_slow_repair() {
-    let mut plan = Plan::new(47019937, 437).with(&[Fault::Registers]);
+    let mut plan = as_found(47019937, 437).with(&[Fault::Registers]);
     plan.keys = 18;
     let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -240,7 +263,7 @@ fn a_read_does_not_wait_for_a_slow_repair() {
 /// run, and a membership change waited for that member.
 #[test]
 fn a_node_that_its_copy_has_outdated_is_replaced() {
-    let mut plan = Plan::new(50000562, 178)
+    let mut plan = as_found(50000562, 178)
         .with(&[Fault::Registers])
         .without(&[Fault::Crash]);
     (plan.keys, plan.engine) = (13, EngineKind::Log);
@@ -252,7 +275,7 @@ fn a_node_that_its_copy_has_outdated_is_replaced() {
 #[test]
 fn a_quota_counts_a_partition_anew_that_was_away() {
     let report = elsewhere(
-        Plan::new(71, 500).with(&[Fault::Orders, Fault::KeyspaceDrop]),
+        as_found(71, 500).with(&[Fault::Orders, Fault::KeyspaceDrop]),
         false,
     );
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -262,13 +285,22 @@ fn a_quota_counts_a_partition_anew_that_was_away() {
 /// until the operator insists.
 #[test]
 fn a_dead_owner_is_removed_beside_one_whose_snapshot_ran_elsewhere() {
-    let report = elsewhere(Plan::new(1756165498487709, 500), false);
+    let report = elsewhere(as_found(1756165498487709, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
 /// A write of an ended incarnation was retried, and stored its own copy again after the deletion.
 #[test]
 fn a_write_in_progress_leaves_no_data_of_an_ended_incarnation() {
-    let report = elsewhere(Plan::new(1756165498488319, 328), false);
+    let report = elsewhere(as_found(1756165498488319, 328), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}
+
+/// The scrub left out registers, so a damaged one that no request met stayed for an hour.
+#[test]
+fn a_damaged_register_that_is_not_used_is_repaired() {
+    let mut plan = Plan::new(1756217586423278, 468);
+    plan.keys = 9;
+    let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }

@@ -8,6 +8,7 @@ mod expiry;
 mod hash;
 mod key;
 mod keyspace;
+mod memory_gate;
 mod name;
 mod order;
 mod part;
@@ -20,12 +21,13 @@ mod sync;
 pub mod testing;
 mod usage;
 mod value;
+pub mod waiting;
 
 pub use delta::{Delta, Incoming};
 pub use deprecated::*;
 pub use engine::{Batch, Engine, EngineStatistics, Family, MemoryEngine, Snapshot};
+pub use engine::{Claim, Failing, FaultEngine, FaultPoint};
 pub use engine::{Draft, FolderKind, LogEngine, LogOptions, open_folder, open_folder_read_only};
-pub use engine::{Failing, FaultEngine, FaultPoint};
 pub use engine::{Loss, ScrubPage};
 #[cfg(feature = "rocksdb")]
 pub use engine::{RocksEngine, RocksOptions};
@@ -34,10 +36,12 @@ pub use expiry::{hide_expired, lives_until, next_expiry};
 pub use hash::StateHash;
 pub use key::{KEY_BYTES_MAX, ObjectKey};
 pub use keyspace::{DEFAULT_KEYSPACE, Keyspace};
+pub use memory_gate::{Growth, MemoryGate};
 pub use name::{NAME_BYTES_MAX, NameKind};
 pub use order::{WriteOrder, join_states};
 pub use part::Part;
 pub use raw::{RawOptions, RawPage, RawStore};
+pub use store::LostRecord;
 pub use store::{
     Applied, Change, Counters, Cursor, DamagedRecord, Expired, ItemRange, Joined, LockedUpdate,
     ObjectStore, Observer, Opened, Page, Purged, RangeStatistics, RegisterSpan, ScannedRecord,

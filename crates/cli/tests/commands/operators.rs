@@ -42,7 +42,7 @@ async fn commands_show_the_cluster() {
         let nodes = asked["nodes"].as_array().unwrap().iter();
         let workers = nodes.flat_map(|node| node["workers"].as_array().unwrap());
         workers
-            .filter(|worker| worker["unit"] == "buckets scrubbed")
+            .filter(|worker| worker["unit"].to_string().contains("scrubbed"))
             .count()
             == 3
     })

@@ -45,6 +45,7 @@ pub(super) fn assemble<T: Transport>(
         quotas,
         agenda,
     } = observers;
+    crate::blocking::hook_storage();
     let clock = Clock::new(config, wall_clock, cluster.gossip().clone());
     let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
     let hints = Arc::new(hints?);
@@ -58,6 +59,7 @@ pub(super) fn assemble<T: Transport>(
         slow_after: Duration::from_millis(config.slow_ms),
         in_flight_max: NonZeroUsize::new(config.in_flight_max).unwrap_or(NonZeroUsize::MIN),
         idempotency_window: config.idempotency_window(),
+        idempotency_records_max: config.idempotency_records_max(),
         ..dynamokv_coordinator::Config::default()
     };
     let pauses = Arc::new(PauseDetector::default());
@@ -110,8 +112,11 @@ pub(super) fn assemble<T: Transport>(
         hints: hints(),
         delays: Arc::clone(&tombstone_gc.delays),
         guard: Default::default(),
+        memory: Default::default(),
         probe: Default::default(),
         growth: Default::default(),
+        has_lost_keys: Default::default(),
+        has_counted: Default::default(),
     };
     let core = Arc::new(DataPath {
         base: base(),

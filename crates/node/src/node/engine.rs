@@ -14,6 +14,7 @@ use crate::{ConfigError, Error, NodeConfig};
 /// Opens the engine with the column families of a cluster node, or with those of the raw service in
 /// standalone mode.
 pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
+    crate::blocking::hook_storage();
     let families = if config.standalone {
         config.raw_families()?
     } else {
@@ -98,7 +99,8 @@ fn rocks_options(config: &NodeConfig) -> dynamokv_storage::RocksOptions {
 
 /// Replaces a damaged database of a cluster node by what can still be read of it. No process may
 /// have it open.
-pub(crate) async fn rebuild(config: NodeConfig) -> Result<(), Error> {
+pub(crate) async fn rebuild(mut config: NodeConfig) -> Result<(), Error> {
+    config.fit_memory();
     let work = move || match on_disk(&config)? {
         #[cfg(feature = "rocksdb")]
         Some(FolderKind::Rocksdb) => {

@@ -102,7 +102,8 @@ pub(super) fn spawn<T: Transport>(
         "wall clock", TIMER: publish_clock(&n.core, &w);
         "gossip", TIMER: endless(dynamokv_gossip::run(
             n.core.cluster.gossip().clone(), Arc::clone(&n.core.transport)), &w);
-        "hash trees", LOCAL: hash_trees::maintain(&n.core, &n.anti_entropy.trees, &w);
+        "hash trees", LOCAL:
+            hash_trees::maintain(&n.core, &n.anti_entropy.trees, &n.core.registers.acceptor, &w);
         "pause detector", TIMER: endless(n.core.pauses.run(), &w);
         "store probe", LOCAL: n.health.probe.run(&n.core.store, &w);
         "health checks", LOCAL: health::run(&n.health, &w);
@@ -119,7 +120,8 @@ pub(super) fn spawn<T: Transport>(
             hint_delivery::run(&n.core, &n.hints, n.core.config.handoff(), &w);
         "cleanup", MEMBER: cleanup::run(&n.core, &n.hints, &n.core.registers, &w);
         "anti-entropy", MEMBER: anti_entropy::run(Arc::clone(&n.anti_entropy), &w);
-        "incomplete keys", MEMBER: incomplete_keys::run(&n.core, &n.core.replica, &w);
+        "incomplete keys", MEMBER:
+            incomplete_keys::run(&n.core, &n.core.replica, &n.core.registers.acceptor, &w);
         "keyspace drops", MEMBER:
             keyspace_drops::run(&n.core, &n.core.features, &n.core.registers, &w);
         "expiry", MEMBER:

@@ -24,8 +24,6 @@ use crate::workers::{Ended, Worker};
 
 /// Gossip intervals between two sweeps.
 const EVERY: u32 = 5;
-/// So often a sweep reads all registers, which finds damaged ones.
-const READ_ALL_EVERY: Duration = Duration::from_secs(3_600);
 /// Pauses for a full page in which nothing was to do, and for each partition, so that clients do not
 /// notice a sweep.
 const PAGE_PAUSE: Duration = Duration::from_millis(500);
@@ -34,17 +32,12 @@ const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 const FRESH_MS: u64 = 1_000;
 
 pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Worker) -> Ended {
-    let mut read_all = Instant::now();
     loop {
         worker
             .rest(registers.config.gossip_interval() * EVERY)
             .await;
         if !has_registers(registers) {
             continue;
-        }
-        let reads_all = read_all.elapsed() >= READ_ALL_EVERY;
-        if reads_all {
-            read_all = Instant::now();
         }
         let view = registers.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
@@ -55,7 +48,7 @@ pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Wo
         let groups = groups(&view, led);
         let (mut done, total) = (0, groups.iter().map(Vec::len).sum());
         for group in groups {
-            if let Err(error) = sweep(registers, &view, &group, reads_all, worker).await {
+            if let Err(error) = sweep(registers, &view, &group, worker).await {
                 worker.failed(format_args!("registers not compared: {error}"));
             }
             done += group.len();
@@ -69,7 +62,6 @@ async fn sweep<T: Transport>(
     registers: &Arc<Registers<T>>,
     view: &Arc<View>,
     group: &[PartitionId],
-    reads_all: bool,
     worker: &Worker,
 ) -> Result<(), ReplicaError> {
     let peers = Peers::new(registers, Arc::clone(view), group[0]);
@@ -91,7 +83,7 @@ async fn sweep<T: Transport>(
             .outline(view.current.as_ref(), *id, due_ms)?;
         let mut digests = theirs.iter().map(|of| of.as_ref().ok()?.digests.get(index));
         match &own {
-            Some(own) if !reads_all && digests.all(|digest| digest == Some(&own.digest)) => {
+            Some(own) if digests.all(|digest| digest == Some(&own.digest)) => {
                 if live.len() == peers.owners.nodes().len() {
                     forget(&peers, own.deleted.clone()).await;
                 }

@@ -14,6 +14,7 @@ use dynamokv_storage::Error as StorageError;
 use super::time_left::TimeLeft;
 use super::{Gate, amend, delete_range, items, keys, room};
 use crate::data_path::DataPath;
+use crate::lost;
 use crate::transport::Transport;
 use crate::{expiry, keyspaces, registers};
 
@@ -251,7 +252,9 @@ pub(super) async fn read<T: Transport>(
     if keyspace.linearizable {
         Box::pin(registers::requests::get(&core.registers, request)).await
     } else {
-        core.coordinator.get(request).await
+        core.prefetch([&request.key]).await;
+        let read = core.coordinator.get(request).await;
+        read.map_err(|error| lost::explain(&core.cluster.view(), error))
     }
 }
 

@@ -47,20 +47,29 @@ fn reported(node: NodeId, error: Error) -> Error {
     }
 }
 
+fn key_of(write: &ReplicaWrite) -> &ObjectKey {
+    &write.key
+}
+
 impl<T: Transport> PeerService for Service<T> {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
+        self.core.prefetch([&write.key]).await;
         self.admit_once_started().await?;
         self.check_ordinary(&write.key)?;
         self.core.replica.write(write).await
     }
 
     async fn internal_put_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
+        self.core.prefetch(writes.iter().map(key_of)).await;
         if let Err(error) = self.admit_once_started().await {
             return vec![Err(error); writes.len()];
         }
-        if writes
-            .iter()
-            .any(|write| self.check_ordinary(&write.key).is_err())
+        // One by one, so that a write that is refused fails alone.
+        let memory = self.health.memory.get();
+        if memory.is_some_and(|memory| memory.refuses_new_keys())
+            || writes
+                .iter()
+                .any(|write| self.check_ordinary(&write.key).is_err())
         {
             return join_all(writes.into_iter().map(|write| self.internal_put(write))).await;
         }
@@ -68,6 +77,7 @@ impl<T: Transport> PeerService for Service<T> {
     }
 
     async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
+        self.core.prefetch([&read.key]).await;
         self.admit_once_started().await?;
         if !read.as_fallback || self.core.keyspaces.has_ended(read.key.keyspace()) {
             self.check_ordinary(&read.key)?;

@@ -19,7 +19,9 @@ mod quotas;
 mod ranges;
 mod refused_nodes;
 mod restarts;
+mod scrub;
 mod siblings;
 mod tombstones;
+mod waits;
 
 use dynamokv_testkit as support;

@@ -8,6 +8,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::folder::{create_folder, sync_folder};
 use crate::{Error, Result};
 
 /// A restore writes to it. While it exists, the folder cannot be opened.
@@ -40,7 +41,7 @@ impl Draft {
     pub fn begin(folder: &Path) -> Result<Self> {
         let failed = |error: io::Error| not_writable(folder, &error);
         let is_new = !folder.exists();
-        fs::create_dir_all(folder).map_err(failed)?;
+        create_folder(folder).map_err(failed)?;
         let lock = File::open(folder).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Error::InUse {
@@ -144,10 +145,6 @@ fn rename(folder: &Path, from: &str, to: &str) -> io::Result<()> {
     sync_folder(folder)?;
     fs::rename(folder.join(from), folder.join(to))?;
     sync_folder(folder)
-}
-
-fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 pub(super) fn remove_if_there(path: &Path) -> io::Result<()> {

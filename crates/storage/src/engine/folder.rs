@@ -1,9 +1,24 @@
 //! Opens data folders of any engine.
 
 use std::path::Path;
+use std::{fs, io};
 
 use super::{Engine, Family, LogEngine, draft};
 use crate::{Error, Result};
+
+/// Creates a folder and its missing parents, and makes their names durable.
+pub(super) fn create_folder(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|at| !at.exists()).count();
+    fs::create_dir_all(&path)?;
+    let mut parents = path.ancestors().skip(1).take(missing);
+    parents.try_for_each(sync_folder)
+}
+
+/// Makes the names of the files in a folder durable.
+pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.sync_all()
+}
 
 /// The engine that wrote a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

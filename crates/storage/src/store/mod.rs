@@ -1,5 +1,6 @@
 //! The versioned object store: replicated states by key, over any engine.
 
+mod admission;
 mod cache;
 mod check;
 mod counters;
@@ -7,17 +8,20 @@ mod dead_runs;
 mod dropped;
 mod epochs;
 mod expiry;
+mod hidden_damage;
 mod identity;
 mod index;
 mod items;
 mod join;
 mod live_items;
+mod lost;
 mod meta;
 mod observer;
 mod options;
 mod range;
 mod read;
 mod registers;
+mod removal;
 mod replaced_damage;
 mod scan;
 mod stripes;
@@ -39,6 +43,7 @@ pub use expiry::Expired;
 pub use identity::Opened;
 pub use items::ItemRange;
 pub use join::Joined;
+pub use lost::LostRecord;
 pub use observer::{Change, Observer};
 pub use options::StoreOptions;
 pub use range::{Cursor, Purged, RangeStatistics};
@@ -59,6 +64,7 @@ use stripes::Stripes;
 
 use crate::engine::{Batch, Engine, Family};
 use crate::key::ObjectKey;
+use crate::memory_gate::OptionalGate;
 use crate::record;
 use crate::sync::{GroupCommit, SyncWait, WriteSeq};
 use crate::value::State;
@@ -110,6 +116,7 @@ pub struct ObjectStore {
     closed: AtomicBool,
     dropped: DroppedKeyspaces,
     replaced_damage: ReplacedDamage,
+    memory: OptionalGate,
     meters: Meters,
 }
 
@@ -183,6 +190,7 @@ impl ObjectStore {
             closed: AtomicBool::new(false),
             dropped: DroppedKeyspaces::default(),
             replaced_damage,
+            memory: OptionalGate::default(),
             meters: Meters::default(),
         }))
     }
@@ -286,7 +294,7 @@ impl ObjectStore {
     }
 
     /// Returns whether the last write or sync found the disk full. Writes are then refused until
-    /// there is space again; reads work.
+    /// there is space again. Reads work, and deletes while their [`Claim`](crate::Claim) is met.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.sync.is_full()
@@ -311,7 +319,15 @@ impl ObjectStore {
     /// # Errors
     /// [`Error::DamagedMeta`], or the engine's failure.
     pub fn meta_get(&self, name: &str) -> Result<Option<Bytes>> {
-        meta::read(self.engine().as_ref(), Owner::User, name)
+        Self::meta_in(self.engine().as_ref(), name)
+    }
+
+    /// As [`meta_get`](Self::meta_get), in an engine that no store has open.
+    ///
+    /// # Errors
+    /// As those of [`meta_get`](Self::meta_get).
+    pub fn meta_in(engine: &dyn Engine, name: &str) -> Result<Option<Bytes>> {
+        meta::read(engine, Owner::User, name)
     }
 
     /// Reads the values of all entries of the store's user whose names begin with `prefix`; `None`

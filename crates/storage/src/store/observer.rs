@@ -21,6 +21,10 @@ pub trait Observer: Send + Sync + 'static {
     /// A put or a join is about to leave only tombstones of a key, in a state with this hash. The
     /// write may still fail.
     fn deleted(&self, _key: &ObjectKey, _hash: StateHash) {}
+
+    /// A change has met a damaged record, and may replace or delete it. The hash of its state is
+    /// unknown, so no [`Change`] will name it.
+    fn damaged(&self, _key: &ObjectKey) {}
 }
 
 /// Change of one record.
@@ -49,5 +53,9 @@ impl<O: Observer> Observer for std::sync::Arc<O> {
 
     fn deleted(&self, key: &ObjectKey, hash: StateHash) {
         self.as_ref().deleted(key, hash);
+    }
+
+    fn damaged(&self, key: &ObjectKey) {
+        self.as_ref().damaged(key);
     }
 }

@@ -71,10 +71,16 @@ impl ObjectStore {
         if let Some(warm) = self.load_warm(engine_key) {
             return Ok(warm);
         }
-        self.read(key, engine_key, |bytes| {
+        let stored = self.read(key, engine_key, |bytes| {
             let (record, hash) = record::decode_hashed(key, engine_key, &bytes)?;
             Ok((record, Found::Hashed(hash)))
-        })
+        })?;
+        if let Some(observer) = &self.observer
+            && stored.damage.is_some()
+        {
+            observer.damaged(key);
+        }
+        Ok(stored)
     }
 
     fn load_warm(&self, engine_key: &[u8]) -> Option<Stored> {
@@ -158,6 +164,11 @@ enum Found {
 }
 
 impl Stored {
+    /// Returns whether there is a record, readable or not.
+    pub(super) fn exists(&self) -> bool {
+        self.damage.is_some() || !matches!(self.found, Found::Nothing)
+    }
+
     /// Returns the state if there is a record.
     fn readable(self, key: &ObjectKey) -> Result<Option<State>> {
         match self.damage {

@@ -1,6 +1,8 @@
 use dynamokv_ring::Token;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::waiting;
+
 /// Striped locks: a key always has the same lock, and shares it with others.
 pub(super) struct Stripes {
     locks: Box<[Mutex<()>; STRIPES]>,
@@ -17,7 +19,7 @@ impl Stripes {
     }
 
     pub(super) fn lock(&self, token: Token) -> MutexGuard<'_, ()> {
-        self.locks[stripe(token)].lock()
+        acquire(&self.locks[stripe(token)])
     }
 
     /// Returns the lock if it is free.
@@ -30,19 +32,25 @@ impl Stripes {
         let mut stripes: Vec<usize> = tokens.map(stripe).collect();
         stripes.sort_unstable();
         stripes.dedup();
-        let locks = stripes.into_iter().map(|stripe| self.locks[stripe].lock());
+        let locks = stripes.into_iter().map(|at| acquire(&self.locks[at]));
         locks.collect()
     }
 
     /// Stops every writer. Always in the same order, to prevent deadlocks.
     pub(super) fn lock_all(&self) -> Vec<MutexGuard<'_, ()>> {
-        self.locks.iter().map(Mutex::lock).collect()
+        self.locks.iter().map(acquire).collect()
     }
 
     /// Waits for the writers that hold a lock now, and stops no other.
     pub(super) fn pass(&self) {
-        self.locks.iter().for_each(|lock| drop(lock.lock()));
+        self.locks.iter().for_each(|lock| drop(acquire(lock)));
     }
+}
+
+/// The holder of the lock may be waiting for the disk.
+fn acquire(lock: &Mutex<()>) -> MutexGuard<'_, ()> {
+    lock.try_lock_for(waiting::BRIEF)
+        .unwrap_or_else(|| waiting::run(|| lock.lock()))
 }
 
 /// Uses the low bits, since keys of one partition have the same high ones.

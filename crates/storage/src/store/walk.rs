@@ -101,6 +101,10 @@ impl StoreSnapshot<'_> {
                 Ok((engine_key, stored)) => {
                     let bytes = engine_key.len() + stored.len();
                     let read = check::read_hashed(&engine_key, &stored).ok();
+                    if read.is_none() {
+                        // A repair would take a cached record for the stored one.
+                        self.store.cache.remove(&engine_key);
+                    }
                     read.map(|read| (read, bytes))
                 }
                 Err(Error::Corrupted { .. }) => None,

@@ -3,17 +3,22 @@
 //!
 //! The trees are `dynamokv_antientropy::HashTrees`.
 
+mod scrub;
+
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_antientropy::{HashTrees, Prefix, Rebuild, RebuildReport, SAVED_PARTS};
 use dynamokv_coordinator::Membership;
 use dynamokv_handoff::{Backoff, RateLimiter};
+use dynamokv_register::Acceptor;
 use dynamokv_ring::{Placement, TokenRange};
 use dynamokv_storage::{Batch, ObjectStore, Opened, StoreSnapshot};
 use tokio::time::Instant;
 
+use self::scrub::Scrub;
 use crate::base::Base;
 use crate::problems::Kind;
 use crate::problems::retries::Retries;
@@ -58,8 +63,9 @@ pub(crate) fn load(trees: &HashTrees, store: &ObjectStore) -> bool {
     loaded().is_some()
 }
 
-/// Target for the bytes read by one step of a rebuild.
+/// Targets for what one step of a rebuild or scrub reads. Each record may cost a disk access.
 const STEP_BYTES: u64 = 1 << 20;
+const STEP_RECORDS: u64 = 4_096;
 const STEP_BUCKETS_MAX: usize = 1_024;
 
 /// Pauses before an unreadable bucket is tried again.
@@ -68,15 +74,11 @@ const PAUSES: Backoff = Backoff {
     max: Duration::from_secs(60),
 };
 
-/// Read rate of a scrub.
-const SCRUB_BYTES_PER_SECOND: u64 = 1 << 20;
-/// Shortest duration of a full scrub, in exchange intervals.
-const SCRUB_ROUND: u32 = 16;
-
-/// Rebuilds the trees that need it, and scrubs all of them slowly, for as long as the node runs.
+/// Rebuilds the trees that need it, and scrubs the store slowly, for as long as the node runs.
 pub(crate) async fn maintain<T: Transport>(
     base: &Base<T>,
     trees: &HashTrees,
+    acceptor: &Acceptor,
     worker: &Worker,
 ) -> Ended {
     let began = Instant::now();
@@ -84,11 +86,7 @@ pub(crate) async fn maintain<T: Transport>(
     let mut pace = RateLimiter::new(base.config.exchange_bytes_per_second);
     let mut rebuilding = !trees.is_ready();
     let mut buckets_a_step = 64;
-    let mut scrub = Scrub {
-        at: 0,
-        buckets: 64,
-        due: began,
-    };
+    let mut scrub = Scrub::new(&base.store, trees, acceptor, interval);
     let of = (Kind::HashTrees, "hash trees of");
     let mut retries = Retries::new(of, PAUSES, &base.problems);
     let mut unreadable: BTreeSet<usize> = BTreeSet::new();
@@ -96,7 +94,8 @@ pub(crate) async fn maintain<T: Transport>(
         ensure_partition_depth(base, trees);
         let waits = |at: &&usize| !retries.is_due(base.me, bucket(trees, **at));
         let waiting = unreadable.iter().filter(waits).copied().collect();
-        if let Some(due) = trees.next_to_rebuild_except(buckets_a_step, &waiting) {
+        let buckets = within_count(trees, buckets_a_step);
+        if let Some(due) = trees.next_to_rebuild_except(buckets, &waiting) {
             let (first, count) = (due.start, due.len());
             pace.reserve(STEP_BYTES, Instant::now().into_std());
             match recount(&base.store, trees, due.clone()) {
@@ -129,11 +128,14 @@ pub(crate) async fn maintain<T: Transport>(
             let (keys, took) = (trees.keys(Prefix::ROOT), began.elapsed());
             tracing::info!(keys, ?took, "hash trees rebuilt");
         }
-        let now = Instant::now();
-        if scrub.due <= now {
-            scrub.due = now + scrub.step(base, trees, interval, worker);
+        let ring = Arc::clone(&base.cluster.view().current);
+        match scrub.advance(ring.as_ref(), Instant::now()) {
+            Ok(Some((done, total, unit))) => worker.progress(done, total, unit),
+            Ok(None) => {}
+            Err(error) => worker.failed(format_args!("scrub: {error}")),
         }
-        worker.rest(interval).await;
+        let until_due = scrub.due().saturating_duration_since(Instant::now());
+        worker.rest(interval.min(until_due)).await;
     }
 }
 
@@ -142,45 +144,11 @@ fn bucket(trees: &HashTrees, at: usize) -> TokenRange {
     trees.range_of(&(at..at + 1))
 }
 
-/// Rebuilds all buckets in turn, to find data that was damaged on the disk since it was written.
-struct Scrub {
-    at: usize,
-    /// Number of buckets in one step.
-    buckets: usize,
-    /// When the next step is due.
-    due: Instant,
-}
-
-impl Scrub {
-    /// Rebuilds some buckets from disk. Returns the time until the next step.
-    fn step<T: Transport>(
-        &mut self,
-        base: &Base<T>,
-        trees: &HashTrees,
-        interval: Duration,
-        worker: &Worker,
-    ) -> Duration {
-        let first = self.at % trees.buckets();
-        let end = (first + self.buckets).min(trees.buckets());
-        self.at = end;
-        worker.progress(end, trees.buckets(), "buckets scrubbed");
-        match recount(&base.store, trees, first..end) {
-            Ok((recounted, bytes)) => {
-                self.buckets = fitting(end - first, bytes);
-                if recounted.corrected > 0 {
-                    let leaves = recounted.corrected;
-                    tracing::info!(leaves, "hash trees corrected");
-                }
-                let reading = bytes.saturating_mul(1_000) / SCRUB_BYTES_PER_SECOND;
-                let share = interval * SCRUB_ROUND * (end - first) as u32 / trees.buckets() as u32;
-                share.max(Duration::from_millis(reading))
-            }
-            Err(error) => {
-                worker.failed(format_args!("scrub: {error}"));
-                Duration::ZERO
-            }
-        }
-    }
+/// Limits the buckets of a step to those that hold about [`STEP_RECORDS`], judging by the built ones.
+fn within_count(trees: &HashTrees, buckets: usize) -> usize {
+    let (ready, _) = trees.ready_share();
+    let fit = STEP_RECORDS * ready as u64 / trees.keys(Prefix::ROOT).max(1);
+    fit.clamp(1, buckets as u64) as usize
 }
 
 /// Returns the number of buckets for which a step reads about [`STEP_BYTES`].

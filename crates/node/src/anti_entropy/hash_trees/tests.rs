@@ -251,3 +251,25 @@ fn a_scrub_finds_data_damaged_on_disk() {
     assert_eq!(recounted.corrected, 1);
     assert_eq!(world.trees.hash_of(Prefix::ROOT), SubtreeHash::Sum(0));
 }
+
+#[test]
+fn a_write_that_replaces_a_damaged_record_has_its_bucket_counted_again() {
+    let mut world = World::open(FaultEngine::new(Family::CLUSTER));
+    let put = Op::Put {
+        key: 1,
+        blind: true,
+    };
+    recount(&world.store, &world.trees, 0..world.trees.buckets()).unwrap();
+    world.run(&put);
+    let (trees, store) = (&world.trees, &world.store);
+    store.close_with(|batch| save(trees, store, batch)).unwrap();
+    world = World::open(world.disk.crash());
+    let mut batch = Batch::new();
+    batch.put(&Family::OBJECTS, key(1).encode(), "damaged");
+    world.disk.write(batch).unwrap();
+    world.run(&Op::Join { key: 1, counter: 1 });
+    let due = world.trees.next_to_rebuild(1).unwrap();
+    let (recounted, _) = recount(&world.store, &world.trees, due).unwrap();
+    assert_eq!(recounted.corrected, 1);
+    world.check().unwrap();
+}

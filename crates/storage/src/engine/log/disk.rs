@@ -7,19 +7,35 @@ use std::sync::Arc;
 
 use super::files::{Files, LogFile};
 use crate::engine::free_space;
+use crate::waiting::Forecast;
+
+pub(super) use crate::engine::folder::{create_folder, sync_folder};
 
 /// A folder of the operating system.
-pub(super) struct Folder(PathBuf);
+pub(super) struct Folder {
+    path: PathBuf,
+    /// Stays open, so that a sync needs no free descriptor.
+    handle: fs::File,
+    reads: Arc<Reads>,
+}
 
 impl Folder {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(path.into()))
+        Ok(Self {
+            path: path.into(),
+            handle: fs::File::open(path)?,
+            reads: Arc::default(),
+        })
+    }
+
+    fn file(&self, file: fs::File) -> Arc<dyn LogFile> {
+        Arc::new(DiskFile(file, Arc::clone(&self.reads)))
     }
 }
 
 impl Files for Folder {
     fn list(&self) -> io::Result<Vec<String>> {
-        let names = fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name()));
+        let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name()));
         let names = names.filter_map(|name| name.map(|name| name.into_string().ok()).transpose());
         names.collect()
     }
@@ -27,38 +43,38 @@ impl Files for Folder {
     fn create(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
         let mut options = fs::OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(true);
-        Ok(Arc::new(DiskFile(file.open(self.0.join(name))?)))
+        Ok(self.file(file.open(self.path.join(name))?))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
         let mut options = fs::OpenOptions::new();
-        let file = options.read(true).write(true).open(self.0.join(name));
+        let file = options.read(true).write(true).open(self.path.join(name));
         // A folder without write permission can still be opened for reading.
         let file = match file {
-            Err(error) if is_read_only(&error) => fs::File::open(self.0.join(name)),
+            Err(error) if is_read_only(&error) => fs::File::open(self.path.join(name)),
             file => file,
         };
-        Ok(Arc::new(DiskFile(file?)))
+        Ok(self.file(file?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.0.join(from), self.0.join(to))
+        fs::rename(self.path.join(from), self.path.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.0.join(name))
+        fs::remove_file(self.path.join(name))
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync_folder(&self.0)
+        self.handle.sync_all()
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        free_space::free_bytes(&self.0)
+        free_space::free_bytes(&self.path)
     }
 
     fn link(&self, name: &str, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.0.join(name), to.join(name));
+        let (from, to) = (self.path.join(name), to.join(name));
         if fs::hard_link(&from, &to).is_ok() {
             return Ok(());
         }
@@ -74,27 +90,64 @@ fn is_read_only(error: &io::Error) -> bool {
     )
 }
 
-/// Makes the names of the files in a folder durable.
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
-    fs::File::open(path)?.sync_all()
+/// Tells the reads of a file system that wait for the disk from those that the page cache answers.
+#[derive(Default)]
+struct Reads {
+    /// The kernel or the file system cannot read without waiting.
+    #[cfg(target_os = "linux")]
+    lacks_nowait: std::sync::atomic::AtomicBool,
+    forecast: Forecast,
 }
 
-struct DiskFile(fs::File);
+struct DiskFile(fs::File, Arc<Reads>);
+
+impl DiskFile {
+    /// Reads from the page cache, or else through the hook for waits. Returns `None` if the system
+    /// cannot tell which is needed.
+    #[cfg(target_os = "linux")]
+    fn read_cache_first(&self, bytes: &mut [u8], offset: u64) -> Option<io::Result<usize>> {
+        use std::sync::atomic::Ordering::Relaxed;
+
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+        if self.1.lacks_nowait.load(Relaxed) {
+            return None;
+        }
+        let buffers = &mut [io::IoSliceMut::new(bytes)];
+        match preadv2(&self.0, buffers, offset, ReadWriteFlags::NOWAIT) {
+            Ok(read @ 1..) => Some(Ok(read)),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
+                self.1.lacks_nowait.store(true, Relaxed);
+                None
+            }
+            // Linux 5.9 and 5.10 return 0 also before the end of the file.
+            Ok(0) | Err(_) => Some(crate::waiting::run(|| self.read(bytes, offset))),
+        }
+    }
+
+    #[cfg(unix)]
+    fn read(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+        std::os::unix::fs::FileExt::read_at(&self.0, bytes, offset)
+    }
+
+    #[cfg(windows)]
+    fn read(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+        std::os::windows::fs::FileExt::seek_read(&self.0, bytes, offset)
+    }
+}
 
 impl LogFile for DiskFile {
-    #[cfg(unix)]
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        std::os::unix::fs::FileExt::read_at(&self.0, bytes, offset)
+        #[cfg(target_os = "linux")]
+        if let Some(read) = self.read_cache_first(bytes, offset) {
+            return read;
+        }
+        self.1.forecast.read(|| self.read(bytes, offset))
     }
 
     #[cfg(unix)]
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         std::os::unix::fs::FileExt::write_all_at(&self.0, bytes, offset)
-    }
-
-    #[cfg(windows)]
-    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        std::os::windows::fs::FileExt::seek_read(&self.0, bytes, offset)
     }
 
     #[cfg(windows)]

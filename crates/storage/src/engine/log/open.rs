@@ -1,6 +1,6 @@
 //! Opens a log: repairs what [`recover`](super::recover) found, and continues after its end.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -174,7 +174,7 @@ fn lock(path: &Path) -> Result<File> {
         path: path.into(),
         reason: error.to_string().into(),
     };
-    fs::create_dir_all(path).map_err(not_writable)?;
+    super::disk::create_folder(path).map_err(not_writable)?;
     let lock = File::create(path.join(LOCK)).map_err(not_writable)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),

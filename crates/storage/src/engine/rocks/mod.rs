@@ -2,6 +2,7 @@ mod checkpoint;
 mod mark;
 mod range;
 mod rebuild;
+mod reclaim;
 mod resume;
 mod reversed;
 mod setup;
@@ -13,25 +14,29 @@ mod tests;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, FlushOptions, IteratorMode, Options,
-    WriteBatch, WriteOptions, properties,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, ErrorKind, FlushOptions,
+    IteratorMode, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
 };
 
 pub use setup::RocksOptions;
 
 use mark::{Found, Mark};
+use reclaim::Reclaimer;
 use resume::Resume;
 use setup::Setup;
 use snapshot::RocksSnapshot;
 use stalls::Stalls;
 
+use crate::engine::folder::create_folder;
 use crate::engine::free_space::{self, FreeSpaceGuard};
-use crate::engine::{Batch, Engine, EngineStatistics, Family, Op, Snapshot, draft};
+use crate::engine::{Batch, Claim, Engine, EngineStatistics, Family, Op, Snapshot, draft};
+use crate::waiting::Forecast;
 use crate::{Error, Result};
 
 /// An engine on RocksDB, in a folder of its own.
@@ -40,13 +45,19 @@ use crate::{Error, Result};
 /// [`flush`](Engine::flush) and the disk with [`sync`](Engine::sync), so that many writes share a
 /// system call.
 pub struct RocksEngine {
-    db: DB,
+    /// `None` if the database is open for reading, or for a rebuild.
+    reclaimer: Option<Reclaimer>,
+    db: Arc<DB>,
     path: PathBuf,
     families: Vec<Family>,
     setup: Setup,
-    free_space: FreeSpaceGuard,
+    free_space: Arc<FreeSpaceGuard>,
     stalls: Stalls,
     resume: Resume,
+    /// For reads of keys that miss the block cache, and for steps of iterators. RocksDB does not
+    /// tell whether the page cache has a block.
+    gets: Forecast,
+    steps: Forecast,
     /// A write failed because the disk was full, in spite of the free space guard. Stays set until
     /// all data was written again.
     disk_was_full: AtomicBool,
@@ -70,11 +81,24 @@ impl RocksEngine {
         families: impl IntoIterator<Item = Family>,
         options: &RocksOptions,
     ) -> Result<Self> {
-        let path = path.as_ref();
+        let mut engine = Self::open_without_reclaimer(path.as_ref(), families, options)?;
+        engine.reclaimer = Some(Reclaimer::start(
+            Arc::clone(&engine.db),
+            engine.families.clone(),
+            Arc::clone(&engine.free_space),
+        )?);
+        Ok(engine)
+    }
+
+    fn open_without_reclaimer(
+        path: &Path,
+        families: impl IntoIterator<Item = Family>,
+        options: &RocksOptions,
+    ) -> Result<Self> {
         let mut families: Vec<Family> = families.into_iter().collect();
         families.sort();
         families.dedup();
-        std::fs::create_dir_all(path).map_err(|error| Error::NotWritable {
+        create_folder(path).map_err(|error| Error::NotWritable {
             path: path.into(),
             reason: error.to_string().into(),
         })?;
@@ -144,16 +168,24 @@ impl RocksEngine {
     ) -> Self {
         Self {
             lost_synced_writes: noted.is_beyond(db.latest_sequence_number()),
-            db,
+            reclaimer: None,
+            db: Arc::new(db),
             path: path.into(),
             families,
             setup,
-            free_space: FreeSpaceGuard::new("rocksdb", path, options.room_bytes_min, {
-                let path = path.to_owned();
-                move || free_space::free_bytes(&path)
-            }),
+            free_space: Arc::new(FreeSpaceGuard::new(
+                "rocksdb",
+                path,
+                options.room_bytes_min,
+                {
+                    let path = path.to_owned();
+                    move || free_space::free_bytes(&path)
+                },
+            )),
             stalls: Stalls::default(),
             resume: Resume::default(),
+            gets: Forecast::default(),
+            steps: Forecast::default(),
             disk_was_full: AtomicBool::new(false),
             mark: None,
             failure: Mutex::default(),
@@ -194,6 +226,25 @@ impl RocksEngine {
             .ok_or_else(|| Error::UnknownFamily {
                 family: family.clone(),
             })
+    }
+
+    /// Reads a value from the memory of RocksDB, or else from its tables.
+    fn read<'a>(
+        &self,
+        get: impl Fn(ReadOptions) -> std::result::Result<Option<DBPinnableSlice<'a>>, rocksdb::Error>,
+    ) -> Result<Option<Bytes>> {
+        let mut in_memory = ReadOptions::default();
+        in_memory.set_read_tier(ReadTier::BlockCache);
+        let found = match get(in_memory) {
+            Ok(None) => None,
+            // Some versions return an empty value for a key that may be in a table.
+            Ok(Some(value)) if !value.is_empty() => Some(value),
+            _ => {
+                let found = self.gets.read(|| get(ReadOptions::default()));
+                found.map_err(|error| self.explain(&error))?
+            }
+        };
+        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     /// Remembers an error of a read. If it is damage, the engine must be opened again, since a
@@ -272,11 +323,8 @@ impl Engine for RocksEngine {
     }
 
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
-        let found = self
-            .db
-            .get_pinned_cf(self.handle(family)?, key)
-            .map_err(|error| self.explain(&error))?;
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        let family = self.handle(family)?;
+        self.read(|options| self.db.get_pinned_cf_opt(family, key, &options))
     }
 
     fn write(&self, batch: Batch) -> Result<()> {
@@ -294,7 +342,11 @@ impl Engine for RocksEngine {
             }
         }
         let write = || self.db.write_opt(writes, &WriteOptions::default());
-        self.record_disk_full(self.stalls.watch(&self.setup, write))
+        self.record_disk_full(self.stalls.watch(&self.setup, write))?;
+        if let Some(reclaimer) = &self.reclaimer {
+            reclaimer.note(batch.claim(), bytes);
+        }
+        Ok(())
     }
 
     fn flush(&self) -> Result<()> {
@@ -339,6 +391,10 @@ impl Engine for RocksEngine {
         self.free_space.check_disk()
     }
 
+    fn check_room_for(&self, claim: Claim) -> Result<()> {
+        self.free_space.check_claim(claim)
+    }
+
     fn checkpoint(&self, path: &Path) -> Result<()> {
         checkpoint::write(self, path)
     }
@@ -349,6 +405,13 @@ impl Engine for RocksEngine {
 
     fn lost_synced_writes(&self) -> bool {
         self.lost_synced_writes
+    }
+
+    fn compaction_failure(&self) -> Option<Error> {
+        let failed = self.db.property_int_value(properties::BACKGROUND_ERRORS);
+        // The count never falls, but a failure that RocksDB has overcome is not kept.
+        let has_failed = failed.is_ok_and(|failed| failed > Some(0));
+        self.failure.lock().clone().filter(|_| has_failed)
     }
 
     fn failure(&self) -> Option<Error> {

@@ -24,9 +24,9 @@ impl<'a> RocksSnapshot<'a> {
 
 impl Snapshot for RocksSnapshot<'_> {
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
-        let found = self.view.get_pinned_cf(self.engine.handle(family)?, key);
-        let found = found.map_err(|error| self.engine.explain(&error))?;
-        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+        let family = self.engine.handle(family)?;
+        self.engine
+            .read(|options| self.view.get_pinned_cf_opt(family, key, options))
     }
 
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<engine::Entries<'_>> {

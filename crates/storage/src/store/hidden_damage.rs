@@ -1,0 +1,41 @@
+//! Records that a scrub or the engine has found damaged on the disk, where the record cache may
+//! still hide that.
+
+use bytes::Bytes;
+
+use super::range::BEYOND_ALL;
+use super::{LostRecord, ObjectStore, check, registers};
+use crate::engine::{Batch, Family};
+
+impl ObjectStore {
+    /// Returns whether an entry of the family `objects` is a readable object or register. O(size).
+    #[must_use]
+    pub fn is_readable(engine_key: &Bytes, stored: &Bytes) -> bool {
+        if engine_key.starts_with(&BEYOND_ALL) {
+            registers::read(engine_key, stored).is_ok()
+        } else {
+            check::read(engine_key, stored).is_ok()
+        }
+    }
+
+    /// Reports that the disk has damaged an entry of the family `objects`. An object that is still
+    /// in the record cache is written again from there. Returns the key; `None` if it is unreadable.
+    pub fn report_damage(&self, engine_key: &Bytes) -> Option<LostRecord> {
+        let record = LostRecord::at(engine_key)?;
+        if record.is_register {
+            // Its lock is the caller's.
+            return Some(record);
+        }
+        let _lock = self.stripes.lock(record.key.token());
+        if let Some(cached) = self.cache.get(engine_key) {
+            self.meters.count_damaged();
+            let mut batch = Batch::new();
+            batch.put(&Family::OBJECTS, engine_key.clone(), cached.record);
+            // A repair would take the cached record for the stored one, and write nothing.
+            if self.write(batch).is_err() {
+                self.cache.remove(engine_key);
+            }
+        }
+        Some(record)
+    }
+}
