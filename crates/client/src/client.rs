@@ -215,14 +215,16 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Reads a key, then writes a value that replaces all values read.
+    /// Reads a key, then writes a value that replaces all values read, or those that are
+    /// [lost](crate::Error::Damaged).
     ///
     /// # Errors
     /// Those of the read, with nothing written, or those of [`put_with`](Self::put_with).
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<NewValue>) -> Result<Written> {
         let key = key.into();
         let seen = self.seen_for_write(key.clone()).await?;
-        self.put_with(key, value, &seen.context).await
+        self.put_with(key, value, &seen.unwrap_or_default().context)
+            .await
     }
 
     /// Writes a value. It replaces the values that the context covers, and is concurrent with all
@@ -242,13 +244,18 @@ impl<T: Transport> Client<T> {
         written(completed.reply, completed.attempts)
     }
 
-    /// Reads a key, then deletes all values read. Returns `None` if there were none.
+    /// Reads a key, then deletes all values read, or those that are
+    /// [lost](crate::Error::Damaged). Returns `None` if there were none.
     ///
     /// # Errors
     /// Those of the read, with nothing deleted, or those of [`delete_with`](Self::delete_with).
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Option<Written>> {
         let key = key.into();
-        let seen = self.seen_for_write(key.clone()).await?;
+        let Some(seen) = self.seen_for_write(key.clone()).await? else {
+            let prepared = self.prepare_delete_of(key, &Context::new(), true);
+            let completed = self.shared.call(prepared, &self.options).await?;
+            return written(completed.reply, completed.attempts).map(Some);
+        };
         if seen.values == 0 {
             return self.delete_nothing(key).await;
         }

@@ -47,8 +47,8 @@ pub enum Error {
     /// The nodes are overloaded. Nothing was done: retry later, with backoff.
     #[error("{0}")]
     Overloaded(Details),
-    /// The copies are damaged. Nothing was read. The nodes repair them from other replicas: retry
-    /// later.
+    /// All copies of the key are damaged, so its values are lost. Nothing was read. Put or delete
+    /// the key, or restore a snapshot.
     #[error("{0}")]
     Damaged(Details),
     /// A node failed; see its log. Nothing was read.

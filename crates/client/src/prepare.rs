@@ -82,9 +82,20 @@ impl<T: Transport> Client<T> {
     }
 
     pub(crate) fn prepare_delete(&self, key: Bytes, context: &Context) -> Prepared {
+        self.prepare_delete_of(key, context, false)
+    }
+
+    /// With `replace`, the node also deletes the values that the context does not cover.
+    pub(crate) fn prepare_delete_of(
+        &self,
+        key: Bytes,
+        context: &Context,
+        replace: bool,
+    ) -> Prepared {
         let token = self.token(&key);
         let (key, item) = self.name(key);
         let delete = pb::DeleteRequest {
+            replace,
             keyspace: self.keyspace().to_owned(),
             key,
             context: context.as_bytes().clone(),

@@ -59,14 +59,15 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Reads the context for a write. If that is a repeat, a failed read leaves it unknown.
-    pub(crate) async fn seen_for_write(&self, key: Bytes) -> Result<Seen> {
+    /// Reads the context for a write. If that is a repeat, a failed read leaves it unknown. Returns
+    /// `None` if the values are lost.
+    pub(crate) async fn seen_for_write(&self, key: Bytes) -> Result<Option<Seen>> {
         match (self.seen(key).await, self.repeated_write()) {
+            (Err(Error::Damaged(_)), _) => Ok(None),
             (
                 Err(
                     Error::NotApplied(mut details)
                     | Error::Overloaded(mut details)
-                    | Error::Damaged(mut details)
                     | Error::Internal(mut details),
                 ),
                 Some(write),
@@ -75,7 +76,7 @@ impl<T: Transport> Client<T> {
                 details.unresolved = Some(Box::new(write));
                 Err(Error::Unknown(details))
             }
-            (seen, _) => seen,
+            (seen, _) => seen.map(Some),
         }
     }
 

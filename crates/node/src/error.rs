@@ -42,6 +42,18 @@ pub enum Error {
         /// What is wrong with it.
         reason: dynamokv_storage::Error,
     },
+    /// The disk has lost acknowledged writes, their keys are unknown, and no other node has copies.
+    /// Nothing was written. Restore a snapshot, or call [`accept_loss`](crate::accept_loss).
+    #[error(
+        "the disk has lost synced writes ({what}). Their keys are unknown and no replica has \
+         them, so any key may have an older value, and deleted keys may be back: restore a \
+         snapshot (`dynamokv restore`), or accept the loss with `dynamokv verify DATA-DIR \
+         --accept-loss`"
+    )]
+    WritesLost {
+        /// The files, and what is wrong with them.
+        what: String,
+    },
     /// A snapshot was not restored. The data directory is unchanged.
     #[error("cannot restore {}: {reason}", path.display())]
     Restore {
@@ -181,6 +193,9 @@ impl Error {
                     reason,
                 }
             }
+            Self::WritesLost { what } => Self::WritesLost {
+                what: format!("in {}, {what}", path.display()),
+            },
             error => error,
         }
     }

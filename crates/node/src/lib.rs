@@ -6,6 +6,7 @@
 mod agenda; // the tombstones that are due soon
 mod blocking; // runs work that reads the disk outside of the runtime
 mod config; // settings of a node
+mod lost; // keys of which no replica has a readable copy
 mod metrics; // names of the metrics, and counters of requests
 mod problems; // what does not work, and items that are retried
 mod seed; // the seed of all randomness
@@ -14,6 +15,7 @@ mod transport; // calls to other nodes, and the network below them
 mod clock; // the time of day, corrected by the other members
 mod error; // why a node does not start, or stops
 mod keyspaces; // the settings of keyspaces
+mod memory; // keeps the process below its memory limit
 
 mod hints; // hinted handoff: writes kept for unreachable replicas
 mod saved_state; // what a node knows of the cluster across restarts
@@ -72,6 +74,7 @@ pub use deprecated::asked_to_stop;
 pub use config::{DurabilityMode, EngineKind, NodeConfig};
 pub use dynamokv_settings::Invalid as ConfigError;
 pub use error::Error;
+pub use memory::shares::memory_is_tight;
 pub use node::open_files::raise_open_files_limit;
 pub use node::parts::{Addresses, Parts, Surroundings};
 pub use node::process::{serve, serve_with_names};
@@ -80,5 +83,6 @@ pub use node::stop_signal::StopSignal;
 pub use node::{Node, NodeBuilder};
 pub use recovery::rejoin::{Rejoin, rejoin};
 pub use recovery::restore::{Restore, restore, restore_on};
+pub use recovery::unknown_loss::accept_loss;
 pub use service::Service;
 pub use transport::{ExchangeTransport, HandoverTransport, ListingTransport, Network, Transport};

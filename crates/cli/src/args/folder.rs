@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
+use dynamokv::EngineKind;
 
 const YEAR_S: u64 = 365 * 24 * 60 * 60;
 
@@ -15,6 +16,10 @@ pub(crate) struct RestoreArgs {
     /// The data directory to create; it may exist if it has only `lost+found` and the snapshot
     #[arg(long, value_name = "FOLDER")]
     pub(crate) to: PathBuf,
+    /// Write the data anew with this engine, `log` or `rocksdb`; without it the snapshot keeps its
+    /// engine
+    #[arg(long, value_name = "ENGINE")]
+    pub(crate) engine: Option<EngineKind>,
     /// Restore all members as a new cluster with this id; use the same hexadecimal id for each
     /// member
     #[arg(long, value_name = "HEX", value_parser = cluster_id)]
@@ -47,4 +52,8 @@ pub(crate) struct RejoinArgs {
 pub(crate) struct VerifyArgs {
     /// A data directory or a snapshot
     pub(crate) folder: PathBuf,
+    /// Accept that writes to unknown keys are lost, so that a node without replicas starts; keys
+    /// may then have older values, and deleted keys may be back
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
 }

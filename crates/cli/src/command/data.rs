@@ -2,6 +2,7 @@
 
 use std::io::Read as _;
 use std::path::Path;
+use std::time::Duration;
 
 use dynamokv::api::NodeNames;
 use dynamokv::ring::Placement;
@@ -74,8 +75,10 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
             let seen = seen(&client, &args.quorum, key).await.map_err(advise)?;
+            let replaced = seen.as_ref().map(|seen| seen.values);
+            let seen = seen.unwrap_or_default();
             had_ttl = Some(seen.expiring > 0);
-            (seen.context, Some(seen.values))
+            (seen.context, replaced)
         }
     };
     // The reads for the warning may fail: the write does not need them.
@@ -136,6 +139,14 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         None if args.if_version.is_some() => (Context::new(), None),
         None => {
             let seen = seen(&client, &args.quorum, key).await.map_err(advise)?;
+            let Some(seen) = seen else {
+                let writer = attempt.through(&client, options(&args.quorum));
+                let written = writer.delete(key.to_owned()).await;
+                let written =
+                    written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
+                let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
+                return show_write(screen, &client, ("deleted", &args.key), None, &written);
+            };
             // The first attempt may have deleted the value.
             let is_missing = seen.values == 0 && !attempt.is_repeat;
             if is_missing && has_items(&client, &args.key).await {
@@ -278,10 +289,12 @@ async fn object<'a>(
 
 /// Returns a client with the options of the command line.
 pub(super) async fn client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
-    let client = connected(connect).await?;
-    Ok(client
-        .in_keyspace(&quorum.keyspace.name)
-        .with(options(quorum)))
+    Ok(with_quorum(&connected(connect).await?, quorum))
+}
+
+fn with_quorum(client: &Client, quorum: &Quorum) -> Client {
+    let client = client.in_keyspace(&quorum.keyspace.name);
+    client.with(options(quorum))
 }
 
 fn options(quorum: &Quorum) -> Options {
@@ -297,10 +310,25 @@ fn options(quorum: &Quorum) -> Options {
     }
 }
 
+/// Returns a client that gives up attempts as early as that of a program, for measurements.
+pub(super) async fn usual_client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
+    let client = connected_with(connect, Duration::ZERO).await?;
+    Ok(with_quorum(&client, quorum))
+}
+
+/// Connects for a single command. An attempt gets half of the wait: far nodes need several round
+/// trips, and a silent one still leaves time for another.
 pub(super) async fn connected(connect: &Connect) -> Result<Client> {
+    connected_with(connect, connect.timeout() / 2).await
+}
+
+async fn connected_with(connect: &Connect, attempt_min: Duration) -> Result<Client> {
+    let (timeout, default) = (connect.timeout(), ClientConfig::default());
     let config = ClientConfig {
-        timeout: connect.timeout(),
-        ..ClientConfig::default()
+        timeout,
+        attempt_timeout: default.attempt_timeout.max(attempt_min),
+        connect_timeout: default.connect_timeout.max(timeout / 10),
+        ..default
     };
     let security = connect.security()?;
     match Client::connect_secured(security.clone(), config, connect.nodes().cloned()).await {
@@ -343,9 +371,13 @@ fn names(client: &Client) -> NodeNames {
     client.topology().names().clone()
 }
 
-async fn seen(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Seen> {
-    let seen = client.seen(key.to_owned()).await;
-    seen.map_err(|error| failed(client, quorum, key, &error))
+/// Returns `None` if the values of the key are lost.
+async fn seen(client: &Client, quorum: &Quorum, key: &KeyBytes) -> Result<Option<Seen>> {
+    match client.seen(key.to_owned()).await {
+        Ok(seen) => Ok(Some(seen)),
+        Err(dynamokv_client::Error::Damaged(_)) => Ok(None),
+        Err(error) => Err(failed(client, quorum, key, &error)),
+    }
 }
 
 /// Like [`failure`], but explains a cluster with too few nodes.
@@ -393,6 +425,8 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
         Cause::VersionDiffers { .. } => Error::Refused(message)
             .with_hint("`dynamokv get` shows the present value and its version"),
         Cause::Denied(_) => Error::denied(message),
+        Cause::Damaged(_) => Error::Failed(message)
+            .with_hint("`dynamokv status` counts the lost keys, and the node's log names them"),
         Cause::NoSeed { .. } | Cause::NotApplied(_) | Cause::Overloaded(_) => {
             Error::NotDone(message)
         }

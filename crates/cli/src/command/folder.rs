@@ -2,7 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use dynamokv::storage::{self, Family, ObjectStore, open_folder, open_folder_read_only};
+use dynamokv::storage::{
+    self, Family, ObjectStore, VerifyReport, open_folder, open_folder_read_only,
+};
 use dynamokv::{Rejoin, Restore};
 
 use super::printed;
@@ -22,11 +24,14 @@ fn now_ms() -> Result<u64> {
 pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
     let mut order = Restore::new(&args.from, &args.to, now_ms()?);
     order.new_cluster = args.new_cluster_id;
+    order.engine = args.engine.unwrap_or_default();
     if let Some(grace_s) = args.tombstone_grace_s {
         order.grace_ms = grace_s * 1_000;
     }
     dynamokv::restore(&order).map_err(|error| match error {
-        dynamokv::Error::Restore { .. } => Error::Usage(error.to_string()),
+        dynamokv::Error::Restore { .. } | dynamokv::Error::Config(_) => {
+            Error::Usage(error.to_string())
+        }
         other => Error::Failed(other.to_string()),
     })?;
     printed(screen.show(&Restored::new(&args.to)))
@@ -58,15 +63,48 @@ fn storage_error(error: storage::Error) -> Error {
     }
 }
 
-/// Prints the result even if there is damage, which makes the command fail.
+/// Prints the result even if there is damage, which makes the command fail unless a loss is
+/// accepted.
 pub(super) fn verify(args: &VerifyArgs, screen: &Screen) -> Result<()> {
-    let engine = open_folder_read_only(&args.folder);
-    let report =
-        ObjectStore::verify(engine.map_err(storage_error)?.as_ref()).map_err(storage_error)?;
-    let shown = printed(screen.show(&Verified::new(&args.folder, &report)));
-    if report.is_intact() {
-        shown
-    } else {
-        Err(Error::Damaged(args.folder.clone()))
+    let engine = open_folder_read_only(&args.folder).map_err(storage_error)?;
+    let report = ObjectStore::verify(engine.as_ref()).map_err(storage_error)?;
+    let mut families = engine.families();
+    drop(engine);
+    let mut verified = Verified::new(&args.folder, &report);
+    if args.accept_loss && report.has_unknown_keys() {
+        if report.owner.is_some() || families.is_empty() {
+            families.extend(Family::CLUSTER);
+            families.sort();
+            families.dedup();
+        }
+        let engine = open_folder(&args.folder, families).map_err(storage_error)?;
+        let accepted = dynamokv::accept_loss(engine.into());
+        verified.loss_accepted = accepted.map_err(|error| Error::Failed(error.to_string()))?;
     }
+    let shown = printed(screen.show(&verified));
+    if report.is_intact() || verified.loss_accepted {
+        return shown;
+    }
+    let error = Error::Damaged(args.folder.clone());
+    Err(if report.has_unknown_keys() {
+        error.with_hint(UNKNOWN_KEYS)
+    } else if has_only_lost_values(&report) {
+        error.with_hint(LOST_VALUES)
+    } else {
+        error
+    })
 }
+
+/// Returns whether all damage is of values with known keys, with which the node starts.
+fn has_only_lost_values(report: &VerifyReport) -> bool {
+    let mut entries = report.losses.iter().filter_map(|loss| loss.entry.as_ref());
+    report.cut_short.is_empty()
+        && report.damaged_entries.is_empty()
+        && report.damaged.iter().all(|record| record.key.is_some())
+        && entries.all(|(family, _)| *family != Family::META)
+}
+
+const UNKNOWN_KEYS: &str = "start a node that has other replicas, which refill it; otherwise \
+    restore a snapshot with `dynamokv restore`, or repeat this command with --accept-loss";
+const LOST_VALUES: &str = "start the node, and other replicas replace the values; without any, \
+    put or delete each key, or restore a snapshot with `dynamokv restore`";

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use dynamokv::storage::{DamagedRecord, VerifyReport};
+use dynamokv::storage::{DamagedRecord, Loss, LostRecord, VerifyReport};
 use serde::Serialize;
 
 use super::{bytes, counted};
@@ -71,12 +71,68 @@ pub(crate) struct Verified {
     damaged_entries: Vec<String>,
     cut_short: Vec<CutShort>,
     lost_synced_writes: bool,
+    /// Number of entries whose values are lost.
+    lost_entries: usize,
+    /// The files that have lost unknown keys, and the first lost entries.
+    lost: Vec<Lost>,
+    keys_unknown: bool,
+    pub(crate) loss_accepted: bool,
+}
+
+/// Greatest length of [`Verified::lost`].
+const LOST_LISTED_MAX: usize = 1_000;
+
+/// What a file has lost: the value of an entry, or unknown keys.
+#[derive(Debug, Serialize)]
+struct Lost {
+    file: String,
+    reason: String,
+    family: Option<String>,
+    keyspace: Option<String>,
+    key: Option<Content>,
+    sort: Option<Content>,
+}
+
+impl Lost {
+    fn new(loss: &Loss) -> Self {
+        let (entry, record) = (loss.entry.as_ref(), LostRecord::of(loss));
+        let object = record.as_ref().map(|record| &record.key);
+        let key = object.map(|object| Content::of(object.key()));
+        Self {
+            file: loss.file.to_string(),
+            reason: loss.reason.to_string(),
+            family: entry.map(|(family, _)| family.to_string()),
+            keyspace: object.map(|object| object.keyspace().to_string()),
+            key: key.or_else(|| entry.map(|(_, key)| Content::of(key))),
+            sort: object.and_then(|object| object.sort().map(|sort| Content::of(sort))),
+        }
+    }
+
+    fn line(&self) -> String {
+        let Self { file, reason, .. } = self;
+        let (Some(family), Some(key)) = (&self.family, &self.key) else {
+            return format!("{file} {reason}, and the keys of the lost writes are unknown");
+        };
+        let name = match &self.keyspace {
+            Some(keyspace) => format!("record {}", name(keyspace, key, self.sort.as_ref())),
+            None => format!("entry {} of column family {family}", key.on_one_line()),
+        };
+        format!("{name} is lost: {file} {reason}")
+    }
+}
+
+/// Returns the name of a key or an item.
+fn name(keyspace: &str, key: &Content, sort: Option<&Content>) -> String {
+    let sort = sort.map_or_else(String::new, |sort| format!("[{}]", sort.on_one_line()));
+    format!("{keyspace}/{}{sort}", key.on_one_line())
 }
 
 #[derive(Debug, Serialize)]
 struct Damaged {
     keyspace: Option<String>,
     key: Option<Content>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sort: Option<Content>,
     engine_key: Content,
     reason: String,
 }
@@ -94,6 +150,10 @@ impl Verified {
             family: family.to_string(),
             reason: reason.to_string(),
         });
+        let losses = report.losses.iter();
+        let (named, unknown): (Vec<_>, Vec<_>) = losses.partition(|loss| loss.entry.is_some());
+        let lost_entries = named.len();
+        let listed = unknown.into_iter().chain(named).take(LOST_LISTED_MAX);
         Self {
             folder: folder.display().to_string(),
             intact: report.is_intact(),
@@ -109,6 +169,10 @@ impl Verified {
                 .collect(),
             cut_short: cut_short.collect(),
             lost_synced_writes: report.lost_synced_writes,
+            lost_entries,
+            lost: listed.map(Lost::new).collect(),
+            keys_unknown: report.has_unknown_keys(),
+            loss_accepted: false,
         }
     }
 }
@@ -119,6 +183,7 @@ impl Damaged {
         Self {
             keyspace: key.map(|key| key.keyspace().to_string()),
             key: key.map(|key| Content::of(key.key())),
+            sort: key.and_then(|key| key.sort().map(|sort| Content::of(sort))),
             engine_key: Content::of(&record.engine_key),
             reason: record.reason.to_string(),
         }
@@ -126,7 +191,7 @@ impl Damaged {
 
     fn name(&self) -> String {
         match (&self.keyspace, &self.key) {
-            (Some(keyspace), Some(key)) => format!("{keyspace}/{}", key.on_one_line()),
+            (Some(keyspace), Some(key)) => name(keyspace, key, self.sort.as_ref()),
             _ => format!("at {}", self.engine_key.on_one_line()),
         }
     }
@@ -164,8 +229,19 @@ impl View for Verified {
                 "  a part of column family {family} is unreadable, so its records are unknown: {reason}"
             );
         }
-        if self.lost_synced_writes {
-            text += "  the end of the log: the last synced writes are missing\n";
+        for lost in &self.lost {
+            let _ = writeln!(text, "  {}", lost.line());
+        }
+        let listed = self.lost.iter().filter(|lost| lost.key.is_some()).count();
+        if self.lost_entries > listed {
+            let _ = writeln!(text, "  and {} more are lost", self.lost_entries - listed);
+        }
+        if self.keys_unknown {
+            text +=
+                "  synced writes are missing: any key may have an older value than its last one\n";
+        }
+        if self.loss_accepted {
+            text += "the loss is accepted: the node starts with what is left\n";
         }
         text
     }

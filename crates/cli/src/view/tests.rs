@@ -455,7 +455,7 @@ fn dropped() -> DroppedKeyspace {
 }
 
 fn verified() -> super::Verified {
-    use dynamokv::storage::{Damage, DamagedRecord, ObjectKey, VerifyReport};
+    use dynamokv::storage::{Damage, DamagedRecord, Family, Loss, ObjectKey, VerifyReport};
 
     let key = ObjectKey::new("default", "cart").unwrap();
     let mut report = VerifyReport::default();
@@ -466,6 +466,9 @@ fn verified() -> super::Verified {
         key: Some(key),
         reason: Damage::Checksum,
     }];
+    let item = ObjectKey::new("default", "orders").unwrap();
+    let entry = (Family::OBJECTS, item.with_sort("17").unwrap().encode());
+    report.losses = vec![Loss::new("log-0000000042", "is missing", Some(entry))];
     super::Verified::new("data/n2".as_ref(), &report)
 }
 

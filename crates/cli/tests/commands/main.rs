@@ -7,6 +7,9 @@ mod first_steps;
 mod items;
 mod keyspaces;
 mod linearizable;
+mod losses;
+#[cfg(target_os = "linux")]
+mod memory;
 mod names;
 mod operators;
 mod orders;

@@ -7,9 +7,11 @@
 
 pub(crate) mod certificate;
 pub(crate) mod file_descriptors;
+mod losses;
 pub(crate) mod store_probe;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -30,8 +32,10 @@ use crate::cluster_settings::Features;
 use crate::cluster_settings::orders::KEYSPACES_MAX;
 use crate::cluster_settings::tokens::TOKENS_MAX;
 use crate::hints::Hints;
+use crate::lost;
 use crate::membership::advice;
 use crate::membership::bootstrap::Bootstrap;
+use crate::memory::MemoryLimit;
 use crate::problems::{Effect, Kind, Problem};
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
@@ -59,8 +63,14 @@ pub(crate) struct HealthChecks<T> {
     pub(crate) delays: Arc<Delays>,
     /// The rules of this node's ports; unset before they open.
     pub(crate) guard: OnceLock<Arc<Guard>>,
+    /// Unset if the node does not watch the memory of its process.
+    pub(crate) memory: OnceLock<Arc<MemoryLimit>>,
     pub(crate) probe: StoreProbe,
     pub(crate) growth: RecentGrowth,
+    /// Whether [`Kind::Lost`] was reported since the start.
+    pub(crate) has_lost_keys: AtomicBool,
+    /// Whether this node has counted in the reads of all its partitions since its start.
+    pub(crate) has_counted: AtomicBool,
 }
 deref_to_base!(HealthChecks);
 
@@ -108,9 +118,13 @@ pub(crate) fn check<T: Transport>(health: &HealthChecks<T>) {
     let view = health.cluster.view();
     membership(health, &view);
     store(health);
-    counts(health);
+    losses::check(health, &view);
+    counts(health, &view);
     room(health);
     let problems = &health.problems;
+    if let Some(memory) = health.memory.get() {
+        memory.report(problems);
+    }
     problems.replace(Kind::Certificate, own(certificate::problem(health)));
     let expired = certificate::has_expired(health).then_some("");
     problems.replace(Kind::CertificateExpired, own(expired));
@@ -154,6 +168,15 @@ fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
     if health.keyspaces.serves_linearizable() && !starting {
         left.extend(catch_up::unusable(&health.registers, view));
     }
+    // Without another copy, reads fail. Later refills do not count: each new linearizable keyspace
+    // would make the node not ready.
+    if member && !starting && !has_no_copy && left.is_empty() {
+        health.has_counted.store(true, Ordering::Relaxed);
+    }
+    let is_needed =
+        view.current.replicas_wanted() == 1 && !health.has_counted.load(Ordering::Relaxed);
+    let is_awaited = is_needed && !left.is_empty();
+    problems.replace(Kind::OnlyCopy, own(is_awaited.then_some("")));
     let left = Some(left.len()).filter(|left| *left > 0);
     let left = left.map(|left| format!("{left} are left"));
     problems.replace(Kind::Refill, own(left));
@@ -251,7 +274,7 @@ fn store<T: Transport>(health: &HealthChecks<T>) {
 }
 
 /// Checks counters of the store that have grown recently.
-fn counts<T: Transport>(health: &HealthChecks<T>) {
+fn counts<T: Transport>(health: &HealthChecks<T>, view: &View) {
     let counters = health.store.counters();
     let interval = health
         .cluster
@@ -265,6 +288,9 @@ fn counts<T: Transport>(health: &HealthChecks<T>) {
 
     let damaged = counters.damaged_records;
     let damage = has_grown(Kind::Damage, damaged).then(|| format!("{damaged} times"));
+    // Lost keys have their own kind, which ends with the remedy.
+    let is_told = health.has_lost_keys.load(Ordering::Relaxed) && lost::has_only_copies(view);
+    let damage = damage.filter(|_| !is_told);
     health.problems.replace(Kind::Damage, own(damage));
 
     let soft = health.store.options().sibling_limit_soft as u64;

@@ -19,6 +19,9 @@ metrics! {
     READY: Gauge "ready" "1 if the node is a member of the ring and serves reads and writes"
     PROBLEMS: Gauge "problems" "Current problems by kind; operations.md describes each kind and what helps"
     PROBLEMS_OLDEST: Gauge "problems_oldest_seconds" "Age in seconds of the oldest problem of the kind; 0 if none"
+    MEMORY_RESIDENT: Gauge "memory_resident_bytes" "Resident memory of the process, without mapped files"
+    MEMORY_USED: Gauge "memory_used_bytes" "Memory that counts against the limit; 0 without a limit"
+    MEMORY_LIMIT: Gauge "memory_limit_bytes" "The memory limit that is closest to being reached; 0 if there is none"
     CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this node expires, or one of its chain; missing without TLS"
 
     REQUESTS: Counter "requests" "Client requests received by this node, by operation and outcome"
@@ -82,6 +85,7 @@ metrics! {
     DISK_FULL: Gauge "disk_full" "1 while writes are refused because the disk is full"
     WRITES_REFUSED: Gauge "storage_poisoned" "1 after a failed fsync: writes are refused until the node is restarted"
     DAMAGED: Counter "damaged_records" "Damaged records found"
+    LOST: Gauge "lost_entries" "Entries whose values the engine has lost, until they are written or deleted"
     SIBLINGS_MAX: Gauge "siblings_max" "Most siblings that a write has left under one key since the start"
     SIBLINGS_REFUSED: Counter "siblings_refused" "Writes refused because the key has too many or too large siblings"
     CONTEXT_MAX: Gauge "context_entries_max" "Most entries that a write has left in the context of one key since the start"
@@ -93,7 +97,7 @@ metrics! {
     COMPACTION_BYTES: Counter "storage_compaction_bytes" "Bytes read and written by compactions, by direction"
     COMPACTION_PENDING: Gauge "storage_compaction_pending_bytes" "Bytes that pending compactions have to rewrite"
     BACKGROUND_ERRORS: Counter "storage_background_errors" "Failed flushes and compactions"
-    MEMORY: Gauge "storage_memory_bytes" "Memory of the engine: blocks, filters, indices and write buffers"
-    MEMORY_MAX: Gauge "storage_memory_max_bytes" "Limit of the engine's memory"
+    MEMORY: Gauge "storage_memory_bytes" "Memory of the engine: the index of keys, or blocks, filters and indices; and write buffers"
+    MEMORY_MAX: Gauge "storage_memory_max_bytes" "Limit of the engine's memory; that of the node if the engine has none"
     TABLE_BYTES: Gauge "storage_table_bytes" "Bytes of live tables on disk"
 }

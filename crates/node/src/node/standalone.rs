@@ -6,11 +6,13 @@ use std::sync::Arc;
 use dynamokv_rpc::{PauseDetector, RunningServer, ServerBuilder, machine_clock};
 use dynamokv_storage::{Engine, Error as StorageError, RawOptions, RawStore};
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 
+use crate::memory::MemoryLimit;
 use crate::node::open_files::OpenFiles;
 use crate::node::{self, engine};
-use crate::recovery::engine_restart;
+use crate::problems::Problems;
+use crate::recovery::{engine_restart, lost_records, unknown_loss};
 use crate::{Error, NodeConfig};
 
 /// A running standalone node. Dropping it stops it without warning.
@@ -32,6 +34,8 @@ impl Standalone {
     async fn start_on_tcp(config: NodeConfig) -> Result<Self, Error> {
         config.validate()?;
         let mut config = config.with_plain_addresses()?;
+        let limit_mib = config.memory_limit_mib;
+        config.fit_memory();
         config.connections_max = OpenFiles::share(&config).connections;
         let (guard, _) = config.load_security()?;
         if !config.insecure && guard.leaves_open(&config.listen, false) {
@@ -44,18 +48,27 @@ impl Standalone {
             value_bytes_max: config.value_bytes_max,
             ..RawOptions::default()
         };
-        let store = Arc::new(RawStore::open(engine::open(&config)?, options)?);
+        let engine = engine::open(&config)?;
+        unknown_loss::refuse(engine.as_ref(), &config)
+            .map_err(|error| error.in_folder(&config.data_dir))?;
+        let store = Arc::new(RawStore::open(engine, options)?);
         let pauses = Arc::new(PauseDetector::default());
         pauses.set_clock(machine_clock());
         let builder = ServerBuilder::new(config.server())
             .close_after_pauses(Arc::clone(&pauses))
             .guard(Arc::new(guard));
         let engine = Arc::clone(store.engine());
+        let memory = MemoryLimit::new(limit_mib, Arc::clone(&engine));
+        if let Some(memory) = &memory {
+            store.limit_memory(memory.clone());
+        }
         let builder = builder.raw(store);
         let health = builder.health();
         let server = RunningServer::spawn(builder, listener, async move {
             health.set_ready(true);
-            pauses.run().await;
+            let problems = Problems::default();
+            let watch = memory.as_ref().map(|memory| memory.watch(&problems));
+            tokio::join!(pauses.run(), OptionFuture::from(watch));
         });
         tracing::info!(%address, engine = engine.name(), "listening, standalone");
         Ok(Self {
@@ -78,7 +91,9 @@ impl Standalone {
     /// Completes when the engine must be opened again, for which the node has to restart. Returns
     /// the reason. Damaged data is no such reason, since the rest stays readable.
     pub(crate) async fn must_reopen(&self) -> Arc<Error> {
+        let mut logged = lost_records::Logged::default();
         let go_on = |failure: &_| {
+            logged.update(&self.engine.losses());
             matches!(
                 failure,
                 StorageError::Corrupted { .. } | StorageError::DiskFull { .. }

@@ -17,6 +17,7 @@ use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::node::engine;
 use crate::node::parts::Surroundings;
 use crate::observers::Observers;
+use crate::recovery::unknown_loss;
 use crate::saved_state::{self, SavedMembership, WeightAndZone};
 use crate::tombstone_gc;
 use crate::{Error, NodeConfig};
@@ -25,6 +26,7 @@ pub(crate) fn open_store(
     config: &NodeConfig,
     around: &Surroundings,
 ) -> Result<(Arc<ObjectStore>, Observers), Error> {
+    unknown_loss::refuse(around.engine.as_ref(), config)?;
     let kept = ObjectStore::owner(around.engine.as_ref())?.map(NodeId);
     let id = config
         .node_id()?
@@ -40,8 +42,10 @@ pub(crate) fn open_store(
         cache_bytes: config.cache_mib.saturating_mul(MIB),
         ..StoreOptions::new(id.0, around.random_seed)
     };
-    saved_state::save_refill_after_loss(around.engine.as_ref())?;
-    let agenda = Agenda::new(tombstone_gc::ripe_after(config));
+    if unknown_loss::needs_refill(around.engine.as_ref()) {
+        saved_state::save_refill_after_loss(around.engine.as_ref())?;
+    }
+    let agenda = Agenda::new(tombstone_gc::ripe_after(config)).within(config.table_bytes_max());
     let observers = Observers::new(Arc::new(HashTrees::new(false)), agenda);
     let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
     if !hash_trees::load(&observers.trees, &store) {

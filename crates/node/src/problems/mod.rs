@@ -78,13 +78,15 @@ kinds! {
     Catalog "catalog" NotReady after 3:
         "this node has no copy of the catalog, and serves no requests until it has fetched one"
         => "check the network between the nodes; start the members that are down"
+    OnlyCopy "only-copy" NotReady after 3:
+        "this node has the only copy of its keys, and serves no reads until it counts again \
+         after its start"
+        => "nothing: that takes up to `exchange-interval-ms`, or until an open \
+         membership change ends"
     IdInUse "id-in-use" NotReady after 3:
         "another live node has the same id: this one serves no requests until the other is silent"
         => "one of the two runs on a copy of the other's data directory: stop it, and start a \
          new node with an empty one and without `id`"
-    DiskFull "disk-full" NotReady after 0:
-        "the disk is full: this node refuses writes until there is room"
-        => "free space on the disk of the data directory; no restart is needed"
     DiskFailed "disk-failed" NotReady after 0:
         "an fsync failed: this node refuses writes until it is restarted, which `dynamokv serve` does automatically"
         => "check the disk (`dmesg`); if the problem lasts, restart the node"
@@ -97,19 +99,39 @@ kinds! {
     CertificateExpired "certificate-expired" NotReady after 0:
         "a certificate in the chain of this node has expired: no caller connects with TLS"
         => "replace its files; the node uses them without a restart"
+    DiskFull "disk-full" Degraded after 0:
+        "the disk is full: this node refuses writes other than deletes until there is room"
+        => "delete keys, clear a keyspace, or free space on the disk of the data directory; no \
+         restart is needed"
+    MemoryFull "memory-full" Degraded after 0:
+        "the memory limit is reached: this node refuses new keys"
+        => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace; a deleted \
+         key frees its memory only with its tombstone"
+    MemoryLow "memory-low" Degraded after 0:
+        "the memory limit is near: this node will refuse new keys"
+        => "raise the memory limit, lower `cache-mib`, or add nodes"
     OpenFiles "open-files" Degraded after 0:
         "the process is running out of file descriptors"
         => "start the node with a higher limit of open files (`ulimit -n`, `LimitNOFILE=`), or a lower `connections-max`"
     Disk "disk" Degraded after 0:
         "the disk has lost or damaged data"
         => "check the disk (`dmesg`); the other owners replace lost data if there is room for it"
+    Lost "lost" Degraded after 0:
+        "the values of some keys are lost, and no replica has them"
+        => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
+         snapshot; the log names all keys"
+    Compaction "compaction" Degraded after 3:
+        "compaction does not advance, so the data directory grows"
+        => "check the disk (`dmesg`, `df`), and make room if it is full; restart the node if \
+         the problem lasts"
     Damage "damage" Degraded after 0:
         "damaged records were found"
         => "live owners replace them; if it happens again, stop the node, and run `dynamokv \
          verify` to find damaged data"
     Seeds "seeds" Observed after 1:
         "a seed cannot be reached"
-        => "correct `seeds`, or start the missing node"
+        => "correct `seeds`, or start the missing node; if it is far away, raise \
+         `connect-timeout-ms`"
     Settings "settings" Observed after 0:
         "a setting has no effect"
         => "the cluster keeps a value of its own: remove the setting"
@@ -389,19 +411,19 @@ mod tests {
     async fn problems_are_reported_after_their_grace_time() {
         let problems = Problems::new(INTERVAL);
         problems.set(Kind::Hints, "n2", "refused");
-        problems.set(Kind::DiskFull, "", "");
-        let full = Kind::DiskFull.what().to_owned();
-        assert_eq!(reported(&problems), std::slice::from_ref(&full));
+        problems.set(Kind::Writes, "", "");
+        let failed = Kind::Writes.what().to_owned();
+        assert_eq!(reported(&problems), std::slice::from_ref(&failed));
         assert_eq!(problems.not_ready().len(), 1);
         tokio::time::advance(INTERVAL * 2).await;
         problems.set(Kind::Hints, "n2", "too large");
         tokio::time::advance(INTERVAL).await;
         let held = "hints cannot be delivered (n2: too large)";
-        assert_eq!(reported(&problems), [full, held.to_owned()]);
+        assert_eq!(reported(&problems), [failed, held.to_owned()]);
         assert_eq!(problems.all()[1].lasts, INTERVAL * 3, "since the first");
         problems.clear(Kind::Hints, "n2");
         problems.set(Kind::Hints, "n2", "");
-        problems.clear(Kind::DiskFull, "");
+        problems.clear(Kind::Writes, "");
         assert!(reported(&problems).is_empty(), "it began anew");
     }
 

@@ -7,10 +7,11 @@ use dynamokv_coordinator::Membership;
 use dynamokv_storage::{Engine, Error as StorageError};
 use futures_util::future::BoxFuture;
 
-use crate::Error;
+use super::{lost_records, unknown_loss};
 use crate::base::Base;
 use crate::problems::{Kind, LOST_WRITES};
 use crate::transport::Transport;
+use crate::{Error, lost};
 
 /// Interval between checks of the engine.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -21,7 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Reports that synced writes are missing, until this node is refilled.
 pub(crate) fn report_loss<T: Transport>(base: &Base<T>) {
-    if base.store.engine().lost_synced_writes() {
+    if unknown_loss::needs_refill(base.store.engine().as_ref()) {
         let what = "the disk has lost some: this node counts in no read of a partition until it has \
          compared it with the other owners";
         base.problems.set(Kind::Disk, LOST_WRITES, what);
@@ -32,7 +33,7 @@ pub(crate) fn report_loss<T: Transport>(base: &Base<T>) {
 /// reason.
 pub(crate) async fn failure_to_restart_for(
     engine: &dyn Engine,
-    go_on: impl Fn(&StorageError) -> bool,
+    mut go_on: impl FnMut(&StorageError) -> bool,
 ) -> Arc<Error> {
     loop {
         if let Some(failure) = engine.failure().filter(|failure| !go_on(failure)) {
@@ -42,12 +43,30 @@ pub(crate) async fn failure_to_restart_for(
     }
 }
 
-/// Returns whether a member continues although its engine should be opened again: if no other node
-/// has a copy of the damaged data, or if the disk has no room for a new one.
+/// Returns whether a member continues although its engine reports a failure: if the damaged entries
+/// are replaced one by one, if no other node has a copy of them, or if the disk has no room for a
+/// new one.
 pub(crate) fn keeps_running_despite<T: Transport>(base: &Base<T>, failure: &StorageError) -> bool {
     let keeps_running = match failure {
         StorageError::DiskFull { .. } => true,
-        StorageError::Corrupted { .. } => base.cluster.view().current.replicas_wanted() < 2,
+        StorageError::Corrupted { .. } => {
+            let (engine, is_alone) = (
+                base.store.engine(),
+                lost::has_only_copies(&base.cluster.view()),
+            );
+            let mut losses = engine.losses();
+            losses.retain(|loss| loss.entry.is_some());
+            // The health checks report these, for as long as they last.
+            if !losses.is_empty() {
+                return is_alone || losses.iter().all(lost_records::is_mended_in_place);
+            }
+            // The last one may just have been replaced, and another one been found since.
+            if engine.failure().is_none() || engine.losses().iter().any(|loss| loss.entry.is_some())
+            {
+                return true;
+            }
+            is_alone
+        }
         _ => false,
     };
     if keeps_running {
@@ -75,7 +94,7 @@ pub(crate) async fn retry<R>(
 
 fn needs_an_operator(error: &Error) -> bool {
     let (Error::Storage(reason) | Error::DataDir { reason, .. }) = error else {
-        return false;
+        return matches!(error, Error::WritesLost { .. });
     };
     matches!(
         reason,

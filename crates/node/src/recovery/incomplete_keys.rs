@@ -4,8 +4,10 @@
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, Replica, View};
+use dynamokv_register::Acceptor;
 use dynamokv_storage::ObjectKey;
 
+use super::lost_records::Mender;
 use crate::base::Base;
 use crate::hints::Hints;
 use crate::recipients::damage;
@@ -16,12 +18,14 @@ use crate::workers::{Ended, Worker};
 /// Pause after an owner has not answered. Also finds keys that repairs have replaced.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Completes such keys for as long as the node runs.
+/// Completes such keys, and replaces lost records, for as long as the node runs.
 pub(crate) async fn run<T: Transport>(
     base: &Base<T>,
     replica: &Replica<ViewPublisher, Hints>,
+    acceptor: &Acceptor,
     worker: &Worker,
 ) -> Ended {
+    let mut mender = Mender::default();
     loop {
         for key in base.store.incomplete_keys() {
             let view = base.cluster.view();
@@ -35,7 +39,9 @@ pub(crate) async fn run<T: Transport>(
                 Err(error) => worker.failed(format_args!("{key}: {error}")),
             }
         }
-        worker.rest_until(replica.damage_replaced(), RETRY).await;
+        let goes_on = mender.step(base, acceptor, worker).await;
+        let pause = if goes_on { Duration::ZERO } else { RETRY };
+        worker.rest_until(replica.damage_replaced(), pause).await;
     }
 }
 

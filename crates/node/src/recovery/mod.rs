@@ -5,6 +5,8 @@
 //! - [`restart_ticket`]: proves that no node has run on this disk since its last clean stop.
 //! - [`power_loss`] and [`engine_restart`]: acknowledged writes may be missing from the disk. Its
 //!   partitions do not count in reads before anti-entropy has refilled them.
+//! - [`lost_records`]: the engine knows which keys it has lost. Only these are fetched again.
+//! - [`unknown_loss`]: it does not know them, and no replica has them. An operator must decide.
 //! - [`restore`] and [`rejoin`]: make a data directory from a snapshot, or from that of a removed
 //!   node.
 //!
@@ -13,8 +15,10 @@
 
 pub(crate) mod engine_restart;
 pub(crate) mod incomplete_keys;
+pub(crate) mod lost_records;
 pub(crate) mod power_loss;
 pub(crate) mod quarantine;
 pub(crate) mod rejoin;
 pub(crate) mod restart_ticket;
 pub(crate) mod restore;
+pub(crate) mod unknown_loss;

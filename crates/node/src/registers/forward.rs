@@ -11,7 +11,7 @@ use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
 use dynamokv_register::Command;
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::pb;
+use dynamokv_rpc::{less_response_time, pb};
 use dynamokv_storage::ObjectKey;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -24,8 +24,6 @@ use crate::transport::Transport;
 
 /// By then the failure detector knows of an owner that is down.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
-/// Greatest part of a timeout that is kept for the way back.
-const RESPONSE_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// The owners that have stopped answering, and since when.
 #[derive(Default)]
@@ -61,7 +59,7 @@ pub(super) async fn submit<T: Transport>(
             Err(error) if error.kind() == ErrorKind::Unknown && command.slot.is_some() => {
                 (is_in_doubt, command.is_repeat) = (true, true);
             }
-            Err(error) if is_busy(error) => {
+            Err(error) if is_busy(error) || error.kind() == ErrorKind::Damaged => {
                 ended = Some(result);
                 break;
             }
@@ -110,7 +108,7 @@ async fn pass_on<T: Transport>(
     deadline: Instant,
 ) -> Result<Decided, Error> {
     let left = deadline.saturating_duration_since(Instant::now());
-    let timeout_us = (left - RESPONSE_TIME_MAX.min(left / 10)).as_micros() as u64;
+    let timeout_us = less_response_time(left).as_micros() as u64;
     if timeout_us == 0 {
         return Err(Error::TooLate);
     }

@@ -35,6 +35,7 @@ use tokio::sync::Mutex;
 
 use crate::base::{Base, deref_to_base};
 use crate::cluster_settings::Features;
+use crate::lost;
 use crate::transport::Transport;
 
 /// Number of keys whose next ballot this node remembers, about 350 bytes each.
@@ -63,8 +64,10 @@ impl<T> Registers<T> {
         let (store, now_ms) = (&base.store, base.clock.machine_ms());
         let ballots = ballots::Ballots::new(now_ms, store.options().random_seed);
         let process = ballots.random() ^ base.me.0 ^ now_ms.rotate_left(24);
+        let acceptor = Acceptor::open(Arc::clone(store))?;
+        acceptor.keep_damaged(lost::has_only_copies(&base.cluster.view()));
         Ok(Self {
-            acceptor: Acceptor::open(Arc::clone(store))?,
+            acceptor,
             ballots,
             process,
             slots: Slots::new(process),

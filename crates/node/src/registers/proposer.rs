@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
 use dynamokv_register::{Action, Outcome, Proposal, Register, Slot, Verdict, Vote};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
-use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{Error as StorageError, ObjectKey};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::Registers;
 use super::peers::{Peers, epoch};
 use super::queue::Queue;
+use crate::lost;
 use crate::transport::Transport;
 
 /// The pause before another attempt is random, and its limit doubles from the first to the second.
@@ -73,6 +74,9 @@ impl<'a, T: Transport> Proposer<'a, T> {
         let (registers, mut promise) = (self.peers.registers, self.turn(queue).await?);
         loop {
             let own = self.own_slot();
+            if own.is_none() {
+                self.replace_if_lost(queue)?;
+            }
             // Reads, and clients that wait for a lock, write nothing if a quorum has one value.
             let look = |found, last| queue.look(registers, found, last);
             if let Some(last) = queue.last_of_lookers()
@@ -102,6 +106,24 @@ impl<'a, T: Transport> Proposer<'a, T> {
             }
             self.pause().await?;
         }
+    }
+
+    /// If the only copy of the register is damaged, deletes it for the commands that replace it.
+    /// All others fail.
+    fn replace_if_lost(&self, queue: &Queue) -> Result<(), Error> {
+        let (registers, key) = (self.peers.registers, self.key);
+        if !lost::has_only_copies(&self.peers.view) {
+            return Ok(());
+        }
+        let read = registers.acceptor.read(self.partition, key);
+        let Err(damage @ StorageError::Damaged { .. }) = read else {
+            return Ok(());
+        };
+        let error = lost::error(registers.me, &damage.to_string());
+        if !queue.keep_replacing(&error) {
+            return Err(error);
+        }
+        Ok(registers.acceptor.delete_damaged(self.partition, key)?)
     }
 
     /// Writes the present value again, to all live owners.

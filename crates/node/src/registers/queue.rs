@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Answer, Error};
+use dynamokv_register::functions::{Call, Function, Put};
 use dynamokv_register::{Command, Outcome, Register, Round, Verdict, Watch};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use parking_lot::Mutex;
+use prost::Message;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
@@ -224,6 +226,17 @@ impl Queue {
             }
         }
         Ok(batch)
+    }
+
+    /// Fails all commands whose effect depends on the present value. Returns whether any is left.
+    pub(super) fn keep_replacing(&self, cause: &Error) -> bool {
+        let replaces = |call: &Call| {
+            call.name == Put::NAME
+                && Put::decode(call.argument.clone()).is_ok_and(|put| !put.keeps_ttl)
+        };
+        let mut state = self.state.lock();
+        state.fail(|waiter| !replaces(&waiter.command.call), cause);
+        !state.waiting.is_empty()
     }
 
     pub(super) fn answer(&self, outcomes: Vec<(u64, Outcome)>, answers: &[Answer], me: NodeId) {

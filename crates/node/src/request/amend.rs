@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 use super::gate;
 use super::time_left::TimeLeft;
 use crate::data_path::DataPath;
+use crate::lost;
 use crate::transport::Transport;
 
 /// Siblings that a touch writes at the same time.
@@ -47,7 +48,15 @@ pub(super) async fn object<T: Transport>(
     };
     let found = match amendment {
         // What has expired is replaced too, so this needs no clock.
-        Amendment::Replace => gate::read(core, keyspace, read).await?,
+        Amendment::Replace => match gate::read(core, keyspace, read).await {
+            // No value is left that the write would have to cover.
+            Err(error) if error.kind() == ErrorKind::Damaged => {
+                request.context.merge(&lost::context(core.me));
+                request.options = time.limit(request.options)?;
+                return core.coordinator.write(request, terms).await;
+            }
+            found => found?,
+        },
         _ => gate::read_visible(core, keyspace, read).await?,
     };
     if amendment.replaces() || terms.last_writer {

@@ -10,11 +10,11 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State};
 use futures_util::stream::{self, StreamExt};
 
-use super::items;
+use super::items::{self, OnLoss};
 use super::time_left::TimeLeft;
 use crate::data_path::DataPath;
-use crate::keyspaces;
 use crate::transport::Transport;
+use crate::{keyspaces, lost};
 
 /// Deletes in progress at the same time. They share messages and syncs.
 const AT_ONCE: usize = 64;
@@ -41,7 +41,7 @@ pub(super) async fn run<T: Transport>(
         let page = match deletion.time.limit(read.options) {
             Ok(options) => {
                 read.options = options;
-                items::range(core, read.clone(), keyspace).await
+                items::page(core, read.clone(), keyspace, OnLoss::List).await
             }
             Err(late) => Err(late),
         };
@@ -111,7 +111,10 @@ impl<T: Transport> Deletion<'_, T> {
                 key: key.clone(),
                 value: None,
                 content_type: None,
-                context: state.context().clone(),
+                context: match state.context() {
+                    context if context.is_empty() => lost::context(self.core.me),
+                    context => context.clone(),
+                },
                 return_values: false,
                 idempotency_key: None,
                 options: self.time.limit(self.options)?,

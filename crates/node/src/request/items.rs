@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_coordinator::{Error, GetRequest, Refusal, ReplicaError, Scan, ScanAsk, View};
+use dynamokv_coordinator::{
+    Error, ErrorKind, GetRequest, Membership, Refusal, ReplicaError, Scan, ScanAsk, View,
+};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_ring::TokenRange;
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
@@ -22,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::data_path::DataPath;
 use crate::transport::Transport;
-use crate::{anti_entropy, expiry, keyspaces};
+use crate::{anti_entropy, expiry, keyspaces, lost};
 
 /// Once this is on, owners leave dead items out of ranges, and add partition keys to listings.
 pub(super) const LIVE_ITEMS: Feature = Feature::WriteOrder;
@@ -36,6 +38,24 @@ pub(super) async fn range<T: Transport>(
     core: &DataPath<T>,
     request: ItemsRequest,
     settings: &KeyspaceSettings,
+) -> Result<ItemPage, Error> {
+    page(core, request, settings, OnLoss::Fail).await
+}
+
+/// What a page does with a [lost](crate::lost) item.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnLoss {
+    Fail,
+    /// It has the item, with an empty state.
+    List,
+}
+
+/// As [`range`], with a choice for lost items.
+pub(super) async fn page<T: Transport>(
+    core: &DataPath<T>,
+    request: ItemsRequest,
+    settings: &KeyspaceSettings,
+    on_loss: OnLoss,
 ) -> Result<ItemPage, Error> {
     let options = request.options;
     let (began, token) = (Instant::now(), request.key.token());
@@ -65,11 +85,19 @@ pub(super) async fn range<T: Transport>(
             let key = request.key.with_sort(sort)?;
             let was_read = state.is_none();
             let state = match state {
-                Some(state) => state,
+                Some(state) => Some(state),
                 None => {
                     let key = key.clone();
                     let read = Box::pin(core.coordinator.get(GetRequest { key, options }));
-                    read.await?.state
+                    let explain = |error| lost::explain(&core.cluster.view(), error);
+                    match read.await.map_err(explain) {
+                        Err(error)
+                            if error.kind() == ErrorKind::Damaged && on_loss == OnLoss::List =>
+                        {
+                            None
+                        }
+                        read => Some(read?.state),
+                    }
                 }
             };
             Ok::<_, Error>((key, state, was_read))
@@ -78,8 +106,9 @@ pub(super) async fn range<T: Transport>(
         while let Some((key, state, was_read)) = items.try_next().await? {
             unread -= 1;
             let sort = key.sort().cloned().unwrap_or_default();
+            let (is_lost, state) = (state.is_none(), state.unwrap_or_default());
             let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
-            if !visible_values(&state).is_empty() {
+            if is_lost || !visible_values(&state).is_empty() {
                 bytes += state_bytes(&state);
                 page.items.push((key, state));
             }
@@ -161,11 +190,39 @@ pub(crate) fn scan<T: Transport>(
     } else {
         store.walk_live_items(key, range, now_ms, look)?
     };
-    if damaged > 0 && !scan.repair {
+    if damaged == 0 || scan.repair {
+        return Ok(found);
+    }
+    let lost = lost_items(core, scan);
+    if !lost::has_only_copies(view) || (lost.len() as u64) < damaged {
         let message = format!("{damaged} items of {key} are damaged here");
         return Err(ReplicaError::Failed(message));
     }
+    // Listed without a state, so that the coordinator reads each, and learns that it is lost.
+    let order = |a: &Bytes, b: &Bytes| if range.reverse { b.cmp(a) } else { a.cmp(b) };
+    let last = found.items.last().filter(|_| found.more);
+    let last = last.map(|item| item.sort.clone());
+    let is_reached = |sort: &Bytes| last.as_ref().is_none_or(|last| order(sort, last).is_lt());
+    let (hash, lost) = (lost::hash(core.me), lost.into_iter().filter(is_reached));
+    found.items.extend(lost.map(|sort| ItemState {
+        sort,
+        hash,
+        state: None,
+    }));
+    found.items.sort_by(|a, b| order(&a.sort, &b.sort));
+    found.items.dedup_by(|a, b| a.sort == b.sort);
+    found.more |= found.items.len() > SCAN_ITEMS_MAX;
+    found.items.truncate(SCAN_ITEMS_MAX);
     Ok(found)
+}
+
+/// Returns the sort keys of the items of a scan that the engine has lost.
+fn lost_items<T>(core: &DataPath<T>, scan: &ItemScan) -> Vec<Bytes> {
+    let keys = core.store.lost_records().into_iter().map(|lost| lost.key);
+    keys.filter(|key| key.keyspace() == scan.key.keyspace() && key.key() == scan.key.key())
+        .filter_map(|key| key.sort().cloned())
+        .filter(|sort| scan.range.contains(sort))
+        .collect()
 }
 
 /// The beginning of a range, which is read for a client.

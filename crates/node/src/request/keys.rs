@@ -26,7 +26,7 @@ use super::items;
 use crate::data_path::DataPath;
 use crate::rebalance::stream_out;
 use crate::transport::Transport;
-use crate::{expiry, keyspaces, registers};
+use crate::{expiry, keyspaces, lost, registers};
 
 /// Returns a page of the existing keys, in the order of their tokens. A key whose state is the same
 /// on R owners is taken from them; any other key is read. The timeout holds for each of these
@@ -125,16 +125,67 @@ pub(crate) fn scan<T: Transport>(
             keyspaces::OTHER_INCARNATION.to_owned(),
         ));
     }
-    if settings.linearizable {
-        let states = registers::local::keys(&core.registers, ring, &partitions, scan)?;
-        let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
-        let further = stream_out::further(ring, &partitions, end);
-        return Ok(KeyStates { further, ..states });
+    let damaged_before = core.store.counters().damaged_records;
+    let mut states = if settings.linearizable {
+        registers::local::keys(&core.registers, ring, &partitions, scan)?
+    } else {
+        objects(core, &settings, ring, &partitions, scan)?
+    };
+    if core.store.counters().damaged_records > damaged_before {
+        let lost = core.store.lost_records();
+        if lost.is_empty() && lost::has_only_copies(view) {
+            return Err(ReplicaError::Failed(UNKNOWN_KEYS.to_owned()));
+        }
+        let keys = lost.iter().map(|lost| representative(&lost.key));
+        let is_asked = |key: &ObjectKey| partitions.contains(&ring.partition_of(key.token()));
+        add_lost(core, &mut states, scan, keys.filter(is_asked));
     }
+    let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
+    states.further = stream_out::further(ring, &partitions, end);
+    Ok(states)
+}
+
+const UNKNOWN_KEYS: &str =
+    "records are damaged here, and their keys are unknown: restore a snapshot";
+
+/// Lists lost keys as existing, since they may. Other owners differ, so the key is then read.
+fn add_lost<T>(
+    core: &DataPath<T>,
+    states: &mut KeyStates,
+    scan: &KeyScan,
+    lost: impl Iterator<Item = ObjectKey>,
+) {
+    let listed = states.keys.drain(..);
+    let mut listed: BTreeMap<_, _> = listed.map(|state| (state.key.clone(), state)).collect();
+    let is_within = |key: &ObjectKey| {
+        *key.keyspace() == scan.keyspace
+            && (key.sort().is_none() || core.features.is_on(items::LIVE_ITEMS))
+            && Some(key) > scan.after.as_ref()
+            && states.next.as_ref().is_none_or(|next| key <= next)
+    };
+    for key in lost.filter(is_within) {
+        let (hash, live) = (lost::hash(core.me), true);
+        listed.insert(key.clone(), KeyState { key, hash, live });
+    }
+    states.keys.extend(listed.into_values());
+    if states.keys.len() > SCAN_ITEMS_MAX {
+        states.keys.truncate(SCAN_ITEMS_MAX);
+        states.next = states.keys.last().map(|state| state.key.clone());
+    }
+}
+
+/// Lists the readable objects of ascending partitions.
+fn objects<T: Transport>(
+    core: &DataPath<T>,
+    settings: &KeyspaceSettings,
+    ring: &dyn Placement,
+    partitions: &[PartitionId],
+    scan: &KeyScan,
+) -> Result<KeyStates, ReplicaError> {
     let items_max = scan.limit.clamp(1, SCAN_ITEMS_MAX);
     let snapshot = core.store.snapshot();
     let mut states = KeyStates::default();
-    let (mut read, mut last, mut end) = (Read::default(), None, Token::MIN);
+    let (mut read, mut last) = (Read::default(), None);
     let mut failure = None;
     // Values may be large: each is dropped as soon as its hash is known.
     for range in Ranges::union(partitions.iter().map(|id| ring.range_of(*id)).collect()).iter() {
@@ -145,9 +196,8 @@ pub(crate) fn scan<T: Transport>(
             }
             read.add(&record);
             last = Some(representative(&record.key));
-            // A damaged record is left out; other owners list the key.
             if *record.key.keyspace() == scan.keyspace {
-                match key_state(core, &settings, record, &mut read) {
+                match key_state(core, settings, record, &mut read) {
                     Ok(state) => states.keys.extend(state),
                     Err(error) => {
                         failure = Some(error);
@@ -160,12 +210,10 @@ pub(crate) fn scan<T: Transport>(
         if let Some(error) = failure {
             return Err(ReplicaError::Failed(error.to_string()));
         }
-        end = states.next.as_ref().map_or(range.last, ObjectKey::token);
         if states.next.is_some() {
             break;
         }
     }
-    states.further = stream_out::further(ring, &partitions, end);
     Ok(states)
 }
 

@@ -310,12 +310,15 @@ pub(crate) fn lacks_only_latest(store: &ObjectStore) -> Result<bool, Error> {
         .is_some_and(|mark| !mark.is_empty()))
 }
 
-/// Saves that every partition needs a refill if the engine has lost synced writes. Must run before
-/// the store is opened, since the engine reports the loss only until the next sync.
+/// Reads the facts of the cluster before the store is opened.
+pub(crate) fn facts_in(engine: &dyn Engine) -> Result<Option<ClusterFacts>, Error> {
+    let bytes = ObjectStore::meta_in(engine, FACTS)?;
+    Ok(bytes.map(|bytes| decode_facts(&bytes)).transpose()?)
+}
+
+/// Saves that every partition needs a refill, since the engine has lost synced writes. Must run
+/// before the store is opened, since the engine reports the loss only until the next sync.
 pub(crate) fn save_refill_after_loss(engine: &dyn Engine) -> Result<(), Error> {
-    if !engine.lost_synced_writes() {
-        return Ok(());
-    }
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, REFILL, ALL);
     ObjectStore::stage_meta_removal(&mut batch, REFILL_LATEST_ONLY);

@@ -18,6 +18,9 @@ pub(super) fn write<T>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
     page.gauge(&metric::WRITES_REFUSED, u32::from(store.poison().is_some()))?;
     let counters = store.counters();
     page.counter(&metric::DAMAGED, counters.damaged_records)?;
+    let losses = store.engine().losses();
+    let lost = losses.iter().filter(|loss| loss.entry.is_some()).count();
+    page.gauge(&metric::LOST, lost as u64)?;
     page.gauge(&metric::SIBLINGS_MAX, counters.siblings_max)?;
     page.counter(&metric::SIBLINGS_REFUSED, counters.siblings_refused)?;
     page.gauge(&metric::CONTEXT_MAX, counters.context_entries_max)?;
@@ -45,6 +48,10 @@ pub(super) fn write<T>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
     page.gauge(&metric::COMPACTION_PENDING, engine.compaction_pending_bytes)?;
     page.counter(&metric::BACKGROUND_ERRORS, engine.background_errors)?;
     page.gauge(&metric::MEMORY, engine.memory_bytes)?;
-    page.gauge(&metric::MEMORY_MAX, engine.memory_bytes_max)?;
+    let memory_max = match engine.memory_bytes_max {
+        0 => (base.config.memory_limit_mib.unwrap_or(0) as u64).saturating_mul(1 << 20),
+        of_engine => of_engine,
+    };
+    page.gauge(&metric::MEMORY_MAX, memory_max)?;
     page.gauge(&metric::TABLE_BYTES, engine.table_bytes)
 }

@@ -30,6 +30,13 @@ impl Loss {
             entry,
         }
     }
+
+    /// Returns whether an opening has missed writes whose keys are unknown, given its
+    /// [`lost_synced_writes`](super::Engine::lost_synced_writes) and its losses.
+    #[must_use]
+    pub fn are_keys_unknown(lost_synced_writes: bool, losses: &[Self]) -> bool {
+        losses.iter().any(|loss| loss.entry.is_none()) || lost_synced_writes && losses.is_empty()
+    }
 }
 
 impl fmt::Display for Loss {

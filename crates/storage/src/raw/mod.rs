@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::engine::{Batch, Engine, Family};
 use crate::key::KEY_BYTES_MAX;
+use crate::memory_gate::{Growth, MemoryGate, OptionalGate};
 use crate::name::{self, NameKind};
 use crate::sync::{Durability, GroupCommit, SyncMode, SyncWait, WriteSeq};
 use crate::{Error, Result};
@@ -33,6 +34,7 @@ use crate::{Error, Result};
 pub struct RawStore {
     sync: GroupCommit,
     options: RawOptions,
+    memory: OptionalGate,
 }
 
 /// Options of a [`RawStore`].
@@ -81,7 +83,16 @@ impl RawStore {
     /// [`Error::Thread`] if the sync thread cannot be started.
     pub fn open(engine: Arc<dyn Engine>, options: RawOptions) -> Result<Self> {
         let sync = GroupCommit::new(engine, options.durability, options.sync_mode)?;
-        Ok(Self { sync, options })
+        Ok(Self {
+            sync,
+            options,
+            memory: OptionalGate::default(),
+        })
+    }
+
+    /// Makes puts of new keys ask `gate`. Only the first call has an effect.
+    pub fn limit_memory(&self, gate: Arc<dyn MemoryGate>) {
+        self.memory.set(gate);
     }
 
     /// The engine.
@@ -121,15 +132,22 @@ impl RawStore {
     pub fn get(&self, family: &Family, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let key = key.as_ref();
         self.check_key(key)?;
-        self.engine().get(family, key)
+        self.engine().get(family, key).map_err(|error| match error {
+            Error::Corrupted { engine, reason } => Error::Corrupted {
+                engine,
+                reason: format!("{reason}; the value is lost until the key is put or deleted")
+                    .into(),
+            },
+            error => error,
+        })
     }
 
     /// Sets `key` to `value`. Visible at once; before acknowledging it, wait for
     /// [`wait_durable`](Self::wait_durable).
     ///
     /// # Errors
-    /// [`Error::KeyLength`], [`Error::ValueLength`], [`Error::UnknownFamily`], [`Error::Poisoned`], or the engine's
-    /// failure.
+    /// [`Error::KeyLength`], [`Error::ValueLength`], [`Error::UnknownFamily`],
+    /// [`Error::MemoryFull`], [`Error::Poisoned`], or the engine's failure.
     pub fn put(
         &self,
         family: &Family,
@@ -143,6 +161,12 @@ impl RawStore {
                 bytes: value.len(),
                 limit: self.options.value_bytes_max,
             });
+        }
+        // The key is looked up only if the answer depends on it.
+        if let Err(refused) = self.memory.admit(Growth::NewKey, key.len())
+            && matches!(self.engine().get(family, &key), Ok(None))
+        {
+            return Err(refused);
         }
         let mut batch = Batch::new();
         batch.put(family, key, value);

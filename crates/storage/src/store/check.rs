@@ -1,6 +1,7 @@
 //! Scrubbing and verification: look for damaged records in a running store, or in one that is
 //! closed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use dynamokv_ring::TokenRange;
 use super::range::{BEYOND_ALL, Bounds, Cursor};
 use super::{ObjectStore, identity, meta, registers};
 use crate::Result;
-use crate::engine::{EVERYTHING, Engine, Family};
+use crate::engine::{EVERYTHING, Engine, Family, Loss};
 use crate::error::Damage;
 use crate::hash::StateHash;
 use crate::key::ObjectKey;
@@ -64,6 +65,8 @@ pub struct VerifyReport {
     pub cut_short: Vec<(Family, Arc<str>)>,
     /// Whether synced writes are missing, because the disk lost them or the log is damaged.
     pub lost_synced_writes: bool,
+    /// What the engine has lost, with the files and, where it knows them, the keys.
+    pub losses: Vec<Loss>,
 }
 
 const DAMAGED_LISTED_MAX: usize = 1_000;
@@ -76,6 +79,14 @@ impl VerifyReport {
             && self.damaged_entries.is_empty()
             && self.cut_short.is_empty()
             && !self.lost_synced_writes
+            && self.losses.is_empty()
+    }
+
+    /// Returns whether writes are missing whose keys are unknown. Any key may then have an older
+    /// value than its last one.
+    #[must_use]
+    pub fn has_unknown_keys(&self) -> bool {
+        Loss::are_keys_unknown(self.lost_synced_writes, &self.losses)
     }
 }
 
@@ -133,12 +144,29 @@ impl ObjectStore {
                 }
             }
         }
+        report.add_losses(engine.losses());
         report.owner = identity::owner(engine).ok().flatten();
         Ok(report)
     }
 }
 
 impl VerifyReport {
+    /// A family whose unreadable parts all have a name is not cut short.
+    fn add_losses(&mut self, losses: Vec<Loss>) {
+        let mut unnamed = BTreeMap::<Family, usize>::new();
+        for (family, _) in &self.cut_short {
+            *unnamed.entry(family.clone()).or_default() += 1;
+        }
+        for (family, _) in losses.iter().filter_map(|loss| loss.entry.as_ref()) {
+            if let Some(count) = unnamed.get_mut(family) {
+                *count = count.saturating_sub(1);
+            }
+        }
+        self.cut_short
+            .retain(|(family, _)| unnamed.get(family) != Some(&0));
+        self.losses = losses;
+    }
+
     fn take(&mut self, family: &Family, key: &Bytes, value: &Bytes) {
         if *family == Family::OBJECTS {
             self.records += 1;
@@ -202,6 +230,9 @@ fn read_encoded<'a>(
     let Ok(key) = ObjectKey::decode(engine_key) else {
         return Err(damaged(None, Damage::Key));
     };
+    if stored.is_empty() {
+        return Err(damaged(Some(key), Damage::Disk));
+    }
     match record::decode(engine_key, stored) {
         Ok((record, encoded)) => Ok((key, record.state, encoded)),
         Err(reason) => Err(damaged(Some(key), reason)),

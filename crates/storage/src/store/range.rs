@@ -8,11 +8,11 @@ use dynamokv_ring::TokenRange;
 
 use super::index::Indexed;
 use super::{Change, ObjectStore, check};
-use crate::engine::{Batch, Family, KeyRange, Snapshot};
+use crate::Result;
+use crate::engine::{Batch, Family, KeyRange};
 use crate::key::keyspace_in;
 use crate::keyspace::Keyspace;
 use crate::sync::WriteSeq;
-use crate::{Error, Result};
 
 /// Statistics of a token range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -179,25 +179,9 @@ impl ObjectStore {
         Ok((found, None))
     }
 
-    /// The records of `range`, ascending. Records that the engine cannot read because the disk is
-    /// damaged are counted and skipped.
-    pub(super) fn records<'a>(
-        &'a self,
-        snapshot: &'a dyn Snapshot,
-        range: KeyRange<'_>,
-    ) -> Result<impl Iterator<Item = Result<(Bytes, Bytes)>> + 'a> {
-        let entries = snapshot.range(&Family::OBJECTS, range)?;
-        Ok(entries.filter(|entry| {
-            let is_damaged = matches!(entry, Err(Error::Corrupted { .. }));
-            if is_damaged {
-                self.meters.count_damaged();
-            }
-            !is_damaged
-        }))
-    }
-
     /// Writes a batch that deletes records. Every stripe must be locked.
     fn drop_records(&self, batch: Batch) -> Result<WriteSeq> {
+        self.sync.admit(&batch)?;
         self.sync
             .write(batch)
             .inspect_err(|_| self.drops_in_doubt.store(true, Ordering::Release))

@@ -11,7 +11,7 @@ use dynamokv_ring::TokenRange;
 use super::cache::Cached;
 use super::range::{BEYOND_ALL, Bounds};
 use super::{ObjectStore, identity, meta};
-use crate::engine::{Batch, Family};
+use crate::engine::{Batch, Claim, Family};
 use crate::{Damage, Error, ObjectKey, Result, StateHash, WriteSeq};
 
 /// Registers that are to be deleted together.
@@ -67,12 +67,28 @@ impl ObjectStore {
         len: usize,
         append: impl FnOnce(&mut Vec<u8>),
     ) -> Result<WriteSeq> {
+        self.write_register_claiming(key, Claim::Write, len, append)
+    }
+
+    /// As [`write_register`](Self::write_register), for a record that may use the reserve of a full
+    /// disk.
+    ///
+    /// # Errors
+    /// As those of [`write`](Self::write).
+    pub fn write_register_claiming(
+        &self,
+        key: &ObjectKey,
+        claim: Claim,
+        len: usize,
+        append: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<WriteSeq> {
         self.refuse_if_closed()?;
         self.format.raise(identity::REGISTERS_FORMAT, &self.sync)?;
         let engine_key = key.with_encoded(engine_key);
         let stored = meta::seal(&engine_key, len, append);
         let mut batch = Batch::new();
         batch.put(&Family::OBJECTS, engine_key.clone(), stored.clone());
+        batch.set_claim(claim);
         let seq = self.write(batch)?;
         self.cache_register(&engine_key, stored.slice(meta::SUM_BYTES..));
         Ok(seq)
@@ -153,6 +169,36 @@ impl ObjectStore {
             }
         }
         Ok(None)
+    }
+
+    /// As [`walk_registers`](Self::walk_registers), but counts and skips damaged records.
+    ///
+    /// # Errors
+    /// The engine's failure.
+    pub fn walk_intact_registers(
+        &self,
+        ranges: impl IntoIterator<Item = TokenRange>,
+        after: Option<&ObjectKey>,
+        mut visit: impl FnMut(ObjectKey, Bytes) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let snapshot = self.engine().snapshot();
+        let start = after.map(|key| successor(&key.with_encoded(engine_key)));
+        for range in ranges {
+            let RegisterSpan { first, end } = range.into();
+            let first = first.max(start.clone().unwrap_or_default());
+            let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
+            for entry in self.records(snapshot.as_ref(), bounds)? {
+                let (at, stored) = entry?;
+                let Ok((key, record)) = read(&at, &stored) else {
+                    self.meters.count_damaged();
+                    continue;
+                };
+                if visit(key, record).is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether there is a register in the range. O(log n).

@@ -1,17 +1,20 @@
 //! Makes a data directory from a snapshot.
 
+mod convert;
 mod folder;
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
+use dynamokv_storage::{Engine, Loss, ObjectStore, StoreOptions};
 
 use crate::saved_state::{self, LivenessRecord};
-use crate::{Error, NodeConfig};
+use crate::{EngineKind, Error, NodeConfig};
 
 pub use folder::restore;
+
+const NO_NODE: &str = "it contains no store of a cluster node";
 
 /// What to restore, and how.
 #[derive(Debug, Clone)]
@@ -31,6 +34,9 @@ pub struct Restore {
     /// `tombstone-grace-s` of the cluster, in milliseconds. A member with older data would bring
     /// deleted keys back.
     pub grace_ms: u64,
+    /// The engine that writes the data anew, entry by entry; a damaged snapshot is then refused.
+    /// With [`EngineKind::Auto`] the files are copied, and the store keeps its engine.
+    pub engine: EngineKind,
 }
 
 impl Restore {
@@ -42,6 +48,7 @@ impl Restore {
             new_cluster: None,
             now_ms,
             grace_ms: NodeConfig::default().tombstone_grace_s * 1_000,
+            engine: EngineKind::Auto,
         }
     }
 }
@@ -53,11 +60,17 @@ impl Restore {
 /// [`Error::Restore`] if the snapshot cannot be used; [`Error::Storage`] if it cannot be read.
 pub fn restore_on(engine: Arc<dyn Engine>, order: &Restore) -> Result<(), Error> {
     let Some(node) = ObjectStore::owner(engine.as_ref())? else {
+        return Err(refused(&order.snapshot, NO_NODE));
+    };
+    let has_only_copies =
+        saved_state::facts_in(engine.as_ref())?.is_some_and(|facts| facts.current.replicas < 2);
+    if has_only_copies && Loss::are_keys_unknown(engine.lost_synced_writes(), &engine.losses()) {
         return Err(refused(
             &order.snapshot,
-            "it contains no store of a cluster node",
+            "it has lost writes that no replica has: take another snapshot, or accept the loss \
+             in a copy of this one with `dynamokv verify FOLDER --accept-loss`",
         ));
-    };
+    }
     // The seed serves to draw epochs, and none is drawn here.
     let store = ObjectStore::open(engine, StoreOptions::new(node, order.now_ms))?;
     match order.new_cluster {

@@ -1,0 +1,71 @@
+//! Keys of which no replica has a readable copy. Reading one fails, and a write or a delete that
+//! needs no read ends that.
+
+use dynamokv_coordinator::{AnswerKind, Error, ErrorKind, View};
+use dynamokv_ring::NodeId;
+use dynamokv_storage::StateHash;
+use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch};
+
+/// How the answer of a replica ends whose record is damaged.
+const DAMAGED: &str = ": repair it from another replica";
+
+/// Returns whether no other node has copies of the keys of this one.
+pub(crate) fn has_only_copies(view: &View) -> bool {
+    owners(view) < 2
+}
+
+fn owners(view: &View) -> usize {
+    let ring = &view.current;
+    ring.replicas_wanted().min(ring.members().len())
+}
+
+/// Returns the error for a lost key. `damage` is the error of the store.
+pub(crate) fn error(node: NodeId, damage: &str) -> Error {
+    let damage = damage.strip_suffix(DAMAGED).unwrap_or(damage);
+    Error::Relayed {
+        node,
+        kind: ErrorKind::Damaged,
+        message: format!(
+            "{damage}, and no replica has a copy: write or delete the key (`dynamokv put`, \
+             `dynamokv delete`, or any request with `replace`), or restore a snapshot"
+        ),
+    }
+}
+
+/// Turns the failure of a read into [`error`] if the records of all owners are damaged.
+pub(crate) fn explain(view: &View, failure: Error) -> Error {
+    let answers = failure.answers().iter();
+    let damaged = answers.filter_map(|answer| match &answer.kind {
+        AnswerKind::Failed(reason) if reason.ends_with(DAMAGED) => Some((answer.node, reason)),
+        _ => None,
+    });
+    match damaged.collect::<Vec<_>>().as_slice() {
+        all @ [(node, reason), ..] if all.len() >= owners(view) => error(*node, reason),
+        _ => failure,
+    }
+}
+
+/// Returns the context for the delete of a lost key. A delete needs one, and this one covers no
+/// value that can still be read or written.
+pub(crate) fn context(me: NodeId) -> CausalContext {
+    let mut context = CausalContext::new();
+    context.extend([Dot::new(ActorId::new(me.0, Epoch(0)), 1)]);
+    context
+}
+
+/// Returns the hash by which a node lists a lost key. No other owner has the same.
+pub(crate) fn hash(me: NodeId) -> StateHash {
+    StateHash(me.0.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_storage::{Damage, Error, ObjectKey};
+
+    #[test]
+    fn the_error_of_the_store_is_recognized() {
+        let (key, reason) = (ObjectKey::new("default", "k").unwrap(), Damage::Disk);
+        let text = Error::Damaged { key, reason }.to_string();
+        assert!(text.ends_with(super::DAMAGED), "{text}");
+    }
+}
