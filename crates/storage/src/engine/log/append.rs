@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Core;
 use super::head::{Head, Leaving};
-use super::record;
 use super::segment::{self, Segment};
+use super::step::NewStep;
+use super::{Core, descriptors, synced};
 use crate::engine::Batch;
 use crate::planted::{self, Bug};
 use crate::{Error, Result};
@@ -18,15 +18,29 @@ const PENDING_BYTES_MAX: usize = 1 << 20;
 /// Greatest size of a record.
 const RECORD_BYTES_MAX: usize = 1 << 30;
 
+/// Greatest size of a step without its keys and its value.
+const STEP_BYTES_MAX: usize = 82;
+
 /// Bytes of zeros written ahead of the log, so that few syncs must also update the file size.
 const AHEAD_BYTES: u32 = 512 << 10;
+
+/// Syncs of more bytes than this gain less from the zeros than writing them costs.
+const SMALL_SYNC_BYTES: u64 = 64 << 10;
 
 /// Least size of a segment, unless the configured limit is lower.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
-/// Approximate number of segments before they grow to their greatest size. Limits how much of a
-/// small log is compacted at once.
-const SEGMENTS: u64 = 16;
+/// Approximate number of segments with live data before they grow to their greatest size. Limits
+/// how much of a small log is compacted at once.
+const SEGMENTS: u64 = 32;
+
+/// A segment is at most one part in this many of the disk's reserve, so that compaction always has
+/// room for its live data.
+const SEGMENTS_IN_RESERVE: u64 = 4;
+
+/// Number of complete segments without an index file from which on the newest grows to its greatest
+/// size. They may not be synced, and then keep their files open.
+const UNINDEXED_MAX: usize = 8;
 
 /// Held while records are written to a file, so that they are written in order.
 #[derive(Default)]
@@ -38,25 +52,46 @@ pub(super) struct Turn {
 impl Core {
     pub(super) fn write(&self, batch: &Batch) -> Result<()> {
         self.refuse_if_failed()?;
-        self.index.read().tables.check(batch)?;
+        self.index.read().view.tables.check(batch)?;
         if batch.is_empty() {
             return Ok(());
         }
-        let (bytes, limit) = (record::batch_bytes(batch), RECORD_BYTES_MAX);
+        let bytes = batch.content_bytes() + batch.len() * STEP_BYTES_MAX;
+        let limit = RECORD_BYTES_MAX;
         if bytes > limit {
             return Err(Error::ValueLength { bytes, limit });
         }
         self.free_space.check(batch, bytes)?;
-        if self.head.lock().pending.len() >= PENDING_BYTES_MAX {
-            self.flush()?;
-        }
         let mut head = self.head.lock();
-        self.index.write().apply(head.append(batch));
+        if head.pending.len() >= PENDING_BYTES_MAX {
+            drop(head);
+            self.flush()?;
+            head = self.head.lock();
+        }
+        head.has_format_8 |= !self.is_format_held.load(Ordering::Relaxed);
+        let bytes = self.append(&mut head, batch.as_slice().iter().map(NewStep::from));
         drop(head);
-        self.counters
-            .written
-            .fetch_add(bytes as u64, Ordering::SeqCst);
+        self.counters.written.fetch_add(bytes, Ordering::SeqCst);
         Ok(())
+    }
+
+    /// Appends a record and makes it visible. Returns its size.
+    pub(super) fn append<'a>(
+        &self,
+        head: &mut Head,
+        steps: impl Iterator<Item = NewStep<'a>> + Clone,
+    ) -> u64 {
+        let (segment, before) = (head.segment.number, head.pending.len());
+        let steps = head.append(steps);
+        self.index.write().apply(segment, steps);
+        (head.pending.len() - before) as u64
+    }
+
+    /// Returns whether the files must keep the format of earlier releases if they have it. Until
+    /// its first write, the caller may still ask for that.
+    pub(super) fn holds_format(&self) -> bool {
+        self.is_format_held.load(Ordering::Relaxed)
+            || self.counters.written.load(Ordering::Relaxed) == 0
     }
 
     /// Writes all earlier records to the file. Records that cannot be written stay in memory for
@@ -72,8 +107,7 @@ impl Core {
         if head.pending.is_empty() {
             return Ok(());
         }
-        let is_full = head.is_full || head.end().offset >= self.segment_bytes();
-        let next = is_full.then(|| self.make_segment(&mut head)).transpose()?;
+        let next = self.next_segment(&mut head)?;
         let leaving = head.take_pending(next);
         drop(head);
         self.hand_over(leaving, &mut turn)
@@ -85,20 +119,24 @@ impl Core {
             from,
             records,
         } = leaving;
-        let written = segment.file.write_at(&records, from.into());
+        let file = segment.file().map_err(|error| self.explain_write(&error))?;
+        let written = file.write_at(&records, from.into());
         written.map_err(|error| self.explain_write(&error))?;
-        let end = from + records.len() as u32;
+        let (bytes, end) = (records.len() as u64, from + records.len() as u32);
         segment.set_written(end);
-        self.counters
-            .log_bytes
-            .fetch_add(records.len() as u64, Ordering::Relaxed);
+        self.counters.log_bytes.fetch_add(bytes, Ordering::Relaxed);
         drop(records);
-        self.head.lock().has_left();
-        if turn.ahead.0 != segment.number || turn.ahead.1 < end {
+        let mut head = self.head.lock();
+        head.has_left();
+        head.unsynced_bytes += bytes;
+        let has_small_syncs = head.unsynced_bytes.max(head.usual_sync_bytes) < SMALL_SYNC_BYTES;
+        let goes_on = head.segment.number == segment.number;
+        drop(head);
+        if has_small_syncs && goes_on && turn.ahead < (segment.number, end) {
             let to = (end + AHEAD_BYTES).min(self.segment_bytes()).max(end);
             let zeros = vec![0; (to - end) as usize];
             // These zeros are optional: if the disk is full, the next records will fail.
-            let written = segment.file.write_at(&zeros, end.into());
+            let written = file.write_at(&zeros, end.into());
             turn.ahead = (segment.number, written.map_or(end, |()| to));
         }
         Ok(())
@@ -107,7 +145,10 @@ impl Core {
     /// Makes all earlier writes durable.
     pub(super) fn sync(&self) -> Result<()> {
         self.flush()?;
-        let head = self.head.lock();
+        // Linux reports a failed write to only one of two syncs, so the other must see it here.
+        let synced_file = self.syncing.lock();
+        self.refuse_if_failed()?;
+        let mut head = self.head.lock();
         let (target, files_made) = (head.handed_over(), head.files_made);
         if head.synced >= target {
             return Ok(());
@@ -119,17 +160,31 @@ impl Core {
             .filter(|segment| (head.synced.segment..=target.segment).contains(&segment.number));
         let segments: Vec<Arc<Segment>> = segments.cloned().collect();
         let is_named = head.files_named >= files_made;
+        head.begin_sync();
         drop(head);
+        let name = || self.descriptors.open(|files| files.sync());
         let synced = segments
             .iter()
-            .try_for_each(|segment| segment.file.sync())
-            .and_then(|()| if is_named { Ok(()) } else { self.files.sync() });
+            .try_for_each(|segment| segment.file()?.sync())
+            .and_then(|()| if is_named { Ok(()) } else { name() });
         // After any error, the content of the disk is unknown.
-        synced.map_err(|error| self.must_reopen(self.failed(&error)))?;
+        synced.map_err(|error| match self.failed(&error) {
+            missed if planted::is(Bug::LogSyncFailureMissed) => missed,
+            failure => self.must_reopen(failure),
+        })?;
         self.counters.log_syncs.fetch_add(1, Ordering::Relaxed);
         let mut head = self.head.lock();
-        head.synced = head.synced.max(target);
-        head.files_named = head.files_named.max(files_made);
+        (head.synced, head.files_named) = (target, files_made);
+        drop(head);
+        let complete = segments.iter().filter(|s| s.number < target.segment);
+        complete.for_each(Segment::release);
+        let noted = synced_file
+            .as_deref()
+            .map(|file| synced::note(file, target));
+        if let Some(Err(error)) = noted {
+            // The writes are durable all the same.
+            tracing::debug!(%error, "synced position not noted");
+        }
         Ok(())
     }
 
@@ -144,54 +199,109 @@ impl Core {
         self.sync()
     }
 
-    /// Writes the index files of segments that are complete and synced. The caller must hold the
-    /// upkeep lock.
+    /// Completes the newest segment unless it is empty, durably.
+    pub(super) fn seal(&self) -> Result<()> {
+        let mut head = self.head.lock();
+        let number = head.segment.number;
+        let is_used = head.end().offset > 0;
+        if is_used {
+            head.mark();
+            head.is_full = true;
+        }
+        drop(head);
+        self.sync()?;
+        if is_used && self.head.lock().synced.segment == number {
+            let error = io::Error::other("too many open files for a new segment");
+            return Err(self.failed(&error));
+        }
+        self.write_indexes()
+    }
+
+    /// Syncs the complete segments, and writes their index files. The caller must hold the upkeep
+    /// lock.
     pub(super) fn write_indexes(&self) -> Result<()> {
+        let head = self.head.lock();
+        let Some(last) = head.complete.last().map(|last| last.segment.number) else {
+            return Ok(());
+        };
+        let is_synced = last < head.synced.segment;
+        drop(head);
+        if !is_synced {
+            self.sync()?;
+        }
         loop {
-            let mut head = self.head.lock();
-            let synced = head.synced.segment;
-            let mut complete = head.complete.iter();
-            let Some(nth) = complete.position(|complete| complete.segment.number < synced) else {
-                return Ok(());
+            let first = self.head.lock().complete.first().cloned();
+            let Some(complete) = first.filter(|first| first.segment.number <= last) else {
+                return self.sync_position();
             };
-            let complete = head.complete.remove(nth);
-            drop(head);
             let (segment, steps) = (&complete.segment, &complete.steps);
-            // Removes the zeros after its end.
-            let written = segment
-                .file
-                .truncate(segment.written().into())
-                .and_then(|()| segment::write_index(self.files.as_ref(), segment.number, steps));
-            if let Err(error) = written {
-                self.head.lock().complete.push(complete);
-                return Err(self.explain_write(&error));
-            }
+            let written = self.descriptors.open(|files| {
+                // Removes the zeros after its end.
+                segment.file()?.truncate(segment.written().into())?;
+                segment::write_index(files, segment.number, steps)
+            });
+            written.map_err(|error| self.explain_write(&error))?;
+            self.head.lock().complete.remove(0);
         }
     }
 
-    fn make_segment(&self, head: &mut Head) -> Result<Arc<Segment>> {
-        let number = head.segment.number + 1;
-        let file = self.files.create(&segment::log_name(number));
-        let segment = Segment::new(number, file.map_err(|e| self.explain_write(&e))?, 0);
+    /// Makes the file `SYNCED` durable.
+    pub(super) fn sync_position(&self) -> Result<()> {
+        let file = self.syncing.lock().clone();
+        let synced = file.map_or(Ok(()), |file| file.sync());
+        synced.map_err(|error| self.explain_write(&error))
+    }
+
+    /// Returns a new segment if the newest one ends with the pending records.
+    fn next_segment(&self, head: &mut Head) -> Result<Option<Arc<Segment>>> {
+        let limit = match head.complete.len() {
+            ..UNINDEXED_MAX => self.segment_bytes(),
+            _ => self.segment_bytes_max(),
+        };
+        let (number, length) = (head.segment.number + 1, head.end().offset);
+        if !head.is_full && length < limit {
+            return Ok(None);
+        }
+        let name = segment::log_name(number);
+        let file = match self.descriptors.open(|files| files.create(&name)) {
+            Ok(file) => file,
+            Err(error)
+                if descriptors::is_exhausted(&error) && (length as usize) < RECORD_BYTES_MAX =>
+            {
+                return Ok(None);
+            }
+            Err(error) => return Err(self.explain_write(&error)),
+        };
+        let segment = Segment::new(&self.descriptors, number, Some(file), 0);
         self.index.write().add(Arc::clone(&segment));
         head.files_made += 1;
-        Ok(segment)
+        Ok(Some(segment))
     }
 
     /// Size at which a segment is complete.
     pub(super) fn segment_bytes(&self) -> u32 {
-        let share = self.index.read().size.log_bytes / SEGMENTS;
-        let limit = u64::from(self.options.segment_bytes_max);
+        let share = self.index.read().usage.live_bytes / SEGMENTS;
+        let limit = self.segment_bytes_max().into();
         share.max(SEGMENT_BYTES_MIN).min(limit) as u32
     }
 
-    /// A full disk is temporary. After any other failure, nothing more is written.
-    fn explain_write(&self, error: &io::Error) -> Error {
+    fn segment_bytes_max(&self) -> u32 {
+        let by_reserve = match self.options.room_bytes_min {
+            0 => u64::MAX,
+            reserve => (reserve / SEGMENTS_IN_RESERVE).max(SEGMENT_BYTES_MIN),
+        };
+        by_reserve.min(self.options.segment_bytes_max.into()) as u32
+    }
+
+    /// A full disk and a lack of descriptors are temporary. After any other failure, nothing more
+    /// is written.
+    pub(super) fn explain_write(&self, error: &io::Error) -> Error {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull {
                 engine: super::NAME,
                 reason: format!("{}: {error}", self.path.display()).into(),
             },
+            _ if descriptors::is_exhausted(error) => self.failed(error),
             _ => self.must_reopen(self.failed(error)),
         }
     }

@@ -7,8 +7,9 @@ use std::path::Path;
 use super::Core;
 use super::disk::{self, Folder};
 use super::files::Files;
-use super::record::{self, Position, Step};
+use super::record::{self, Position};
 use super::segment;
+use super::step::{Encoding, Step};
 use crate::{Error, Result};
 
 impl Core {
@@ -19,16 +20,11 @@ impl Core {
         }
         // Keeps compaction from deleting segments.
         let _upkeep = self.upkeep.lock();
-        let mut head = self.head.lock();
-        head.mark();
-        head.is_full = true;
-        drop(head);
-        self.sync()?;
+        self.seal()?;
         let head = self.head.lock();
-        let (first, next) = (head.oldest, head.synced.segment);
+        let (oldest, next) = (head.oldest, head.first_unindexed());
         drop(head);
-        self.write_indexes()?;
-        self.link(path, first, next).map_err(|error| {
+        self.link(path, oldest, next).map_err(|error| {
             // An incomplete copy is of no use.
             let _ = fs::remove_dir_all(path);
             Error::Checkpoint {
@@ -38,13 +34,15 @@ impl Core {
         })
     }
 
-    /// Creates the folder with links to the segments `first..next`, and a new segment `next` to
+    /// Creates the folder with links to the segments before `next`, and a new segment `next` to
     /// which the copy can write.
-    fn link(&self, path: &Path, first: u32, next: u32) -> io::Result<()> {
+    fn link(&self, path: &Path, oldest: u32, next: u32) -> io::Result<()> {
         fs::create_dir(path)?;
-        for number in first..next {
-            self.files.link(&segment::log_name(number), path)?;
-            self.files.link(&segment::index_name(number), path)?;
+        let segments = self.index.read().view.segments.clone();
+        let files = &self.descriptors.files;
+        for (number, _) in segments.range(..next) {
+            files.link(&segment::log_name(*number), path)?;
+            files.link(&segment::index_name(*number), path)?;
         }
         let start = Position {
             segment: next,
@@ -53,9 +51,9 @@ impl Core {
         let mut records = Vec::new();
         let mark = Step::Mark {
             synced: start,
-            oldest: first,
+            oldest,
         };
-        record::write_note(&mut records, start, mark);
+        record::write(&mut records, start, [mark].into_iter(), Encoding::Long);
         let copy = Folder::open(path)?;
         let file = copy.create(&segment::log_name(next))?;
         file.write_at(&records, 0)?;

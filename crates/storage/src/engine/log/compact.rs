@@ -1,199 +1,175 @@
-//! Compaction: copies the live values of the oldest segment to the end of the log, and then deletes
-//! the segment.
+//! Compaction: copies the live values of a segment to the end of the log, and deletes segments that
+//! have none left. [`policy`](super::policy) chooses them.
 //!
-//! It is always the oldest one, so the log stays in the order of the writes. Deletions need no
-//! copies, because there is no older value left that they could hide.
+//! A deleted segment takes its deletions along, while older segments may still have the values that
+//! they hid. So a manifest is written first, which lists the remaining segments with one bit for
+//! each dead put. No deletion is ever copied.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-
-use super::Core;
-use super::files;
-use super::record::{Place, Step, Steps};
-use super::segment::{self, Segment};
-use crate::Result;
-use crate::engine::Batch;
+use super::index::Index;
+use super::policy::{Candidate, Choice, Survey};
+use super::read::Fault;
+use super::step::{Content, Step};
+use super::walk::Walk;
+use super::{Core, NAME, segment};
 use crate::planted::{self, Bug};
+use crate::{Error, Result};
 
 /// A segment that is being copied.
 pub(super) struct Compaction {
-    number: u32,
-    steps: Vec<u8>,
-    /// Number of bytes that are done.
-    done: usize,
+    walk: Walk,
+    pub(super) is_urgent: bool,
 }
 
-/// Bytes to copy in one step, for which writers wait.
-const STEP_BYTES: usize = 64 << 10;
-
-/// Bytes that an entry counts in addition to its value.
-const LOOK_BYTES: usize = 64;
-
-/// Size that the log may have, in percent of its live data, in addition to one segment.
-const PERCENT_MAX: u64 = 125;
-
-/// Compaction pauses between steps unless the log exceeds its size by more than one part in this
-/// many of the live data.
-const BEHIND: u64 = 20;
-
-/// Number of segments from which on small ones are merged.
-const SEGMENTS_MAX: u64 = 64;
+/// Entries and bytes of one step. Writers wait while its copies are appended.
+const STEP_ENTRIES: usize = 128;
+const STEP_BYTES: usize = 128 << 10;
 
 impl Core {
     /// Runs one step of a compaction. Returns whether there was one to run.
     pub(super) fn compact(&self, under_way: &mut Option<Compaction>) -> Result<bool> {
-        let mut compaction = match under_way.take() {
-            Some(compaction) => compaction,
-            None => match self.next_compaction()? {
-                Some(compaction) => compaction,
-                None => return Ok(false),
-            },
-        };
-        if self.copy(&mut compaction)? {
-            self.remove(compaction.number)?;
-        } else {
-            *under_way = Some(compaction);
+        // A copy is a write. As the first one after a recorded loss, it would end the report of the
+        // loss.
+        if self.has_lost && self.counters.written.load(Ordering::Relaxed) == 0 {
+            return Ok(false);
+        }
+        if let Some(mut compaction) = under_way.take() {
+            self.copy(&mut compaction.walk)?;
+            *under_way = (!compaction.walk.entries.is_empty()).then_some(compaction);
+            return Ok(true);
+        }
+        let survey = self.survey(self.free_space.free_bytes());
+        match survey.choose() {
+            Choice::Nothing => return Ok(false),
+            Choice::Retire => self.retire(&survey)?,
+            Choice::Empty(number) => {
+                let segment = self.index.read().view.segments.get(&number).cloned();
+                let walk = segment.map(|segment| self.walk(&segment)).transpose()?;
+                let is_urgent = survey.is_urgent();
+                *under_way = walk.map(|walk| Compaction { walk, is_urgent });
+            }
+            Choice::NoRoomFor(number) => {
+                let file = self.path.join(segment::log_name(number));
+                let reason = format!("no room for the live data of {}", file.display()).into();
+                return Err(Error::DiskFull {
+                    engine: NAME,
+                    reason,
+                });
+            }
         }
         Ok(true)
     }
 
-    /// Number of bytes by which the log exceeds its size.
-    pub(super) fn excess_bytes(&self) -> u64 {
+    /// Describes the log on a disk with `free_bytes`. O(segments).
+    pub(super) fn survey(&self, free_bytes: u64) -> Survey {
+        let head = self.head.lock();
+        let (unindexed, is_old) = (head.first_unindexed(), !head.has_format_8);
+        drop(head);
+        let segment_bytes = self.segment_bytes().into();
         let index = self.index.read();
-        let sizes = index
-            .segments
-            .values()
-            .map(|segment| u64::from(segment.written()));
-        let (all, needed) = (sizes.sum::<u64>(), index.size.log_bytes);
-        let count = index.segments.len() as u64;
-        drop(index);
-        let segment = u64::from(self.segment_bytes());
-        if count > SEGMENTS_MAX && count * segment > 2 * all {
-            return all;
+        let (usage, segments) = (&index.usage, &index.view.segments);
+        let candidates = segments.range(..unindexed).map(|(&number, segment)| {
+            let used = usage.of(number);
+            Candidate {
+                number,
+                bytes: segment.written().into(),
+                live_bytes: used.live_bytes,
+                puts: used.puts,
+                live_puts: used.live_puts,
+                is_condemned: segment.is_condemned(),
+                is_unreadable: index.is_unreadable(number),
+            }
+        });
+        let candidates: Vec<Candidate> = candidates.collect();
+        // A file that fails must not stop all later ones, whatever the format.
+        let fails = |segment: &Candidate| segment.is_condemned || segment.is_unreadable;
+        Survey {
+            is_in_order: is_old && self.holds_format() && !candidates.iter().any(fails),
+            candidates,
+            bytes: segments.values().map(|s| u64::from(s.written())).sum(),
+            live_bytes: usage.live_bytes,
+            segment_bytes,
+            manifest_bytes: usage.manifest_bytes(),
+            free_bytes,
+            reserve_bytes: self.free_space.bytes_min,
         }
-        all.saturating_sub(needed * PERCENT_MAX / 100 + segment)
     }
 
-    /// Returns whether the log grows faster than compaction shrinks it.
-    pub(super) fn is_behind(&self) -> bool {
-        let needed = self.index.read().size.log_bytes;
-        self.excess_bytes() > needed / BEHIND
-    }
-
-    fn next_compaction(&self) -> Result<Option<Compaction>> {
-        // A copy is a write. As the first one after a recorded loss, it would end the report of the
-        // loss.
-        let is_loss_noted = self.has_lost && self.counters.written.load(Ordering::Relaxed) == 0;
-        if is_loss_noted || self.excess_bytes() == 0 {
-            return Ok(None);
-        }
-        let oldest = self.head.lock().oldest;
-        // There is no index file before the segment is complete and synced.
-        let steps = segment::read_index(self.files.as_ref(), oldest);
-        let steps = steps.map_err(|error| self.failed(&error))?;
-        Ok(steps.map(|steps| Compaction {
-            number: oldest,
-            steps,
-            done: 0,
-        }))
-    }
-
-    /// Copies the live values of the next part of the segment. Returns whether that was the last
-    /// part.
-    fn copy(&self, compaction: &mut Compaction) -> Result<bool> {
-        let segment = self.index.read().segments.get(&compaction.number).cloned();
+    /// Copies the next values of the segment that are still alive. A damaged one is recorded as
+    /// lost. One that the disk fails to read stays where it is, since a later read may work.
+    fn copy(&self, walk: &mut Walk) -> Result<()> {
+        let segment = self.index.read().view.segments.get(&walk.segment).cloned();
         let Some(segment) = segment else {
-            return Ok(true);
+            walk.entries.clear();
+            return Ok(());
         };
-        let mut steps = Steps::of(compaction.number, &compaction.steps[compaction.done..]);
-        let (mut puts, mut bytes) = (Vec::new(), 0);
-        while bytes < STEP_BYTES
-            && let Some(step) = steps.next()
-        {
-            bytes += LOOK_BYTES;
-            if let Some(Step::Put { family, key, value }) = step {
-                bytes += value.length as usize;
-                // The first search waits for memory, so it runs before the writers are locked out.
-                if self.index.read().newest(family, key, value).is_some() {
-                    puts.push((family, key, value));
-                }
-            }
-        }
-        let values = Stretch::read(&segment, &puts);
-
+        let (values, read) = self.read_on(&segment, walk, STEP_ENTRIES, STEP_BYTES)?;
         let mut head = self.head.lock();
-        let mut index = self.index.write();
-        let mut batch = Batch::new();
-        for (family, key, value) in &puts {
-            // Otherwise, the key was written again since.
-            if let Some(family) = index.newest(family, key, *value) {
-                let copy = values.get(*value);
-                let copy = copy.map_or_else(|| self.read_file(&segment, *value), Ok)?;
-                batch.put(&family, Bytes::copy_from_slice(key), copy);
-            }
-        }
-        let copied = batch.content_bytes() as u64;
-        if !batch.is_empty() {
-            index.apply(head.append(&batch));
-        }
-        drop((index, head));
+        let index = self.index.read();
+        let copies = values.iter().filter_map(|(entry, value)| {
+            let (family, key) = (entry.family.as_str(), entry.key.as_ref());
+            let value = match value {
+                _ if !index.usage.is_alive(entry.place) => return None,
+                Ok(value) => Content::Bytes(value),
+                Err(Fault::Unreadable(_)) => return None,
+                Err(_) if planted::is(Bug::LogLossForgotten) => {
+                    return Some(Step::Delete { family, key });
+                }
+                Err(_) => Content::LostIn(entry.place.lost_in().unwrap_or(walk.segment)),
+            };
+            Some(Step::Put { family, key, value })
+        });
+        let copies: Vec<_> = copies.collect();
+        drop(index);
+        let copied = match copies.as_slice() {
+            [] => 0,
+            copies => self.append(&mut head, copies.iter().copied()),
+        };
+        drop(head);
         let counters = &self.counters;
-        counters
-            .compacted
-            .fetch_add(bytes as u64, Ordering::Relaxed);
+        counters.compacted.fetch_add(read, Ordering::Relaxed);
         counters.copied.fetch_add(copied, Ordering::Relaxed);
-        compaction.done = compaction.steps.len() - steps.rest();
-        self.flush()?;
-        Ok(steps.rest() == 0)
+        self.flush()
     }
 
-    /// Deletes the oldest segment after its live values were copied.
-    fn remove(&self, number: u32) -> Result<()> {
+    /// Deletes the segments without live data, once their copies and a manifest are durable.
+    pub(super) fn retire(&self, survey: &Survey) -> Result<()> {
+        let retired: Vec<u32> = survey.retirable().map(|segment| segment.number).collect();
+        let mut head = self.head.lock();
+        let oldest = match retired.last() {
+            Some(last) if survey.is_in_order && !head.has_format_8 => last + 1,
+            _ => {
+                let manifest = manifest(&self.index.read(), head.segment.number, &retired);
+                head.note(Step::Manifest(&manifest));
+                head.segment.number
+            }
+        };
+        drop(head);
         if !planted::is(Bug::LogRemovedEarly) {
             self.sync()?;
         }
         let mut head = self.head.lock();
-        head.oldest = number + 1;
+        head.oldest = oldest;
         head.mark();
         drop(head);
         if !planted::is(Bug::LogRemovedEarly) {
             self.sync()?;
         }
-        // Snapshots keep the file open.
-        self.index.write().remove(number);
-        let removed = [segment::index_name(number), segment::log_name(number)]
-            .iter()
-            .try_for_each(|name| self.files.remove(name));
-        removed.map_err(|error| self.failed(&error))
+        // Until here, so that no file is deleted under the lock.
+        let segments = Arc::clone(&self.index.read().view.segments);
+        for segment in retired.iter().filter_map(|number| segments.get(number)) {
+            segment.retire();
+            self.index.write().remove(segment.number);
+        }
+        Ok(())
     }
 }
 
-/// Several consecutive values, read at once.
-struct Stretch {
-    from: u32,
-    bytes: Bytes,
-}
-
-impl Stretch {
-    /// Reads nothing if the disk fails. Each value is then read by itself and reports its own
-    /// error.
-    fn read(segment: &Segment, puts: &[(&str, &[u8], Place)]) -> Self {
-        let ends = puts.first().zip(puts.last());
-        let (from, to) = ends.map_or((0, 0), |((.., first), (.., last))| {
-            (first.at.offset, last.at.offset + last.length)
-        });
-        let length = to.saturating_sub(from) as usize;
-        let bytes = files::read(segment.file.as_ref(), from.into(), length);
-        let bytes = bytes.unwrap_or_default().into();
-        Self { from, bytes }
-    }
-
-    /// Returns the value if it is undamaged.
-    fn get(&self, value: Place) -> Option<Bytes> {
-        let start = value.at.offset.checked_sub(self.from)? as usize;
-        let range = start..start + value.length as usize;
-        let found = self.bytes.get(range.clone())?;
-        value.is(found).then(|| self.bytes.slice(range))
-    }
+/// Lists the segments before `newest`, except the retired ones, which must be sorted.
+fn manifest(index: &Index, newest: u32, retired: &[u32]) -> Vec<u8> {
+    let earlier = index.view.segments.range(..newest);
+    let kept = earlier.filter(|(number, _)| retired.binary_search(number).is_err());
+    index.usage.manifest(kept.map(|(number, _)| *number))
 }

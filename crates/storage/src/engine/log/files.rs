@@ -77,3 +77,11 @@ pub(super) fn read_all(file: &dyn LogFile) -> io::Result<Vec<u8>> {
     let length = usize::try_from(file.length()?).map_err(io::Error::other)?;
     read(file, 0, length)
 }
+
+/// Returns `None` instead of the error that there is no such file.
+pub(super) fn if_found<R>(outcome: io::Result<R>) -> io::Result<Option<R>> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}

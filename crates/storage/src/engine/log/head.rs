@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::record::{self, Place, Position, Step, Steps};
+use super::record::{self, Position};
+use super::recover::Found;
 use super::segment::Segment;
-use crate::engine::Batch;
+use super::step::{Encoding, NewStep, Place, Step, Steps};
 
 pub(super) struct Head {
     pub(super) segment: Arc<Segment>,
@@ -22,7 +23,7 @@ pub(super) struct Head {
     spare: Vec<u8>,
     /// The segment ends with the pending records.
     pub(super) is_full: bool,
-    /// Complete segments without an index file.
+    /// Complete segments without an index file, the oldest first.
     pub(super) complete: Vec<Complete>,
     /// Everything before this is durable.
     pub(super) synced: Position,
@@ -30,17 +31,24 @@ pub(super) struct Head {
     marked: Position,
     /// End of the last batch.
     written: Position,
-    /// The first segment with live data.
+    /// The segment from which on an opening replays everything.
     pub(super) oldest: u32,
+    /// Whether the log is written in format 8, and whether the segment says so.
+    pub(super) has_format_8: bool,
+    has_format_step: bool,
+    /// Bytes in the files that no sync has begun for, and a moving mean of those of a sync.
+    pub(super) unsynced_bytes: u64,
+    pub(super) usual_sync_bytes: u64,
     /// Number of files created since the opening, and how many of their names are durable.
     pub(super) files_made: u64,
     pub(super) files_named: u64,
 }
 
 /// A complete segment.
+#[derive(Clone)]
 pub(super) struct Complete {
     pub(super) segment: Arc<Segment>,
-    pub(super) steps: Vec<u8>,
+    pub(super) steps: Bytes,
 }
 
 /// Records that are being written to the file.
@@ -56,11 +64,12 @@ const SPARE_BYTES_MAX: usize = 4 << 20;
 
 impl Head {
     /// The log continues at the end of `segment`. Everything before that is durable.
-    pub(super) fn new(segment: Arc<Segment>, steps: Vec<u8>, oldest: u32) -> Self {
+    pub(super) fn new(segment: Arc<Segment>, steps: Vec<u8>, found: &Found) -> Self {
         let end = Position {
             segment: segment.number,
             offset: segment.written(),
         };
+        let has_format_step = Steps::of(end.segment, &steps).any(|step| step == Some(Step::Format));
         Self {
             segment,
             steps,
@@ -71,9 +80,13 @@ impl Head {
             is_full: false,
             complete: Vec::new(),
             synced: end,
-            marked: Position::default(),
+            marked: Position { offset: 0, ..end },
             written: end,
-            oldest,
+            oldest: found.oldest,
+            has_format_8: found.replay.has_format_8,
+            has_format_step,
+            unsynced_bytes: 0,
+            usual_sync_bytes: 0,
             files_made: 0,
             files_named: 0,
         }
@@ -96,16 +109,45 @@ impl Head {
         Position { segment, offset }
     }
 
-    /// Appends a batch and returns its steps.
-    pub(super) fn append(&mut self, batch: &Batch) -> Steps<'_> {
+    /// The first segment without an index file.
+    pub(super) fn first_unindexed(&self) -> u32 {
+        let complete = self.complete.first().map(|complete| &complete.segment);
+        complete.unwrap_or(&self.segment).number
+    }
+
+    /// Returns the steps of a segment that has no index file.
+    pub(super) fn steps_of(&self, number: u32) -> Option<&[u8]> {
+        let complete = self.complete.iter().map(|c| (&c.segment, &c.steps[..]));
+        let mut all = complete.chain([(&self.segment, &self.steps[..])]);
+        all.find_map(|(segment, steps)| (segment.number == number).then_some(steps))
+    }
+
+    /// Appends a record that changes keys, and returns its steps.
+    pub(super) fn append<'a>(&mut self, steps: impl Iterator<Item = NewStep<'a>> + Clone) -> &[u8] {
         if self.pending.is_empty() {
             self.mark();
         }
-        let (at, known) = (self.end(), self.steps.len());
-        let steps = record::write_batch(&mut self.pending, at, batch);
-        self.steps.extend_from_slice(steps);
+        let known = self.write(steps);
         self.written = self.end();
-        Steps::of(at.segment, &self.steps[known..])
+        &self.steps[known..]
+    }
+
+    /// Appends a record, and returns the length of the steps before it.
+    fn write<'a>(&mut self, steps: impl Iterator<Item = NewStep<'a>> + Clone) -> usize {
+        self.has_format_8 = self.has_format_8 || steps.clone().any(NewStep::needs_format_8);
+        if self.has_format_8 && !self.has_format_step {
+            self.has_format_step = true;
+            self.note(Step::Format);
+        }
+        let encoding = if self.has_format_8 {
+            Encoding::Short
+        } else {
+            Encoding::Long
+        };
+        let (at, known) = (self.end(), self.steps.len());
+        let steps = record::write(&mut self.pending, at, steps, encoding);
+        self.steps.extend_from_slice(steps);
+        known
     }
 
     /// Appends a mark with the position up to which the log is synced.
@@ -120,10 +162,19 @@ impl Head {
         self.synced >= self.written && self.marked < self.written
     }
 
-    pub(super) fn note(&mut self, note: Step<'_>) {
-        let at = self.end();
-        let steps = record::write_note(&mut self.pending, at, note);
-        self.steps.extend_from_slice(steps);
+    /// Returns whether a mark or an index file is missing.
+    pub(super) fn needs_upkeep(&self) -> bool {
+        self.needs_mark() || !self.complete.is_empty()
+    }
+
+    pub(super) fn note(&mut self, note: NewStep<'_>) {
+        self.write([note].into_iter());
+    }
+
+    /// Counts the bytes of a sync that begins.
+    pub(super) fn begin_sync(&mut self) {
+        let bytes = std::mem::take(&mut self.unsynced_bytes);
+        self.usual_sync_bytes = (7 * self.usual_sync_bytes + bytes) / 8;
     }
 
     /// Takes the pending records, which the caller must write next. With a new segment, the log
@@ -132,12 +183,12 @@ impl Head {
         let (segment, from) = (Arc::clone(&self.segment), self.from);
         if let Some(next) = next {
             self.note(Step::End);
-            let steps = std::mem::take(&mut self.steps);
+            let steps = std::mem::take(&mut self.steps).into();
             self.complete.push(Complete {
                 segment: std::mem::replace(&mut self.segment, next),
                 steps,
             });
-            (self.from, self.is_full) = (0, false);
+            (self.from, self.is_full, self.has_format_step) = (0, false, false);
         } else {
             self.from = self.end().offset;
         }

@@ -3,103 +3,140 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::record::{PUT_BYTES, Place, Step, Steps};
-use super::segment::{self, Segment};
-use crate::engine::Family;
-use crate::engine::tables::Tables;
-use crate::{Error, Result};
+use bytes::Bytes;
 
-/// Index of all segments. A clone is a snapshot, which keeps the files open that it refers to.
-#[derive(Clone)]
+use super::read::Fault;
+use super::segment::{self, Segment};
+use super::step::{Place, Step, Steps};
+use super::usage::Usage;
+use crate::engine::tables::Tables;
+use crate::engine::{Family, Loss};
+
+/// What is known about the keys of all segments.
 pub(super) struct Index {
-    pub(super) tables: Tables<Place>,
-    pub(super) segments: Arc<BTreeMap<u32, Arc<Segment>>>,
-    pub(super) size: Size,
+    pub(super) view: View,
+    pub(super) usage: Usage,
+    /// The live puts that could not be read, by their segment and their number in it.
+    pub(super) damaged: BTreeMap<(u32, u32), Damaged>,
 }
 
-/// Total size of the live entries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Size {
-    /// In the log, without older versions.
-    pub(super) log_bytes: u64,
+/// What readers need. A clone is a snapshot, which keeps the files that it refers to.
+#[derive(Clone)]
+pub(super) struct View {
+    pub(super) tables: Tables<Place>,
+    pub(super) segments: Arc<BTreeMap<u32, Arc<Segment>>>,
+}
+
+/// A put that could not be read.
+pub(super) struct Damaged {
+    pub(super) loss: Loss,
+    /// Whether a later read may work.
+    pub(super) may_pass: bool,
 }
 
 impl Index {
     pub(super) fn new(families: impl IntoIterator<Item = Family>) -> Self {
-        Self {
+        let view = View {
             tables: Tables::new(families),
             segments: Arc::default(),
-            size: Size::default(),
-        }
-    }
-
-    /// Applies the steps of a record, or of a whole segment.
-    pub(super) fn apply(&mut self, steps: Steps<'_>) {
-        for step in steps.flatten() {
-            match step {
-                Step::Put { family, key, value } => self.put(family, key, value),
-                Step::Delete { family, key } => {
-                    let table = self.tables.table_mut(family);
-                    if let Some(old) = table.and_then(|table| table.remove(key)) {
-                        self.size.take_off(family, key, old);
-                    }
-                }
-                Step::DeleteRange { family, start, end } => {
-                    let table = self.tables.table_mut(family);
-                    let removed = table.map(|table| table.remove_range(start, end));
-                    for (key, old) in removed.unwrap_or_default() {
-                        self.size.take_off(family, &key, old);
-                    }
-                }
-                Step::Mark { .. } | Step::End | Step::Loss => {}
-            }
-        }
-    }
-
-    fn put(&mut self, family: &str, key: &[u8], value: Place) {
-        let Some(table) = self.tables.table_mut(family) else {
-            return;
         };
-        if let Some(old) = table.insert(key, value) {
-            self.size.take_off(family, key, old);
+        Self {
+            view,
+            usage: Usage::default(),
+            damaged: BTreeMap::new(),
         }
-        self.size.add(family, key, value);
+    }
+
+    /// Applies the steps of the next record of `segment`.
+    pub(super) fn apply(&mut self, segment: u32, steps: &[u8]) {
+        let steps = Steps::of(segment, steps).after(self.usage.of(segment).puts);
+        for step in steps.flatten() {
+            self.apply_step(step);
+        }
+    }
+
+    /// Returns the value that a put has replaced.
+    pub(super) fn apply_step(&mut self, step: Step<'_>) -> Option<Place> {
+        let tables = &mut self.view.tables;
+        match step {
+            Step::Put { family, key, value } => return self.put(family, key, value),
+            Step::Delete { family, key } => {
+                let old = tables.table_mut(family)?.remove(key)?;
+                self.take_off(key, old);
+            }
+            Step::DeleteRange { family, start, end } => {
+                for (key, old) in tables.table_mut(family)?.remove_range(start, end) {
+                    self.take_off(&key, old);
+                }
+            }
+            Step::Mark { .. } | Step::End | Step::Loss | Step::Manifest(_) | Step::Format => {}
+        }
+        None
+    }
+
+    fn put(&mut self, family: &str, key: &[u8], value: Place) -> Option<Place> {
+        let Some(table) = self.view.tables.table_mut(family) else {
+            self.skip(key, value);
+            return None;
+        };
+        let old = table.insert(key, value);
+        self.usage.add(key, value);
+        if value.lost_in().is_some() {
+            self.note_damage(family, key, value, &Fault::Lost);
+        }
+        old.inspect(|old| self.take_off(key, *old))
+    }
+
+    /// Counts a put that is known to be dead.
+    pub(super) fn skip(&mut self, key: &[u8], value: Place) {
+        self.usage.add(key, value);
+        self.usage.take_off(key, value);
+    }
+
+    fn take_off(&mut self, key: &[u8], value: Place) {
+        self.usage.take_off(key, value);
+        self.clear_damage(value);
+    }
+
+    /// Notes that a value cannot be read, unless it was replaced. Returns the loss if it is new.
+    pub(super) fn note_damage(
+        &mut self,
+        family: &str,
+        key: &[u8],
+        value: Place,
+        fault: &Fault,
+    ) -> Option<Loss> {
+        let (family, _) = self.view.tables.find(family)?;
+        if !self.usage.is_alive(value) {
+            return None;
+        }
+        let file = segment::log_name(value.lost_in().unwrap_or(value.at.segment));
+        let entry = (family.clone(), Bytes::copy_from_slice(key));
+        let loss = Loss::new(&file, &fault.reason(value), Some(entry));
+        let damaged = Damaged {
+            loss: loss.clone(),
+            may_pass: matches!(fault, Fault::Unreadable(_)),
+        };
+        let known = self.damaged.insert((value.at.segment, value.nth), damaged);
+        known.is_none().then_some(loss)
+    }
+
+    pub(super) fn clear_damage(&mut self, value: Place) {
+        self.damaged.remove(&(value.at.segment, value.nth));
+    }
+
+    /// Returns whether the disk fails to read a live value of the segment.
+    pub(super) fn is_unreadable(&self, segment: u32) -> bool {
+        let mut damaged = self.damaged.range((segment, 0)..=(segment, u32::MAX));
+        damaged.any(|(_, damaged)| damaged.may_pass)
     }
 
     pub(super) fn add(&mut self, segment: Arc<Segment>) {
-        Arc::make_mut(&mut self.segments).insert(segment.number, segment);
+        Arc::make_mut(&mut self.view.segments).insert(segment.number, segment);
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        Arc::make_mut(&mut self.segments).remove(&number);
+        Arc::make_mut(&mut self.view.segments).remove(&number);
+        self.usage.remove(number);
     }
-
-    /// The segment that has the value.
-    pub(super) fn segment(&self, value: Place) -> Result<&Arc<Segment>> {
-        let segment = self.segments.get(&value.at.segment);
-        segment.ok_or_else(|| Error::Corrupted {
-            engine: super::NAME,
-            reason: format!("{} is missing", segment::log_name(value.at.segment)).into(),
-        })
-    }
-
-    /// Returns the family if `value` is the newest value of the key.
-    pub(super) fn newest(&self, family: &str, key: &[u8], value: Place) -> Option<Family> {
-        let (family, table) = self.tables.find(family)?;
-        (table.get(key) == Some(&value)).then(|| family.clone())
-    }
-}
-
-impl Size {
-    fn add(&mut self, family: &str, key: &[u8], value: Place) {
-        self.log_bytes += log_bytes(family, key, value);
-    }
-
-    fn take_off(&mut self, family: &str, key: &[u8], value: Place) {
-        self.log_bytes -= log_bytes(family, key, value);
-    }
-}
-
-fn log_bytes(family: &str, key: &[u8], value: Place) -> u64 {
-    (PUT_BYTES + family.len() + key.len()) as u64 + u64::from(value.length)
 }

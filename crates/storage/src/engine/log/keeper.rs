@@ -24,22 +24,34 @@ impl Core {
     pub(super) fn run_upkeep(&self, is_quiet: bool) -> Result<bool> {
         let mut compaction = self.upkeep.lock();
         self.refuse_if_failed()?;
-        self.write_indexes()?;
-        if is_quiet {
-            self.mark()?;
+        let marked = if is_quiet { self.mark() } else { Ok(()) };
+        let indexed = marked.and_then(|()| self.write_indexes());
+        // If that lacks room, compaction may make some.
+        let outcome = match self.compact(&mut compaction) {
+            Ok(false) => indexed.map(|()| false),
+            compacted => compacted,
+        };
+        let mut known = self.upkeep_failure.lock();
+        if let (Err(error), None) = (&outcome, &*known) {
+            tracing::warn!(%error, "compaction stopped");
         }
-        self.compact(&mut compaction)
+        *known = outcome.clone().err();
+        outcome
     }
 
-    /// Clean stop: makes everything durable, and writes a mark that says so.
+    /// Clean stop: makes everything durable. The last segment gets an index file too, which names
+    /// its keys if it is damaged later.
     pub(super) fn stop(&self) -> Result<()> {
         let _upkeep = self.upkeep.lock();
         self.sync()?;
-        self.mark()?;
-        self.write_indexes()?;
-        let segment = Arc::clone(&self.head.lock().segment);
-        let trimmed = segment.file.truncate(segment.written().into());
-        trimmed.map_err(|error| self.failed(&error))
+        self.seal()
+    }
+
+    /// Returns whether the next step should follow at once. So it does between two compactions,
+    /// where the next step decides.
+    fn is_urgent(&self) -> bool {
+        let compaction = self.upkeep.lock();
+        compaction.as_ref().is_none_or(|next| next.is_urgent)
     }
 }
 
@@ -72,7 +84,7 @@ impl Keeper {
         })
     }
 
-    /// Wakes the thread after a write or a sync.
+    /// Wakes the thread, since it may have work.
     pub(super) fn wake(&self) {
         if self.state.is_asleep.load(Ordering::SeqCst)
             && self.state.is_asleep.swap(false, Ordering::SeqCst)
@@ -108,21 +120,20 @@ impl State {
                 return;
             }
             let pause = match outcome {
-                Ok(true) if core.is_behind() => continue,
+                Ok(true) if core.is_urgent() => continue,
                 Ok(true) => PAUSE,
                 Ok(false) if !is_quiet => QUIET,
                 Ok(false) => {
                     self.is_asleep.store(true, Ordering::SeqCst);
                     // From here on, every writer sees that it must wake this thread.
                     let is_written = core.counters.written.load(Ordering::SeqCst) != seen;
-                    if !is_written && !core.head.lock().needs_mark() {
+                    if !is_written && !core.head.lock().needs_upkeep() {
                         self.changed.wait(&mut is_stopping);
                     }
                     continue;
                 }
-                Err(error) => {
+                Err(_) => {
                     core.counters.errors.fetch_add(1, Ordering::Relaxed);
-                    tracing::debug!(%error, "background work failed");
                     RETRY
                 }
             };

@@ -6,19 +6,21 @@
 //! copy-on-write tree, so a snapshot is a clone of it.
 //!
 //! ```text
-//!  log-0000000003  log-0000000004  log-0000000005        segments, the oldest first
+//!  log-0000000003  log-0000000007  log-0000000008        segments, the oldest first
 //!  [put a][put b]  [del a][put c]  [mark][put b] 000000  one record for each batch; zeros after the end
-//!  index-…3        index-…4                              the records without their values
+//!  index-…3        index-…7                              the steps: the records without their values
 //! ```
 //!
 //! - `head` has the records that are not in a file yet. `append` writes them: many batches share a
 //!   write, and even more a sync.
-//! - `compact` copies the live values of the oldest segment to the end of the log and deletes the
-//!   segment. So the log stays in the order of the writes: the last record of a key is valid, and a
-//!   deletion can be dropped with its segment.
-//! - `recover` reads the index files, and the records of segments without one. A mark in the log
-//!   tells how far the log was synced. Damage before the last mark is a loss and is reported;
-//!   damage after it is a write that a crash interrupted.
+//! - `usage` knows which puts of each segment are alive. `policy` chooses the emptiest segment, and
+//!   `compact` copies its live values to the end of the log and deletes it. So the last put of a key
+//!   is always the valid one.
+//! - `recover` reads the index files, and the records of segments without one. Marks in the log and
+//!   the file of `synced` tell how far the log was synced. Damage before that point is a loss and is
+//!   reported; damage after it is a write that a crash interrupted.
+//! - A value that `read` or `scrub` finds damaged stays in the index as lost, so that no older one
+//!   takes its place.
 //! - `keeper` is the background thread, which writes marks and index files and compacts. Simulators
 //!   do without it and call each step.
 //! - `files` is the interface to the file system.
@@ -26,25 +28,35 @@
 mod append;
 mod checkpoint;
 mod compact;
+mod descriptors;
 mod disk;
 mod files;
 mod head;
 mod index;
 mod keeper;
 mod open;
+mod policy;
+mod read;
 mod rebuild;
 mod record;
 mod recover;
+mod replay;
+mod scan;
+mod scrub;
 mod segment;
+mod step;
+mod synced;
 #[cfg(test)]
 mod tests;
+mod usage;
+mod walk;
 
 use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -53,14 +65,15 @@ pub use files::{Files, LogFile};
 
 use append::Turn;
 use compact::Compaction;
+use descriptors::Descriptors;
 use head::Head;
 use index::Index;
 use keeper::Keeper;
-use record::Place;
-use segment::Segment;
+use read::LogSnapshot;
+use scrub::Scrub;
 
 use super::free_space::FreeSpaceGuard;
-use super::{Batch, Engine, EngineStatistics, Entries, Family, KeyRange, Snapshot};
+use super::{Batch, Engine, EngineStatistics, Family, Loss, ScrubPage, Snapshot};
 use crate::{Error, Result};
 
 const NAME: &str = "log";
@@ -68,7 +81,8 @@ const NAME: &str = "log";
 /// Disk settings of a [`LogEngine`].
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Greatest size of a log segment in bytes. Small logs have smaller ones. Default 64 MiB.
+    /// Greatest size of a log segment in bytes. Small logs have smaller ones, and none is larger
+    /// than a quarter of `room_bytes_min`, or 1 MiB, unless that is 0. Default 64 MiB.
     pub segment_bytes_max: u32,
     /// Free disk space in bytes below which writes fail with [`Error::DiskFull`], except those to
     /// [`Family::META`] only. Default 64 MiB.
@@ -111,18 +125,28 @@ pub struct LogEngine {
 /// State that the engine shares with its thread.
 struct Core {
     path: PathBuf,
-    files: Arc<dyn Files>,
+    descriptors: Arc<Descriptors>,
     options: LogOptions,
     /// Locks the folder while it is open.
     _lock: Option<File>,
     index: RwLock<Index>,
-    /// Lock order: `head` before `index`.
+    /// Lock order: `scrub`, `upkeep`, `syncing` or `turn`, `head`, `index`.
     head: Mutex<Head>,
     turn: Mutex<Turn>,
+    /// Held during a sync. Has the file `SYNCED`, unless the log is only read.
+    syncing: Mutex<Option<Arc<dyn LogFile>>>,
     upkeep: Mutex<Option<Compaction>>,
+    scrub: Mutex<Scrub>,
     free_space: FreeSpaceGuard,
+    /// Why nothing more is written.
     failure: Mutex<Option<Error>>,
+    /// Why the last step of the background work failed.
+    upkeep_failure: Mutex<Option<Error>>,
+    is_format_held: AtomicBool,
+    /// The opening found synced writes missing.
     has_lost: bool,
+    /// Those among them whose keys are unknown.
+    holes: Vec<Loss>,
     counters: Counters,
 }
 
@@ -141,68 +165,21 @@ struct Counters {
 }
 
 impl Core {
-    fn read(&self, segment: &Segment, value: Place) -> Result<Bytes> {
-        let end = value.at.offset + value.length;
-        if segment.written() < end
-            && let Some(found) = self.head.lock().find(value)
-        {
-            return Ok(found);
-        }
-        self.read_file(segment, value)
-    }
-
-    /// Reads a value that is no longer in the head's buffer. The caller may hold the head's lock.
-    fn read_file(&self, segment: &Segment, value: Place) -> Result<Bytes> {
-        let read = || {
-            files::read(
-                segment.file.as_ref(),
-                value.at.offset.into(),
-                value.length as usize,
-            )
-        };
-        // One failure can pass, and must not cost a good copy. A sector that stays unreadable counts
-        // as damaged.
-        let what = match read().or_else(|_| read()).or_else(|_| read()) {
-            Ok(found) if value.is(&found) => return Ok(found.into()),
-            Ok(_) => "it does not match its checksum".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        Err(self.must_reopen(Error::Corrupted {
-            engine: NAME,
-            reason: format!(
-                "{}: the value at byte {} of {}: {what}",
-                self.path.display(),
-                value.at.offset,
-                segment::log_name(segment.number)
-            )
-            .into(),
-        }))
-    }
-
     fn failed(&self, error: &io::Error) -> Error {
         failed(&self.path, error)
     }
 
-    /// Remembers an error that only a new opening ends. A failed write replaces damage, since reads
-    /// and writes continue after the latter.
+    /// Remembers an error that only a new opening ends.
     fn must_reopen(&self, why: Error) -> Error {
-        let is_damage = |error: &Error| matches!(error, Error::Corrupted { .. });
-        let mut known = self.failure.lock();
-        if known
-            .as_ref()
-            .is_none_or(|known| is_damage(known) && !is_damage(&why))
-        {
+        self.failure.lock().get_or_insert_with(|| {
             tracing::error!(%why, "engine must be restarted");
-            *known = Some(why.clone());
-        }
+            why.clone()
+        });
         why
     }
 
     fn refuse_if_failed(&self) -> Result<()> {
-        match &*self.failure.lock() {
-            None | Some(Error::Corrupted { .. }) => Ok(()),
-            Some(failure) => Err(failure.clone()),
-        }
+        self.failure.lock().clone().map_or(Ok(()), Err)
     }
 }
 
@@ -219,23 +196,17 @@ impl Engine for LogEngine {
     }
 
     fn families(&self) -> Vec<Family> {
-        self.core.index.read().tables.names()
+        self.core.index.read().view.tables.names()
     }
 
     fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
-        let index = self.core.index.read();
-        let Some(value) = index.tables.table(family)?.get(key).copied() else {
-            return Ok(None);
-        };
-        let segment = Arc::clone(index.segment(value)?);
-        drop(index);
-        self.core.read(&segment, value).map(Some)
+        self.core.get(family, key)
     }
 
     fn write(&self, batch: Batch) -> Result<()> {
-        self.core.write(&batch)?;
+        let written = self.core.write(&batch);
         self.wake_keeper();
-        Ok(())
+        written
     }
 
     fn flush(&self) -> Result<()> {
@@ -243,10 +214,7 @@ impl Engine for LogEngine {
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot + '_> {
-        Box::new(LogSnapshot {
-            core: &self.core,
-            index: self.core.index.read().clone(),
-        })
+        Box::new(LogSnapshot::of(&self.core))
     }
 
     fn sync(&self) -> Result<()> {
@@ -262,7 +230,8 @@ impl Engine for LogEngine {
     }
 
     fn check_room(&self) -> Result<()> {
-        self.core.free_space.check_disk()
+        let room = self.core.free_space.check_disk();
+        room.inspect_err(|_| self.wake_keeper())
     }
 
     fn checkpoint(&self, path: &Path) -> Result<()> {
@@ -278,7 +247,32 @@ impl Engine for LogEngine {
     }
 
     fn failure(&self) -> Option<Error> {
-        self.core.failure.lock().clone()
+        self.core.refuse_if_failed().err().or_else(|| {
+            let index = self.core.index.read();
+            let Loss { file, reason, .. } = &index.damaged.values().next()?.loss;
+            Some(self.core.corrupted(file, reason))
+        })
+    }
+
+    fn losses(&self) -> Vec<Loss> {
+        let index = self.core.index.read();
+        let values = index.damaged.values().map(|damaged| &damaged.loss);
+        self.core.holes.iter().chain(values).cloned().collect()
+    }
+
+    fn scrub(&self, from: u64, limit_bytes: usize) -> Result<Option<ScrubPage>> {
+        let page = self.core.scrub(from, limit_bytes);
+        // It may have set a file aside.
+        self.wake_keeper();
+        page.map(Some)
+    }
+
+    fn compaction_failure(&self) -> Option<Error> {
+        self.core.upkeep_failure.lock().clone()
+    }
+
+    fn hold_format(&self, is_held: bool) {
+        self.core.is_format_held.store(is_held, Ordering::Relaxed);
     }
 }
 
@@ -291,6 +285,12 @@ impl LogEngine {
     /// again.
     pub fn run_upkeep(&self) -> Result<bool> {
         self.core.run_upkeep(true)
+    }
+
+    /// Sets how many complete segments stay open, 128 by default. Reading another one opens it
+    /// again. The engine needs about a dozen more descriptors for its writes.
+    pub fn limit_open_files(&self, segments: usize) {
+        self.core.descriptors.set_limit(segments);
     }
 
     fn wake_keeper(&self) {
@@ -313,20 +313,19 @@ impl Drop for LogEngine {
 impl Core {
     fn statistics(&self) -> EngineStatistics {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let (index, counters) = (self.index.read(), &self.counters);
-        let (index_bytes, segments) = (index.tables.memory_bytes(), Arc::clone(&index.segments));
-        drop(index);
+        let (survey, counters) = (self.survey(u64::MAX), &self.counters);
+        let index_bytes = self.index.read().view.tables.memory_bytes();
         let pending = self.head.lock().pending.len() as u64;
         EngineStatistics {
             log_bytes: count(&counters.log_bytes),
             log_syncs: count(&counters.log_syncs),
             compaction_read_bytes: count(&counters.compacted),
             compaction_written_bytes: count(&counters.copied),
-            compaction_pending_bytes: self.excess_bytes(),
+            compaction_pending_bytes: survey.excess_bytes(),
             background_errors: count(&counters.errors),
             memory_bytes: index_bytes + pending,
             write_buffer_bytes: pending,
-            table_bytes: segments.values().map(|s| u64::from(s.written())).sum(),
+            table_bytes: survey.bytes,
             ..EngineStatistics::default()
         }
     }
@@ -338,37 +337,5 @@ impl fmt::Debug for LogEngine {
             .field("path", &self.core.path)
             .field("families", &self.families())
             .finish_non_exhaustive()
-    }
-}
-
-struct LogSnapshot<'a> {
-    core: &'a Core,
-    index: Index,
-}
-
-impl Snapshot for LogSnapshot<'_> {
-    fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
-        let value = self.index.tables.table(family)?.get(key);
-        value.map(|value| self.read(*value)).transpose()
-    }
-
-    fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
-        let entries = self.index.tables.table(family)?.range(range);
-        Ok(Box::new(entries.map(|entry| self.entry(entry))))
-    }
-
-    fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
-        let entries = self.index.tables.table(family)?.range(range).rev();
-        Ok(Box::new(entries.map(|entry| self.entry(entry))))
-    }
-}
-
-impl LogSnapshot<'_> {
-    fn entry(&self, (key, value): (Bytes, &Place)) -> Result<(Bytes, Bytes)> {
-        Ok((key, self.read(*value)?))
-    }
-
-    fn read(&self, value: Place) -> Result<Bytes> {
-        self.core.read(self.index.segment(value)?, value)
     }
 }

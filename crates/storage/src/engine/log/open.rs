@@ -4,19 +4,22 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, RwLock};
 
 use super::disk::Folder;
-use super::files::{self, Files};
+use super::files::{self, Files, LogFile};
 use super::head::{Complete, Head};
 use super::keeper::Keeper;
-use super::record::{Position, Step};
+use super::record::Position;
 use super::recover::Found;
-use super::segment::{self, Scan, Segment};
-use super::{Core, Counters, LogEngine, LogOptions, NAME, Upkeep, failed};
+use super::replay::Recorded;
+use super::scan::Scan;
+use super::segment::{self, Segment};
+use super::{Core, Counters, LogEngine, LogOptions, NAME, Upkeep, failed, synced};
 use crate::engine::free_space::FreeSpaceGuard;
-use crate::engine::{Family, draft};
+use crate::engine::{Family, Loss, draft};
 use crate::{Error, Result};
 
 /// Locked by the process that has the folder open.
@@ -64,19 +67,12 @@ impl LogEngine {
             return Err(Error::NoStore { path: path.into() });
         }
         let files = Arc::new(Folder::open(path).map_err(|error| failed(path, &error))?);
-        let found = Found::read(files.as_ref(), []).map_err(|error| failed(path, &error))?;
-        let Some(last) = found.index.segments.values().last().cloned() else {
+        let found = Found::read(files, []).map_err(|error| failed(path, &error))?;
+        let Some(last) = found.replay.index.view.segments.values().last().cloned() else {
             return Err(Error::NoStore { path: path.into() });
         };
-        let head = Head::new(last, Vec::new(), found.oldest);
-        let core = Core::new(
-            path.into(),
-            None,
-            files,
-            found,
-            head,
-            &LogOptions::default(),
-        );
+        let head = Head::new(last, Vec::new(), &found);
+        let core = Core::new(path.into(), None, found, head, &LogOptions::default());
         *core.failure.lock() = Some(Error::Engine {
             engine: NAME,
             reason: format!("{} was opened to read only", path.display()).into(),
@@ -107,24 +103,25 @@ impl LogEngine {
         options: &LogOptions,
     ) -> Result<Self> {
         let families: Vec<Family> = families.into_iter().collect();
-        let read = Found::read(files.as_ref(), families.iter().cloned());
+        let read = Found::read(Arc::clone(&files), families.iter().cloned());
         let mut found = read.map_err(|error| failed(&path, &error))?;
-        if let Some(foreign) = found.index.tables.keep(&families) {
+        if let Some(foreign) = found.replay.index.view.tables.keep(&families) {
             return Err(Error::ForeignFamily {
                 path: path.as_path().into(),
                 family: foreign.as_str().into(),
             });
         }
-        let head = put_in_order(files.as_ref(), &mut found);
-        let head = head.map_err(|error| failed(&path, &error))?;
-        let is_damaged = found.is_damaged;
-        let core = Arc::new(Core::new(path, lock, files, found, head, options));
+        let opened = synced::keep(files.as_ref())
+            .and_then(|synced| Ok((synced, put_in_order(files.as_ref(), &mut found)?)));
+        let (synced, head) = opened.map_err(|error| failed(&path, &error))?;
+        let (is_damaged, has_holes) = (found.replay.is_damaged(), !found.replay.holes.is_empty());
+        let unreadable = std::mem::take(&mut found.replay.unreadable);
+        let mut core = Core::new(path, lock, found, head, options);
+        *core.syncing.get_mut() = Some(synced);
         if is_damaged {
-            // Once the loss is durable, the damaged segments get an index file of their readable
-            // records.
-            core.note_loss()?;
-            core.write_indexes()?;
+            core.record_losses(&unreadable, has_holes)?;
         }
+        let core = Arc::new(core);
         let keeper = match options.upkeep {
             Upkeep::Thread => Some(Keeper::start(Arc::clone(&core))?),
             Upkeep::Manual => None,
@@ -137,35 +134,38 @@ impl Core {
     fn new(
         path: PathBuf,
         lock: Option<File>,
-        files: Arc<dyn Files>,
         found: Found,
         head: Head,
         options: &LogOptions,
     ) -> Self {
-        let disk = Arc::clone(&files);
+        let (disk, replay) = (Arc::clone(&found.descriptors.files), found.replay);
+        let has_lost = replay.is_damaged() || replay.recorded != Recorded::Nothing;
+        let mut holes = replay.holes;
+        if let Recorded::Keys(segment) = replay.recorded {
+            let reason = "records that an earlier start found synced writes missing";
+            holes.push(Loss::new(&segment::log_name(segment), reason, None));
+        }
         Self {
             free_space: FreeSpaceGuard::new(NAME, &path, options.room_bytes_min, move || {
                 disk.free_bytes()
             }),
             path,
-            files,
+            descriptors: found.descriptors,
             options: options.clone(),
             _lock: lock,
-            index: RwLock::new(found.index),
+            index: RwLock::new(replay.index),
             head: Mutex::new(head),
             turn: Mutex::default(),
+            syncing: Mutex::default(),
             upkeep: Mutex::default(),
+            scrub: Mutex::default(),
             failure: Mutex::default(),
-            has_lost: found.is_damaged || found.was_damaged,
+            upkeep_failure: Mutex::default(),
+            is_format_held: AtomicBool::new(false),
+            has_lost,
+            holes,
             counters: Counters::default(),
         }
-    }
-
-    /// Records durably that synced writes are missing. Later openings report it too, until there is
-    /// a new write.
-    pub(super) fn note_loss(&self) -> Result<()> {
-        self.head.lock().note(Step::Loss);
-        self.sync()
     }
 }
 
@@ -190,11 +190,11 @@ fn lock(path: &Path) -> Result<File> {
 /// continues.
 fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
     for scan in &found.unindexed {
-        if let Some(segment) = found.index.segments.get(&scan.number) {
-            make_durable(segment, scan, found.synced)?;
+        let name = segment::log_name(scan.number);
+        if scan.is_missing {
+            files.create(&name)?;
         } else {
-            let file = files.create(&segment::log_name(scan.number))?;
-            found.index.add(Segment::new(scan.number, file, 0));
+            make_durable(files.open(&name)?.as_ref(), scan, found.synced)?;
         }
     }
     for name in &found.useless {
@@ -202,20 +202,24 @@ fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
     }
     let mut complete = std::mem::take(&mut found.unindexed);
     let goes_on = |scan: &mut Scan| scan.number + 1 == found.next && !scan.is_complete();
-    let (number, steps) = match complete.pop_if(|scan| !found.is_damaged && goes_on(scan)) {
-        Some(scan) => (scan.number, scan.steps),
+    let last = complete.pop_if(|scan| !found.replay.is_damaged() && goes_on(scan));
+    let (number, file, end, steps) = match last {
+        Some(scan) => {
+            let file = files.open(&segment::log_name(scan.number))?;
+            (scan.number, file, scan.end, scan.steps)
+        }
         None => {
             let file = files.create(&segment::log_name(found.next))?;
-            found.index.add(Segment::new(found.next, file, 0));
-            (found.next, Vec::new())
+            (found.next, file, 0, Vec::new())
         }
     };
     files.sync()?;
-    let segments = &found.index.segments;
-    let segment = segments.get(&number).ok_or(io::ErrorKind::NotFound)?;
-    let mut head = Head::new(Arc::clone(segment), steps, found.oldest);
+    let segment = Segment::new(&found.descriptors, number, Some(file), end);
+    found.replay.index.add(Arc::clone(&segment));
+    let mut head = Head::new(segment, steps, found);
     for Scan { number, steps, .. } in complete {
-        if let Some(segment) = segments.get(&number).cloned() {
+        if let Some(segment) = found.replay.index.view.segments.get(&number).cloned() {
+            let steps = steps.into();
             head.complete.push(Complete { segment, steps });
         }
     }
@@ -224,8 +228,7 @@ fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
 
 /// Cuts off the torn end of a segment. Data after the last mark is written again: after a failed
 /// sync, the operating system may return data that is not on the disk.
-fn make_durable(segment: &Segment, scan: &Scan, synced: Position) -> io::Result<()> {
-    let file = segment.file.as_ref();
+fn make_durable(file: &dyn LogFile, scan: &Scan, synced: Position) -> io::Result<()> {
     file.truncate(scan.end.into())?;
     let from = match synced.segment {
         number if number == scan.number => synced.offset.min(scan.end),

@@ -1,13 +1,70 @@
-//! Deletes entries that are damaged.
+//! Records what is lost, and deletes damaged entries on request.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Files, LogEngine, LogOptions, Upkeep};
-use crate::engine::{Batch, EVERYTHING, Engine, Family};
+use super::read::LogSnapshot;
+use super::step::{Content, Place, Step};
+use super::{Core, Files, LogEngine, LogOptions, Upkeep};
+use crate::engine::{EVERYTHING, Engine, Family, Loss};
 use crate::{Error, Result};
+
+impl Core {
+    /// Records durably what the opening found to be lost: these values, and unknown keys if the log
+    /// `has_holes`. Later openings report it too, until there is a new write.
+    ///
+    /// No store opens with a damaged entry of [`Family::META`]. So that one goes back to its older
+    /// value, which counts as a loss of unknown keys.
+    pub(super) fn record_losses(
+        &mut self,
+        values: &BTreeMap<(Family, Bytes), (Place, Option<Place>)>,
+        mut has_holes: bool,
+    ) -> Result<()> {
+        self.has_lost = true;
+        let snapshot = LogSnapshot::of(self);
+        let older = values.iter().map(|((family, key), (_, older))| {
+            let older = older.filter(|_| *family == Family::META)?;
+            snapshot.read(family, key, older).ok()
+        });
+        let older: Vec<Option<Bytes>> = older.collect();
+        drop(snapshot);
+        let mut steps = Vec::new();
+        for (((family, key), (place, _)), older) in values.iter().zip(&older) {
+            let is_meta = *family == Family::META;
+            let (segment, family) = (place.at.segment, family.as_str());
+            if is_meta
+                && let Some(damaged) = self.index.get_mut().damaged.get(&(segment, place.nth))
+            {
+                let Loss { file, reason, .. } = &damaged.loss;
+                self.holes.push(Loss::new(file, reason, None));
+                has_holes = true;
+            }
+            let put = |value| Step::Put { family, key, value };
+            steps.push(match older {
+                Some(older) => put(Content::Bytes(older)),
+                None if is_meta => Step::Delete { family, key },
+                None => put(Content::LostIn(segment)),
+            });
+        }
+        self.holes.dedup_by(|one, other| one.file == other.file);
+        steps.extend(has_holes.then_some(Step::Loss));
+        let mut head = self.head.lock();
+        self.append(&mut head, steps.into_iter());
+        let has_format_8 = head.has_format_8;
+        drop(head);
+        if has_format_8 {
+            // The puts after a hole have other numbers than in the last manifest.
+            self.retire(&self.survey(u64::MAX))?;
+        }
+        self.sync()?;
+        // The damaged segments get an index file of their readable records.
+        self.write_indexes()?;
+        self.sync_position()
+    }
+}
 
 impl LogEngine {
     /// Deletes the entries of the log in `path` that cannot be read. No process may have the log
@@ -40,33 +97,30 @@ impl LogEngine {
     }
 
     fn delete_damaged(&self) -> Result<()> {
-        let mut lost = Batch::new();
+        let mut damaged = Vec::new();
+        let snapshot = LogSnapshot::of(&self.core);
         for family in self.families() {
-            for key in self.damaged_keys(&family)? {
-                tracing::error!(%family, key = %key.escape_ascii(), "damaged entry deleted");
-                lost.delete(&family, key);
+            for (key, value) in snapshot.view.tables.table(&family)?.range(EVERYTHING) {
+                match snapshot.read(&family, &key, *value) {
+                    Ok(_) => {}
+                    Err(Error::Corrupted { .. }) if family != Family::META => {
+                        tracing::error!(%family, key = %key.escape_ascii(), "damaged entry deleted");
+                        damaged.push((family.clone(), key));
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
-        if lost.is_empty() && !self.lost_synced_writes() {
+        if damaged.is_empty() {
             return Ok(());
         }
-        self.write(lost)?;
-        self.core.note_loss()
-    }
-
-    fn damaged_keys(&self, family: &Family) -> Result<Vec<Bytes>> {
-        let index = self.core.index.read().clone();
-        let mut damaged = Vec::new();
-        for (key, value) in index.tables.table(family)?.range(EVERYTHING) {
-            match self.core.read(index.segment(*value)?, *value) {
-                Ok(_) => {}
-                Err(Error::Corrupted { .. }) if *family != Family::META => {
-                    damaged.push(key);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(damaged)
+        let deletions = damaged.iter().map(|(family, key)| Step::Delete {
+            family: family.as_str(),
+            key,
+        });
+        let core = &self.core;
+        core.append(&mut core.head.lock(), deletions.chain([Step::Loss]));
+        core.sync()
     }
 }
 

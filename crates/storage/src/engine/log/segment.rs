@@ -2,26 +2,70 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use parking_lot::RwLock;
+
+use super::descriptors::Descriptors;
 use super::files::{self, Files, LogFile};
-use super::record::{self, Position, Step, Steps};
 
 /// A log file.
 pub(super) struct Segment {
     pub(super) number: u32,
-    pub(super) file: Arc<dyn LogFile>,
+    descriptors: Arc<Descriptors>,
+    /// `None` while the file is closed.
+    file: RwLock<Option<Arc<dyn LogFile>>>,
     /// Length of its records in the file.
     written: AtomicU32,
+    /// The next opening could not read it, so compaction must empty it first.
+    is_condemned: AtomicBool,
+    /// Its files are deleted once no snapshot needs them.
+    is_retired: AtomicBool,
 }
 
 impl Segment {
-    pub(super) fn new(number: u32, file: Arc<dyn LogFile>, written: u32) -> Arc<Self> {
+    /// An open file stays open until [`release`](Self::release): a failed write may be reported
+    /// only to its descriptor.
+    pub(super) fn new(
+        descriptors: &Arc<Descriptors>,
+        number: u32,
+        file: Option<Arc<dyn LogFile>>,
+        written: u32,
+    ) -> Arc<Self> {
         Arc::new(Self {
             number,
-            file,
+            descriptors: Arc::clone(descriptors),
+            file: RwLock::new(file),
             written: AtomicU32::new(written),
+            is_condemned: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
         })
+    }
+
+    /// Returns the file, and opens it if it is closed.
+    pub(super) fn file(self: &Arc<Self>) -> io::Result<Arc<dyn LogFile>> {
+        if let Some(file) = &*self.file.read() {
+            return Ok(Arc::clone(file));
+        }
+        let name = log_name(self.number);
+        let file = self.descriptors.open(|files| files.open(&name))?;
+        let is_first = self.file.write().replace(Arc::clone(&file)).is_none();
+        if is_first {
+            self.release();
+        }
+        Ok(file)
+    }
+
+    /// Allows the file to be closed. It must be complete and synced.
+    pub(super) fn release(self: &Arc<Self>) {
+        self.descriptors.add(self);
+    }
+
+    /// Keeps a condemned file open, since its name may be gone.
+    pub(super) fn close(&self) {
+        if !self.is_condemned() {
+            *self.file.write() = None;
+        }
     }
 
     pub(super) fn written(&self) -> u32 {
@@ -30,6 +74,34 @@ impl Segment {
 
     pub(super) fn set_written(&self, end: u32) {
         self.written.store(end, Ordering::Release);
+    }
+
+    pub(super) fn is_condemned(&self) -> bool {
+        self.is_condemned.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn condemn(&self, damage: &str) {
+        if !self.is_condemned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(file = %log_name(self.number), damage, "file set aside");
+        }
+    }
+
+    pub(super) fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Segment {
+    fn drop(&mut self) {
+        if !*self.is_retired.get_mut() {
+            return;
+        }
+        for file in [index_name(self.number), log_name(self.number)] {
+            // The next opening tries again.
+            if let Err(error) = files::if_found(self.descriptors.files.remove(&file)) {
+                tracing::warn!(%file, %error, "file not deleted");
+            }
+        }
     }
 }
 
@@ -76,17 +148,17 @@ pub(super) fn write_index(files: &dyn Files, number: u32, steps: &[u8]) -> io::R
     file.write_at(&head, 0)?;
     file.write_at(steps, head.len() as u64)?;
     file.sync()?;
+    drop(file);
     files.rename(&draft, &name)?;
     files.sync()
 }
 
 /// Reads the steps in a segment's index file. Returns `None` if there is none, or if it is damaged.
 pub(super) fn read_index(files: &dyn Files, number: u32) -> io::Result<Option<Vec<u8>>> {
-    let mut bytes = match files.open(&index_name(number)) {
-        Ok(file) => files::read_all(file.as_ref())?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
+    let Some(file) = files::if_found(files.open(&index_name(number)))? else {
+        return Ok(None);
     };
+    let mut bytes = files::read_all(file.as_ref())?;
     let Some((head, steps)) = bytes.split_first_chunk::<8>() else {
         return Ok(None);
     };
@@ -100,110 +172,4 @@ pub(super) fn read_index(files: &dyn Files, number: u32) -> io::Result<Option<Ve
 
 fn index_checksum(number: u32, steps: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), steps)
-}
-
-/// Result of reading a whole segment.
-pub(super) struct Scan {
-    pub(super) number: u32,
-    /// All undamaged steps with undamaged values.
-    pub(super) steps: Vec<u8>,
-    /// End of the last record.
-    pub(super) end: u32,
-    /// Damaged parts.
-    pub(super) gaps: Vec<Gap>,
-}
-
-/// A range of bytes without a record, or a record with damaged values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Gap {
-    pub(super) from: u32,
-    pub(super) to: u32,
-    /// Length of the steps before it.
-    steps: usize,
-}
-
-impl Scan {
-    /// Reads all bytes of a segment. It may end with zeros that were written ahead.
-    pub(super) fn of(number: u32, bytes: &[u8]) -> Self {
-        let (mut steps, mut gaps) = (Vec::new(), Vec::new());
-        let mut offset = 0;
-        loop {
-            if let Some(record) = record::read(number, bytes, offset) {
-                let end = offset + record.length;
-                if record.is_whole {
-                    steps.extend_from_slice(record.steps);
-                } else {
-                    gaps.push(Gap {
-                        from: offset as u32,
-                        to: end as u32,
-                        steps: steps.len(),
-                    });
-                    steps.extend(record.readable_steps(number, bytes));
-                }
-                offset = end;
-                continue;
-            }
-            let rest = bytes.get(offset..).unwrap_or_default();
-            if rest.iter().all(|byte| *byte == 0) {
-                break;
-            }
-            let next = record::find(number, bytes, offset);
-            gaps.push(Gap {
-                from: offset as u32,
-                to: next.unwrap_or(bytes.len()) as u32,
-                steps: steps.len(),
-            });
-            match next {
-                Some(next) => offset = next,
-                None => break,
-            }
-        }
-        Self {
-            number,
-            steps,
-            end: offset as u32,
-            gaps,
-        }
-    }
-
-    pub(super) fn steps(&self) -> Steps<'_> {
-        Steps::of(self.number, &self.steps)
-    }
-
-    /// Returns whether the log continues in the next segment.
-    pub(super) fn is_complete(&self) -> bool {
-        self.steps().last() == Some(Some(Step::End))
-    }
-
-    /// Call this for a segment that must be complete. If it is not, records are missing at its end,
-    /// and a gap is added there.
-    pub(super) fn expect_complete(&mut self) {
-        if !self.is_complete() && self.gaps.last().is_none_or(|gap| gap.from < self.end) {
-            self.gaps.push(Gap {
-                from: self.end,
-                to: self.end,
-                steps: self.steps.len(),
-            });
-        }
-    }
-
-    /// Ignores everything from the first gap after `synced` on. Returns whether there was one.
-    pub(super) fn cut(&mut self, synced: Position) -> bool {
-        let is_torn = |gap: &Gap| self.at(gap.from) >= synced;
-        let Some(nth) = self.gaps.iter().position(is_torn) else {
-            return false;
-        };
-        let gap = self.gaps[nth];
-        self.gaps.truncate(nth);
-        self.steps.truncate(gap.steps);
-        self.end = gap.from;
-        true
-    }
-
-    pub(super) fn at(&self, offset: u32) -> Position {
-        Position {
-            segment: self.number,
-            offset,
-        }
-    }
 }

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Name of the file in the database's folder. RocksDB ignores files that it does not know.
-const FILE: &str = "SYNCED";
+use crate::engine::mark::{BYTES, FILE, decode, encode};
 
 /// Interval between syncs of the file itself. In between the operating system has its content, so a
 /// power loss sets it back by at most this time.
@@ -94,7 +93,6 @@ impl Mark {
             return Ok(());
         }
         noted.file.rewind()?;
-        // Within one sector, so that a crash leaves the old or the new content.
         noted.file.write_all(&encode(sequence))?;
         if noted.sequence == 0 || noted.synced_at.elapsed() >= SYNC_EVERY {
             noted.file.sync_data()?;
@@ -103,21 +101,6 @@ impl Mark {
         noted.sequence = sequence;
         Ok(())
     }
-}
-
-const BYTES: usize = 12;
-
-fn encode(sequence: u64) -> [u8; BYTES] {
-    let mut bytes = [0; BYTES];
-    let (number, sum) = bytes.split_at_mut(8);
-    number.copy_from_slice(&sequence.to_be_bytes());
-    sum.copy_from_slice(&crc32c::crc32c(number).to_le_bytes());
-    bytes
-}
-
-fn decode(bytes: &[u8]) -> Option<u64> {
-    let (number, sum) = bytes.split_first_chunk::<8>()?;
-    (*sum == crc32c::crc32c(number).to_le_bytes()).then(|| u64::from_be_bytes(*number))
 }
 
 #[cfg(test)]

@@ -1,3 +1,5 @@
+mod compaction;
+mod damage;
 mod model;
 
 use std::path::{Path, PathBuf};
@@ -83,6 +85,38 @@ fn by_hand() -> LogOptions {
     }
 }
 
+fn open_on(disk: &SimDisk) -> LogEngine {
+    LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &by_hand()).unwrap()
+}
+
+/// Opens the log again after the end of its process.
+fn crash(engine: LogEngine, disk: &SimDisk) -> LogEngine {
+    disk.kill();
+    drop(engine);
+    disk.restart();
+    open_on(disk)
+}
+
+fn read(engine: &LogEngine, number: u32) -> Result<Option<Bytes>> {
+    engine.get(&Family::OBJECTS, &number.to_be_bytes())
+}
+
+fn delete(engine: &LogEngine, number: u32) {
+    let mut batch = Batch::new();
+    batch.delete(&Family::OBJECTS, number.to_be_bytes().to_vec());
+    engine.write(batch).unwrap();
+    engine.flush().unwrap();
+}
+
+/// Writes each of these keys with 1,000 bytes, and runs the background work.
+fn fill(engine: &LogEngine, numbers: impl IntoIterator<Item = u32>) {
+    for number in numbers {
+        write(engine, number, 1_000);
+        engine.flush().unwrap();
+        upkeep(engine);
+    }
+}
+
 fn upkeep(engine: &LogEngine) {
     let steps = (0..10_000).take_while(|_| engine.run_upkeep().unwrap());
     assert!(steps.count() < 10_000, "it is done at some time");
@@ -135,63 +169,6 @@ fn opening_for_reading_shows_everything_and_changes_nothing() {
     assert!(try_put(&engine, "other").is_err() && engine.sync().is_err());
     drop(engine);
     assert_eq!(content(), before);
-}
-
-#[test]
-fn compaction_frees_the_space_of_overwritten_values() {
-    const KEYS: u32 = 400;
-    let disk = SimDisk::new(1);
-    let files = || Arc::new(disk.clone());
-    let engine = LogEngine::open_on(files(), FAMILIES, &by_hand()).unwrap();
-    let old = engine.snapshot();
-    let mut peak = 0;
-    for n in 0..20 * KEYS {
-        write(&engine, n * 7_919 % KEYS, 1_000);
-        if n % 10 == 0 {
-            engine.sync().unwrap();
-            engine.run_upkeep().unwrap();
-        }
-        if n > KEYS {
-            peak = peak.max(disk.used());
-        }
-    }
-    let live = u64::from(KEYS) * 1_004;
-    assert!(peak < live * 17 / 10, "{peak} bytes for {live}");
-    assert_eq!(old.range(&Family::OBJECTS, EVERYTHING).unwrap().count(), 0);
-    drop(old);
-
-    let mut batch = Batch::new();
-    batch.delete_range(&Family::OBJECTS, "", vec![0xff; 5]);
-    engine.write(batch).unwrap();
-    engine.sync().unwrap();
-    upkeep(&engine);
-    assert!(disk.used() < 200 << 10, "{} bytes for nothing", disk.used());
-    drop(engine);
-    let engine = LogEngine::open_on(files(), FAMILIES, &by_hand()).unwrap();
-    let view = engine.snapshot();
-    assert_eq!(view.range(&Family::OBJECTS, EVERYTHING).unwrap().count(), 0);
-}
-
-#[test]
-fn a_snapshot_can_read_deleted_segments() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(folder.path(), FAMILIES, &by_hand()).unwrap();
-    (0..200).for_each(|n| write(&engine, n, 1_000));
-    let view = engine.snapshot();
-    let first = logs(folder.path()).remove(0);
-    for round in 0..5 {
-        (0..200).for_each(|n| write(&engine, n, 1_000 + round));
-        engine.sync().unwrap();
-        upkeep(&engine);
-    }
-    assert!(!first.exists());
-    let entries = view.range(&Family::OBJECTS, EVERYTHING).unwrap();
-    assert_eq!(
-        entries
-            .filter(|entry| entry.as_ref().unwrap().1.len() == 1_000)
-            .count(),
-        200
-    );
 }
 
 #[test]
@@ -268,57 +245,6 @@ fn a_checkpoint_is_an_independent_log() {
 }
 
 #[test]
-fn a_damaged_value_is_an_error_until_a_rebuild_removes_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
-    (0..300).for_each(|n| write(&engine, n, 1_000));
-    // Its segment is complete and has an index file.
-    engine.checkpoint(&folder.path().join("copy")).unwrap();
-    drop(engine);
-    change_last(folder.path(), &[123; 1_000]);
-    let engine = open(folder.path());
-    assert!(!engine.lost_synced_writes() && engine.failure().is_none());
-    let read = |engine: &LogEngine, n: u32| engine.get(&Family::OBJECTS, &n.to_be_bytes());
-    assert!(matches!(read(&engine, 123), Err(Error::Corrupted { .. })));
-    assert!(matches!(engine.failure(), Some(Error::Corrupted { .. })));
-    assert!(read(&engine, 122).unwrap().is_some());
-    let view = engine.snapshot();
-    let readable = view.range(&Family::OBJECTS, EVERYTHING).unwrap().flatten();
-    assert_eq!(readable.count(), 299);
-    drop(view);
-    drop(engine);
-    LogEngine::rebuild(folder.path(), FAMILIES, &by_hand()).unwrap();
-    for _ in 0..2 {
-        let engine = open(folder.path());
-        assert!(engine.lost_synced_writes());
-        assert_eq!(read(&engine, 123).unwrap(), None);
-    }
-    put(&open(folder.path()), "later");
-    assert!(!open(folder.path()).lost_synced_writes());
-}
-
-#[test]
-fn a_damaged_value_takes_no_other_value_of_its_batch_along() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
-    let mut batch = Batch::new();
-    for (key, value) in [("node", "identity"), ("other", "damaged")] {
-        batch.put(&Family::META, key, value);
-    }
-    engine.write(batch).unwrap();
-    engine.sync().unwrap();
-    // This records how far the log was synced.
-    put(&engine, "later");
-    drop(engine);
-    change_last(folder.path(), b"damaged");
-    let engine = open(folder.path());
-    assert!(engine.lost_synced_writes());
-    let node = engine.get(&Family::META, b"node").unwrap();
-    assert_eq!(node.unwrap(), "identity");
-    assert_eq!(engine.get(&Family::META, b"other").unwrap(), None);
-}
-
-#[test]
 fn the_thread_writes_a_mark_and_statistics_count() {
     let folder = tempfile::tempdir().unwrap();
     let engine = open(folder.path());
@@ -335,25 +261,82 @@ fn the_thread_writes_a_mark_and_statistics_count() {
 }
 
 #[test]
-fn compaction_reports_a_complete_file_that_was_cut_short() {
-    let folder = tempfile::tempdir().unwrap();
-    let open = || LogEngine::open(folder.path(), FAMILIES, &by_hand()).unwrap();
-    let engine = open();
-    (0..200).for_each(|number| write(&engine, number, 1_000));
-    engine.sync().unwrap();
-    upkeep(&engine);
-    drop(engine);
-    let oldest = std::fs::File::options()
-        .write(true)
-        .open(&logs(folder.path())[0]);
-    oldest.unwrap().set_len(10_000).unwrap();
+fn few_files_are_open_and_a_lack_of_descriptors_passes() {
+    let disk = SimDisk::new(1);
+    let engine = open_on(&disk);
+    engine.limit_open_files(4);
+    fill(&engine, 0..2_000);
+    (0..2_000).for_each(|n| assert!(read(&engine, n).unwrap().is_some()));
+    assert!(disk.list().unwrap().len() > 50 && disk.open_files() <= 6);
 
-    let engine = open();
-    (0..500).for_each(|_| write(&engine, 199, 1_000));
+    // The segment and `SYNCED` stay open.
+    disk.set_open_files_max(2);
+    engine.limit_open_files(0);
+    (0..200).for_each(|n| write(&engine, 2_000 + n, 1_000));
     engine.sync().unwrap();
-    let failure = (0..100).find_map(|_| engine.run_upkeep().err());
+    assert!(matches!(read(&engine, 0), Err(Error::Engine { .. })));
+    assert!(engine.failure().is_none() && engine.losses().is_empty());
+    disk.set_open_files_max(4);
+    engine.limit_open_files(100);
+    fill(&engine, 2_200..2_400);
+    (0..2_400).for_each(|n| assert!(read(&engine, n).unwrap().is_some()));
+}
+
+#[test]
+fn zeros_are_written_ahead_only_for_small_syncs() {
+    let surplus = |writes_a_sync: u32| {
+        let (disk, options) = (SimDisk::new(1), LogOptions::default());
+        let options = LogOptions {
+            upkeep: Upkeep::Manual,
+            ..options
+        };
+        let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
+        for number in 1..=6_400 {
+            write(&engine, number, 1_000);
+            if number % writes_a_sync == 0 {
+                engine.sync().unwrap();
+            }
+        }
+        disk.used() - engine.statistics().unwrap().unwrap().table_bytes
+    };
+    assert!(surplus(4) > 100 << 10 && surplus(400) < 100);
+}
+
+/// Earlier releases know the kinds of steps 1 to 6, and refuse a folder with an unknown family.
+#[test]
+fn a_held_format_stays_and_a_newer_one_begins_with_an_unknown_family() {
+    let disk = SimDisk::new(1);
+    let first_new_step = || {
+        let names = disk.list().unwrap();
+        let numbers = names.iter().filter_map(|name| segment::number_of_log(name));
+        let scans = numbers.map(|number| scan::Scan::read(&disk, number).unwrap());
+        let has = |scan: &scan::Scan, bytes: &[u8]| {
+            scan.steps
+                .windows(bytes.len())
+                .position(|found| found == bytes)
+        };
+        let found = scans.map(|scan| (has(&scan, b"format-8"), has(&scan, b"\x10\x04\x00\x00")));
+        found.collect::<Vec<_>>()
+    };
+    let engine = open_on(&disk);
+    engine.hold_format(true);
+    fill(&engine, (0..200).chain((0..1_000).map(|n| n % 10)));
+    assert!(first_new_step().iter().all(|found| found.0.is_none()));
     assert!(
-        matches!(failure, Some(Error::Corrupted { .. })),
-        "{failure:?}"
+        disk.open(&segment::log_name(1)).is_err(),
+        "the oldest goes first"
+    );
+
+    engine.hold_format(false);
+    fill(&engine, 0..500);
+    let engine = crash(engine, &disk);
+    engine.hold_format(true);
+    fill(&engine, 0..500);
+    let found = first_new_step();
+    let used = found.iter().filter(|(_, step)| step.is_some());
+    assert!(used.clone().count() > 5);
+    assert!(
+        used.clone()
+            .all(|(family, step)| family.is_some() && family < step)
     );
 }

@@ -53,6 +53,7 @@ impl Life {
             let files = Arc::new(self.disk.clone());
             match LogEngine::open_on(files, FAMILIES, &options) {
                 Ok(engine) => {
+                    engine.hold_format(self.dice.percent(30));
                     self.engine = Some(engine);
                     return;
                 }
@@ -99,7 +100,7 @@ impl Life {
             0..9 => self.write(),
             9..11 => self.sync(),
             11 => self.flush(),
-            12..15 => self.engine().run_upkeep().is_ok(),
+            12..15 => (0..1 + self.dice.below(6)).all(|_| self.engine().run_upkeep().is_ok()),
             _ => {
                 // A clean stop, unless the disk fails.
                 self.engine = None;
@@ -257,6 +258,7 @@ fn each_planted_bug_is_caught() {
         Bug::LogSyncForgotten,
         Bug::LogChecksumIgnored,
         Bug::LogRemovedEarly,
+        Bug::LogDeletionDropped,
     ] {
         let is_caught = |seed: &u64| std::panic::catch_unwind(|| live(*seed)).is_err();
         let caught = planted::with(Some(bug), || seeds().find(is_caught));
@@ -280,7 +282,13 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
                 _ => {}
             }
         }
+        // A clean stop, or the end of the process.
+        if life.dice.percent(50) {
+            assert!(life.sync());
+            life.disk.kill();
+        }
         life.engine = None;
+        life.disk.restart();
         let place = life.disk.flip_bit(None);
         life.open();
         let view = life.engine().snapshot();
@@ -303,6 +311,16 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
         let is_lost = life.engine().lost_synced_writes();
         let is_whole = errors == 0 && found == *life.visible();
         assert!(is_whole || is_lost || errors > 0, "seed {seed}: {place:?}");
+        let is_newest = |(entry, value)| life.visible().get(entry) == Some(value);
+        let is_named = life
+            .engine()
+            .losses()
+            .iter()
+            .all(|loss| loss.entry.is_some());
+        assert!(
+            !is_named || found.iter().all(is_newest),
+            "seed {seed}: {place:?}"
+        );
         (lost, unreadable) = (lost + usize::from(is_lost), unreadable + errors);
         // Reported once more, but not after a write.
         life.engine = None;

@@ -1,0 +1,160 @@
+//! Decides what compaction does next, from the sizes of the segments alone.
+
+/// What is known about a segment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Candidate {
+    pub(super) number: u32,
+    pub(super) bytes: u64,
+    pub(super) live_bytes: u64,
+    pub(super) puts: u32,
+    pub(super) live_puts: u32,
+    /// Must be emptied, whatever that gains.
+    pub(super) is_condemned: bool,
+    /// The disk fails to read a value of it.
+    pub(super) is_unreadable: bool,
+}
+
+/// The state of a log.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Survey {
+    /// The segments that have an index file, the oldest first.
+    pub(super) candidates: Vec<Candidate>,
+    /// Size of all segments.
+    pub(super) bytes: u64,
+    pub(super) live_bytes: u64,
+    /// Size at which a segment is complete.
+    pub(super) segment_bytes: u64,
+    pub(super) manifest_bytes: u64,
+    /// Free space of the disk, and how much of it other writes leave.
+    pub(super) free_bytes: u64,
+    pub(super) reserve_bytes: u64,
+    /// Only the oldest segments can be deleted.
+    pub(super) is_in_order: bool,
+}
+
+/// The next work of compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    Nothing,
+    /// Delete the segments without live data.
+    Retire,
+    /// Copy the live data of this segment.
+    Empty(u32),
+    /// Compaction is due, but the disk has no room for the live data of this segment.
+    NoRoomFor(u32),
+}
+
+/// Dead data that a log may have, in percent of its live data. Under uniform overwrites, compaction
+/// then copies a third of a byte for each byte that is written.
+const GARBAGE_PERCENT: u64 = 88;
+
+/// A segment is copied only if that frees one part in this many of it.
+const GAIN_MIN: u64 = 50;
+
+/// Segments are deleted once they are this many times as large as the manifest that is then
+/// written. If room is short, a few times are enough.
+const RETIRE_FACTOR: u64 = 64;
+const RETIRE_FACTOR_MIN: u64 = 3;
+
+/// Bytes of a put that are no part of its entry, at most: the header of its record, and a mark.
+const FRAMING_BYTES: u64 = 64;
+
+/// Each clean stop leaves a small segment. They are merged beyond this number.
+const SMALL_SEGMENTS_MAX: usize = 16;
+const SMALL_BYTES: u64 = 256 << 10;
+
+impl Survey {
+    /// Bytes of dead data beyond what the log may have. Dead data may take half of the room that is
+    /// left for data, so compaction works harder as the disk fills.
+    pub(super) fn excess_bytes(&self) -> u64 {
+        let usual = (self.live_bytes * GARBAGE_PERCENT / 100).max(self.segment_bytes);
+        self.garbage_bytes().saturating_sub(usual.min(self.room()))
+    }
+
+    /// Returns whether compaction must not pause.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.is_short() || self.excess_bytes() > self.live_bytes / 20
+    }
+
+    pub(super) fn choose(&self) -> Choice {
+        let freed: u64 = self.retirable().map(|segment| segment.bytes).sum();
+        let is_worth = |factor| freed > factor * (self.manifest_bytes + FRAMING_BYTES);
+        let is_condemned = self.retirable().any(|segment| segment.is_condemned);
+        let is_due = self.excess_bytes() > 0;
+        let next = self.next(is_due);
+        let is_needed = is_due && (self.is_short() || next.is_none());
+        if is_condemned
+            || (self.is_in_order && self.retirable().next().is_some())
+            || is_worth(if is_needed {
+                RETIRE_FACTOR_MIN
+            } else {
+                RETIRE_FACTOR
+            })
+        {
+            return Choice::Retire;
+        }
+        match next {
+            Some(segment) if self.fits(segment) => Choice::Empty(segment.number),
+            Some(segment) => Choice::NoRoomFor(segment.number),
+            None => Choice::Nothing,
+        }
+    }
+
+    /// The segments that can be deleted.
+    pub(super) fn retirable(&self) -> impl Iterator<Item = &Candidate> {
+        let is_empty = |segment: &&Candidate| segment.live_puts == 0;
+        let candidates = self.candidates.iter();
+        let reached = candidates.take_while(move |segment| !self.is_in_order || is_empty(segment));
+        reached.filter(is_empty)
+    }
+
+    fn next(&self, is_due: bool) -> Option<&Candidate> {
+        let alive = self.candidates.iter();
+        let alive = alive.filter(|segment| segment.live_puts > 0 && !segment.is_unreadable);
+        let gainful = alive.clone().filter(|segment| is_due && segment.gains());
+        let small_bytes = (self.segment_bytes / 4).min(SMALL_BYTES);
+        let small = (alive.clone()).filter(|segment| segment.bytes < small_bytes);
+        let is_crowded = small.clone().count() > SMALL_SEGMENTS_MAX;
+        let share = |segment: &&Candidate| {
+            let millionths = segment.live_bytes * 1_000_000 / segment.bytes.max(1);
+            (!self.fits(segment), millionths)
+        };
+        let best = (alive.clone().find(|segment| segment.is_condemned))
+            .or_else(|| gainful.min_by_key(share))
+            .or_else(|| small.filter(|_| is_crowded).min_by_key(share));
+        if !self.is_in_order {
+            return best;
+        }
+        let has_empty = self.candidates.iter().any(|segment| segment.live_puts == 0);
+        let oldest = self.candidates.first();
+        oldest.filter(|_| best.is_some() || (is_due && has_empty))
+    }
+
+    /// The copies need an index file too.
+    fn fits(&self, segment: &Candidate) -> bool {
+        let steps = (FRAMING_BYTES * u64::from(segment.live_puts)).min(segment.live_bytes);
+        segment.live_bytes + steps + 2 * self.manifest_bytes <= self.free_bytes
+    }
+
+    fn garbage_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.live_bytes)
+    }
+
+    fn room(&self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes)
+    }
+
+    fn is_short(&self) -> bool {
+        self.garbage_bytes() > self.room()
+    }
+}
+
+impl Candidate {
+    /// A segment without dead puts gains only if most of it is deletions.
+    fn gains(&self) -> bool {
+        if self.live_puts == self.puts {
+            return self.bytes > 2 * (self.live_bytes + FRAMING_BYTES * u64::from(self.puts));
+        }
+        self.bytes.saturating_sub(self.live_bytes) > self.bytes / GAIN_MIN
+    }
+}

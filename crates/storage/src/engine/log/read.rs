@@ -1,0 +1,155 @@
+//! Reads values, and notes those that are damaged.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::index::View;
+use super::segment::{self, Segment};
+use super::step::Place;
+use super::{Core, NAME, descriptors, files};
+use crate::engine::{Entries, Family, KeyRange, Snapshot};
+use crate::{Error, Result};
+
+/// Why a value cannot be read.
+pub(super) enum Fault {
+    /// It was found to be damaged before, and its file may be gone.
+    Lost,
+    Missing,
+    CutShort,
+    Changed,
+    Unreadable(io::Error),
+}
+
+impl Fault {
+    /// Describes what is wrong with the file of the value.
+    pub(super) fn reason(&self, value: Place) -> String {
+        let at = value.at.offset;
+        match self {
+            Self::Lost => "has lost a value".to_owned(),
+            Self::Missing => "is missing".to_owned(),
+            Self::CutShort => format!("ends before the value at byte {at}"),
+            Self::Changed => format!("has a damaged value at byte {at}"),
+            Self::Unreadable(error) => format!("cannot be read at byte {at}: {error}"),
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        let index = self.index.read();
+        let Some(value) = index.view.tables.table(family)?.get(key).copied() else {
+            return Ok(None);
+        };
+        let segment = index.view.segments.get(&value.at.segment).cloned();
+        drop(index);
+        self.read(family, key, segment.as_ref(), value).map(Some)
+    }
+
+    fn read(
+        &self,
+        family: &Family,
+        key: &[u8],
+        segment: Option<&Arc<Segment>>,
+        value: Place,
+    ) -> Result<Bytes> {
+        let read = segment.map_or(Err(Fault::Missing), |segment| self.fetch(segment, value));
+        read.map_err(|fault| self.damaged(family, key, value, &fault))
+    }
+
+    /// Reads a value from its file, or from the records that are not in a file yet.
+    pub(super) fn fetch(&self, segment: &Arc<Segment>, value: Place) -> Result<Bytes, Fault> {
+        if value.length == 0 {
+            return value
+                .lost_in()
+                .map_or(Ok(Bytes::new()), |_| Err(Fault::Lost));
+        }
+        if segment.written() < value.end()
+            && let Some(found) = self.head.lock().find(value)
+        {
+            return Ok(found);
+        }
+        let (from, length) = (value.at.offset, value.length as usize);
+        let read = || files::read(segment.file()?.as_ref(), from.into(), length);
+        // One failure can pass, and must not cost a good copy. A sector that stays unreadable counts
+        // as damaged.
+        match files::if_found(read().or_else(|_| read()).or_else(|_| read())) {
+            Ok(Some(found)) if value.within(from, &found).is_some() => Ok(found.into()),
+            Ok(Some(found)) if found.len() < length => Err(Fault::CutShort),
+            Ok(Some(_)) => Err(Fault::Changed),
+            Ok(None) => Err(Fault::Missing),
+            Err(error) => Err(Fault::Unreadable(error)),
+        }
+    }
+
+    /// Notes why a value cannot be read, and returns the error for its reader.
+    pub(super) fn damaged(&self, family: &Family, key: &[u8], value: Place, why: &Fault) -> Error {
+        if let Fault::Unreadable(error) = why
+            && descriptors::is_exhausted(error)
+        {
+            return self.failed(error);
+        }
+        if value.lost_in().is_none() {
+            let loss = (self.index.write()).note_damage(family.as_str(), key, value, why);
+            if let Some(damage) = loss {
+                tracing::error!(%family, key = %key.escape_ascii(), %damage, "value lost");
+            }
+        }
+        let file = segment::log_name(value.lost_in().unwrap_or(value.at.segment));
+        self.corrupted(&file, &why.reason(value))
+    }
+
+    pub(super) fn corrupted(&self, file: &str, reason: &str) -> Error {
+        Error::Corrupted {
+            engine: NAME,
+            reason: format!("{} {reason}", self.path.join(file).display()).into(),
+        }
+    }
+}
+
+pub(super) struct LogSnapshot<'a> {
+    core: &'a Core,
+    pub(super) view: View,
+}
+
+impl<'a> LogSnapshot<'a> {
+    pub(super) fn of(core: &'a Core) -> Self {
+        let view = core.index.read().view.clone();
+        Self { core, view }
+    }
+
+    pub(super) fn read(&self, family: &Family, key: &[u8], value: Place) -> Result<Bytes> {
+        let segment = self.view.segments.get(&value.at.segment);
+        self.core.read(family, key, segment, value)
+    }
+
+    fn entries<'s>(
+        &'s self,
+        family: &Family,
+        places: impl Iterator<Item = (Bytes, &'s Place)> + 's,
+    ) -> Entries<'s> {
+        let family = family.clone();
+        Box::new(places.map(move |(key, value)| {
+            let value = self.read(&family, &key, *value)?;
+            Ok((key, value))
+        }))
+    }
+}
+
+impl Snapshot for LogSnapshot<'_> {
+    fn get(&self, family: &Family, key: &[u8]) -> Result<Option<Bytes>> {
+        let value = self.view.tables.table(family)?.get(key);
+        let read = value.map(|value| self.read(family, key, *value));
+        read.transpose()
+    }
+
+    fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
+        Ok(self.entries(family, self.view.tables.table(family)?.range(range)))
+    }
+
+    fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
+        let places = self.view.tables.table(family)?.range(range);
+        Ok(self.entries(family, places.rev()))
+    }
+}

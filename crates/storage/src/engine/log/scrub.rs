@@ -1,0 +1,68 @@
+//! Scrubs: read all live entries in the order of the files.
+
+use super::record::Position;
+use super::walk::Walk;
+use super::{Core, files, segment};
+use crate::Result;
+use crate::engine::ScrubPage;
+
+/// Entries of one step.
+const STEP_ENTRIES: usize = 1_024;
+
+/// What a scrub keeps between its steps.
+#[derive(Default)]
+pub(super) struct Scrub {
+    /// The newest segment when it began. Without this end, writes could outrun it for ever.
+    last: u32,
+    /// The position at which the walk continues.
+    walk: Option<(u64, Walk)>,
+}
+
+impl Core {
+    /// Implements [`Engine::scrub`](crate::Engine::scrub). The offset of a position is the number of
+    /// a put in its segment.
+    pub(super) fn scrub(&self, from: u64, limit_bytes: usize) -> Result<ScrubPage> {
+        let mut scrub = self.scrub.lock();
+        if from == 0 || scrub.last == 0 {
+            scrub.last = self.head.lock().segment.number;
+        }
+        let at = Position::from(from);
+        let segments = self.index.read().view.segments.clone();
+        let next = segments.range(at.segment..).next();
+        let next = next.filter(|(number, _)| **number <= scrub.last);
+        let Some((&number, segment)) = next else {
+            return Ok(ScrubPage::default());
+        };
+        let mut walk = match scrub.walk.take() {
+            Some((position, walk)) if position == from && walk.segment == number => walk,
+            _ => {
+                let name = segment::log_name(number);
+                if let Ok(None) = files::if_found(self.descriptors.files.open(&name)) {
+                    segment.condemn("it is missing");
+                }
+                let _upkeep = self.upkeep.lock();
+                let mut walk = self.walk(segment)?;
+                let first = if number == at.segment { at.offset } else { 0 };
+                walk.entries.retain(|entry| entry.place.nth >= first);
+                walk
+            }
+        };
+        let (values, bytes) = self.read_on(segment, &mut walk, STEP_ENTRIES, limit_bytes)?;
+        let next = match walk.entries.front() {
+            Some(entry) => {
+                let (segment, offset) = (number, entry.place.nth);
+                let next = Position { segment, offset }.into();
+                scrub.walk = Some((next, walk));
+                Some(next)
+            }
+            None => (number < scrub.last).then(|| u64::from(number + 1) << 32),
+        };
+        let entries = values.into_iter();
+        let entries = entries.map(|(entry, value)| (entry.family, entry.key, value.ok()));
+        Ok(ScrubPage {
+            entries: entries.collect(),
+            bytes,
+            next,
+        })
+    }
+}

@@ -1,0 +1,32 @@
+//! The file `SYNCED`, which has the position up to which the log was synced. A file that is cut
+//! short loses its marks with its records, so only this file shows the loss.
+//!
+//! It is written after each sync of the log, and synced itself with each index file.
+
+use std::io;
+use std::sync::Arc;
+
+use super::files::{self, Files, LogFile};
+use super::record::Position;
+use crate::engine::mark::{self, FILE};
+use crate::planted::{self, Bug};
+
+/// Returns the beginning of the log if the file is missing or damaged. Only the marks count then.
+pub(super) fn read(files: &dyn Files) -> io::Result<Position> {
+    let file = files::if_found(files.open(FILE))?;
+    let Some(file) = file.filter(|_| !planted::is(Bug::LogEndTrusted)) else {
+        return Ok(Position::default());
+    };
+    let bytes = files::read(file.as_ref(), 0, mark::BYTES)?;
+    Ok(mark::decode(&bytes).unwrap_or_default().into())
+}
+
+/// Opens the file for writing. Its content stays until [`note`] replaces it.
+pub(super) fn keep(files: &dyn Files) -> io::Result<Arc<dyn LogFile>> {
+    files::if_found(files.open(FILE))?.map_or_else(|| files.create(FILE), Ok)
+}
+
+/// Stores that everything before `synced` is on disk.
+pub(super) fn note(file: &dyn LogFile, synced: Position) -> io::Result<()> {
+    file.write_at(&mark::encode(synced.into()), 0)
+}

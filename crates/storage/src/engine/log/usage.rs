@@ -1,0 +1,123 @@
+//! Which puts of each segment are still alive.
+
+use std::collections::BTreeMap;
+
+use super::step::Place;
+use crate::planted::{self, Bug};
+
+/// The use of all segments.
+#[derive(Default)]
+pub(super) struct Usage {
+    segments: BTreeMap<u32, Use>,
+    /// Size of all live entries in the log.
+    pub(super) live_bytes: u64,
+}
+
+/// The use of one segment.
+#[derive(Clone, Default)]
+pub(super) struct Use {
+    pub(super) puts: u32,
+    pub(super) live_puts: u32,
+    pub(super) live_bytes: u64,
+    dead: Vec<u8>,
+}
+
+static UNUSED: Use = Use {
+    puts: 0,
+    live_puts: 0,
+    live_bytes: 0,
+    dead: Vec::new(),
+};
+
+/// One bit for each put of a segment, set if the put was overwritten or deleted. Missing bits are
+/// not set.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Dead<'a>(&'a [u8]);
+
+impl Dead<'_> {
+    pub(super) fn has(self, value: Place) -> bool {
+        let byte = self.0.get(value.nth as usize / 8);
+        byte.is_some_and(|byte| byte >> (value.nth % 8) & 1 == 1)
+    }
+}
+
+impl Use {
+    pub(super) fn dead(&self) -> Dead<'_> {
+        Dead(&self.dead)
+    }
+}
+
+impl Usage {
+    pub(super) fn of(&self, segment: u32) -> &Use {
+        self.segments.get(&segment).unwrap_or(&UNUSED)
+    }
+
+    pub(super) fn is_alive(&self, value: Place) -> bool {
+        let used = self.of(value.at.segment);
+        value.nth < used.puts && !used.dead().has(value)
+    }
+
+    /// Counts the next put of a segment.
+    pub(super) fn add(&mut self, key: &[u8], value: Place) {
+        let used = self.segments.entry(value.at.segment).or_default();
+        used.puts += 1;
+        used.live_puts += 1;
+        used.live_bytes += entry_bytes(key, value);
+        self.live_bytes += entry_bytes(key, value);
+    }
+
+    /// Notes that a put was overwritten or deleted.
+    pub(super) fn take_off(&mut self, key: &[u8], value: Place) {
+        let used = self.segments.entry(value.at.segment).or_default();
+        let byte = value.nth as usize / 8;
+        if used.dead.len() <= byte {
+            used.dead.resize(byte + 1, 0);
+        }
+        used.dead[byte] |= 1 << (value.nth % 8);
+        used.live_puts -= 1;
+        used.live_bytes -= entry_bytes(key, value);
+        self.live_bytes -= entry_bytes(key, value);
+    }
+
+    /// Forgets a segment without live puts.
+    pub(super) fn remove(&mut self, segment: u32) {
+        self.segments.remove(&segment);
+    }
+
+    /// Lists these segments with their dead puts: for each its number, the length of its
+    /// [bits](Dead), and the bits.
+    pub(super) fn manifest(&self, segments: impl Iterator<Item = u32>) -> Vec<u8> {
+        let mut manifest = Vec::new();
+        for number in segments {
+            let is_dropped = planted::is(Bug::LogDeletionDropped);
+            let dead = if is_dropped { &UNUSED } else { self.of(number) }.dead();
+            manifest.extend_from_slice(&number.to_le_bytes());
+            manifest.extend_from_slice(&(dead.0.len() as u32).to_le_bytes());
+            manifest.extend_from_slice(dead.0);
+        }
+        manifest
+    }
+
+    /// Size of the manifest of all segments with live puts.
+    pub(super) fn manifest_bytes(&self) -> u64 {
+        let listed = self.segments.values().filter(|used| used.live_puts > 0);
+        listed.map(|used| 8 + used.dead.len() as u64).sum()
+    }
+}
+
+/// Reads a [manifest](Usage::manifest).
+pub(super) fn listed(mut manifest: &[u8]) -> impl Iterator<Item = (u32, Dead<'_>)> {
+    std::iter::from_fn(move || {
+        let (number, rest) = manifest.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (dead, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        manifest = rest;
+        Some((u32::from_le_bytes(*number), Dead(dead)))
+    })
+}
+
+/// Approximate size of a short put with its value.
+fn entry_bytes(key: &[u8], value: Place) -> u64 {
+    let step = if value.length == 0 { 3 } else { 12 };
+    step + key.len() as u64 + u64::from(value.length)
+}

@@ -1,0 +1,163 @@
+//! Reads the live entries of a segment in the order of its file, for compaction and scrubs.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::read::Fault;
+use super::scan::Scan;
+use super::segment::{self, Segment};
+use super::step::{Place, Steps};
+use super::{Core, files};
+use crate::Result;
+use crate::engine::{EVERYTHING, Family};
+
+/// A put.
+pub(super) struct Entry {
+    pub(super) family: Family,
+    pub(super) key: Bytes,
+    pub(super) place: Place,
+}
+
+/// The entries of a segment that were alive when the walk began, and are not read yet.
+pub(super) struct Walk {
+    pub(super) segment: u32,
+    pub(super) entries: VecDeque<Entry>,
+}
+
+/// Entries with their values, and the bytes that were read for them.
+pub(super) type Stretch = (Vec<(Entry, Result<Bytes, Fault>)>, u64);
+
+impl Core {
+    /// Begins a walk, and mends the index file if it is damaged. The caller must hold the upkeep
+    /// lock.
+    pub(super) fn walk(&self, segment: &Segment) -> Result<Walk> {
+        let number = segment.number;
+        let unindexed = self.head.lock().steps_of(number).map(<[u8]>::to_vec);
+        let steps = match unindexed {
+            Some(steps) => Some(steps),
+            None => self.indexed_steps(number)?,
+        };
+        let entries = match steps {
+            Some(steps) => self.entries_among(number, &steps.into()),
+            None => {
+                segment.condemn("its records and its index file are damaged");
+                self.entries_in_memory(number)?
+            }
+        };
+        Ok(Walk {
+            segment: number,
+            entries,
+        })
+    }
+
+    /// Returns `None` if neither the index file nor the segment has all steps.
+    fn indexed_steps(&self, number: u32) -> Result<Option<Vec<u8>>> {
+        let read = self
+            .descriptors
+            .open(|files| segment::read_index(files, number));
+        if let Ok(Some(steps)) = read {
+            return Ok(Some(steps));
+        }
+        let scan = self.descriptors.open(|files| Scan::read(files, number));
+        let mut scan = match scan {
+            Ok(scan) => scan,
+            Err(error) if super::descriptors::is_exhausted(&error) => {
+                return Err(self.failed(&error));
+            }
+            Err(_) => return Ok(None),
+        };
+        scan.expect_complete();
+        if scan.holes().next().is_some() {
+            return Ok(None);
+        }
+        self.refuse_if_failed()?;
+        let written =
+            (self.descriptors).open(|files| segment::write_index(files, number, &scan.steps));
+        written.map_err(|error| self.explain_write(&error))?;
+        tracing::warn!(file = %segment::index_name(number), "damaged index file made again");
+        Ok(Some(scan.steps))
+    }
+
+    fn entries_among(&self, number: u32, steps: &Bytes) -> VecDeque<Entry> {
+        let index = self.index.read();
+        let (used, families) = (index.usage.of(number).clone(), index.view.tables.names());
+        drop(index);
+        let alive = Steps::of(number, steps).puts();
+        let alive = alive.filter(|(.., place)| !used.dead().has(*place));
+        let entries = alive.filter_map(|(name, key, place)| {
+            let family = families.iter().find(|family| family.as_str() == name)?;
+            let (family, key) = (family.clone(), steps.slice_ref(key));
+            Some(Entry { family, key, place })
+        });
+        entries.collect()
+    }
+
+    /// Finds the entries without the files. O(all keys).
+    fn entries_in_memory(&self, number: u32) -> Result<VecDeque<Entry>> {
+        let tables = self.index.read().view.tables.clone();
+        let mut entries = Vec::new();
+        for family in tables.names() {
+            let all = tables.table(&family)?.range(EVERYTHING);
+            let within = all.filter(|(_, place)| place.at.segment == number);
+            entries.extend(within.map(|(key, place)| Entry {
+                family: family.clone(),
+                key,
+                place: *place,
+            }));
+        }
+        entries.sort_unstable_by_key(|entry| entry.place.nth);
+        Ok(entries.into())
+    }
+
+    /// Reads the next entries at once: at most `count`, from about `limit_bytes` of the file, but
+    /// at least one. Notes which of them are damaged.
+    pub(super) fn read_on(
+        &self,
+        segment: &Arc<Segment>,
+        walk: &mut Walk,
+        count: usize,
+        limit_bytes: usize,
+    ) -> Result<Stretch> {
+        let (mut entries, mut span) = (Vec::new(), None);
+        while entries.len() < count
+            && let Some(Entry { place, .. }) = walk.entries.front()
+        {
+            if place.length > 0 {
+                let from = span.map_or(place.at.offset, |(from, _)| from);
+                if span.is_some() && place.end().saturating_sub(from) as usize > limit_bytes {
+                    break;
+                }
+                span = Some((from, place.end()));
+            }
+            entries.extend(walk.entries.pop_front());
+        }
+        let read = span.and_then(|(from, to)| {
+            let length = to.saturating_sub(from) as usize;
+            let bytes = files::read(segment.file().ok()?.as_ref(), from.into(), length).ok()?;
+            Some((from, Bytes::from(bytes)))
+        });
+        let (from, bytes) = read.unwrap_or_default();
+        let was_unreadable = self.index.read().is_unreadable(segment.number);
+        let mut values = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let found = entry.place.within(from, &bytes);
+            let value = match found.filter(|found| !found.is_empty()) {
+                Some(found) => Ok(bytes.slice_ref(found)),
+                // A read of its own tells why.
+                None => self.fetch(segment, entry.place),
+            };
+            match &value {
+                Ok(_) if was_unreadable => self.index.write().clear_damage(entry.place),
+                Ok(_) => {}
+                Err(fault) => match self.damaged(&entry.family, &entry.key, entry.place, fault) {
+                    crate::Error::Corrupted { .. } => {}
+                    other => return Err(other),
+                },
+            }
+            values.push((entry, value));
+        }
+        Ok((values, bytes.len() as u64))
+    }
+}
