@@ -37,6 +37,9 @@ cargo build --release --locked -p dynamokv-cli
 step "one counter through a gateway, under faults"
 tests/counter.py target/release/dynamokv
 
+step "one node on a small disk, with flipped bits"
+tests/unattended.py target/release/dynamokv
+
 # Not where no Docker engine can be had (77); it says so itself.
 step "containers"
 tests/docker.sh target/release/dynamokv || [ $? -eq 77 ]
