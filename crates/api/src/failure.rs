@@ -120,6 +120,8 @@ reasons! {
     Unreadable "unreadable"
     /// A replica refused, since it has another view of the cluster.
     Refused "refused"
+    /// The node has no memory for more keys.
+    MemoryFull "memory_full"
 }
 
 impl Reason {
@@ -286,6 +288,7 @@ fn storage_cause(error: &dynamokv_storage::Error) -> (Reason, Option<u64>) {
         E::InvalidName { .. } => (Reason::Malformed, None),
         E::KeyspaceDropped { .. } => (Reason::KeyspaceDropped, None),
         E::DiskFull { .. } => (Reason::DiskFull, None),
+        E::MemoryFull { .. } => (Reason::MemoryFull, None),
         _ => (Reason::Other, None),
     }
 }

@@ -192,7 +192,14 @@ impl RecentWrites {
         let at = (self.count % self.records_max as u64) as usize;
         match self.records.get_mut(at) {
             Some(oldest) => *oldest = record,
-            None => self.records.push(record),
+            None => {
+                if at == self.records.capacity() {
+                    // Doubles as `Vec` does, but not beyond the limit.
+                    let more = at.max(4).min(self.records_max - at);
+                    self.records.reserve_exact(more);
+                }
+                self.records.push(record);
+            }
         }
         let row = self.row(id);
         let slots = 0..ROW;

@@ -18,6 +18,7 @@ const ENTRY_BYTES: usize = 128;
 pub(crate) struct Agenda {
     /// Time from a tombstone's arrival until the first look.
     ripe_after: Duration,
+    bytes_max: usize,
     entries: Mutex<Entries>,
 }
 
@@ -44,14 +45,21 @@ impl Agenda {
     pub(crate) fn new(ripe_after: Duration) -> Self {
         Self {
             ripe_after,
+            bytes_max: BYTES_MAX,
             entries: Mutex::default(),
         }
+    }
+
+    /// Lowers the limit of its memory.
+    pub(crate) fn within(mut self, bytes_max: usize) -> Self {
+        self.bytes_max = self.bytes_max.min(bytes_max);
+        self
     }
 
     /// Adds a tombstone that was just written, if there is room.
     pub(crate) fn offer(&self, key: &ObjectKey, hash: StateHash) {
         let mut entries = self.entries.lock();
-        if entries.bytes < BYTES_MAX {
+        if entries.bytes < self.bytes_max {
             entries.insert(key, hash, Instant::now() + self.ripe_after);
         } else {
             entries.has_missed = true;
@@ -80,7 +88,7 @@ impl Agenda {
     }
 
     pub(crate) fn has_room(&self) -> bool {
-        self.entries.lock().bytes < BYTES_MAX
+        self.entries.lock().bytes < self.bytes_max
     }
 
     /// Returns whether a tombstone was left out since the last call.

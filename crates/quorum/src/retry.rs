@@ -92,7 +92,7 @@ mod tests {
             | E::TooManySiblings { .. }
             | E::ContextTooLarge { .. }
             | E::KeyspaceDropped { .. } => Retry::Never,
-            E::DiskFull { .. } | E::NotWritten { .. } => Retry::Safe,
+            E::DiskFull { .. } | E::MemoryFull { .. } | E::NotWritten { .. } => Retry::Safe,
             _ => Retry::IfIdempotent,
         }
     }
@@ -137,6 +137,7 @@ mod tests {
                 engine: "disk",
                 reason: reason(),
             },
+            StorageError::MemoryFull { reason: reason() },
             StorageError::NotWritten { reason: reason() },
             StorageError::Thread { reason: reason() },
         ];

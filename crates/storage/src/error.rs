@@ -275,11 +275,19 @@ pub enum Error {
 
     /// The disk is full. Nothing of the batch is visible. Reads work, and writes will once there is
     /// space again.
-    #[error("the disk of the {engine} engine is full ({reason}): make room")]
+    #[error("the disk of the {engine} engine is full ({reason}): make room, or delete data")]
     DiskFull {
         /// The engine's name.
         engine: &'static str,
         /// The engine's error message.
+        reason: Arc<str>,
+    },
+
+    /// The [`MemoryGate`](crate::MemoryGate) has refused the write. Nothing was written. Reads and
+    /// overwrites work; another node may have memory left.
+    #[error("no memory for more keys ({reason}): raise the limit, add nodes, or clear a keyspace")]
+    MemoryFull {
+        /// The memory in use, and the limit.
         reason: Arc<str>,
     },
 

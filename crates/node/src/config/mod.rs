@@ -134,10 +134,16 @@ pub struct NodeConfig {
     pub snapshot_dir: Option<PathBuf>,
     /// Storage engine.
     pub engine: EngineKind,
-    /// Memory of RocksDB in MiB: blocks, filters, indices and write buffers.
+    /// Memory limit of the process in MiB. The node warns before it, and then refuses new keys. The
+    /// limits of the control group and of `RLIMIT_DATA` count too, also if this is unset. 0 ignores
+    /// all limits.
+    pub memory_limit_mib: Option<usize>,
+    /// Memory of RocksDB in MiB: blocks, filters, indices and write buffers. The default shrinks to
+    /// a quarter of the memory limit.
     #[schemars(range(min = 4))]
     pub memory_mib: usize,
     /// Memory in MiB for recently used records, beside that of the engine. 0 disables this cache.
+    /// The default shrinks to a tenth of the memory limit.
     pub cache_mib: usize,
     /// When a write is acknowledged. With `interval` and `os`, a power loss counts as the loss of the
     /// disk.
@@ -166,6 +172,10 @@ pub struct NodeConfig {
     /// N: number of replicas of each key when the cluster is created. `dynamokv set-replicas` changes it.
     #[schemars(range(min = 1, max = 16))]
     pub replicas: usize,
+    /// Longest time in milliseconds to connect to a node by TCP; it must exceed the round trip.
+    /// With TLS, connecting may take four times as long.
+    #[schemars(range(min = 1, max = 10_000))]
+    pub connect_timeout_ms: u64,
     /// Milliseconds between gossip rounds.
     #[schemars(range(min = 1, max = 60_000))]
     pub gossip_interval_ms: u64,
@@ -304,6 +314,7 @@ impl Default for NodeConfig {
             weight: NonZeroU32::MIN.saturating_add(99),
             log: "warn".to_owned(),
             log_json: false,
+            connect_timeout_ms: 500,
             gossip_interval_ms: 1_000,
             phi_threshold: 8.0,
             exchange_interval_ms: 1_000,
@@ -315,6 +326,7 @@ impl Default for NodeConfig {
             hint_age_max_s: 3 * DAY_S,
             transfer_mib_per_second: 64,
             transfer_page_kib: 1_024,
+            memory_limit_mib: None,
             memory_mib: 128,
             cache_mib: 160,
             siblings_soft: 16,
@@ -448,6 +460,7 @@ impl NodeConfig {
     /// Settings of connections to other nodes.
     pub(crate) fn peers(&self) -> PeersConfig {
         PeersConfig {
+            connect_timeout: Duration::from_millis(self.connect_timeout_ms),
             message_bytes_max: self.peer_message_bytes_max(),
             ..PeersConfig::default()
         }

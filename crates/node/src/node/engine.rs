@@ -8,8 +8,12 @@ use dynamokv_storage::{
     MemoryEngine,
 };
 
+use super::open_files::OpenFiles;
 use crate::config::{DurabilityMode, EngineKind};
 use crate::{ConfigError, Error, NodeConfig};
+
+/// Open files of the engine `log` where the process has plenty: 256 GiB of them.
+const LOG_FILES_MAX: usize = 16_384;
 
 /// Opens the engine with the column families of a cluster node, or with those of the raw service in
 /// standalone mode.
@@ -24,8 +28,12 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
         None => return Ok(Arc::new(MemoryEngine::new(families))),
         Some(FolderKind::Rocksdb) => open_rocksdb(config, families),
         Some(FolderKind::Log) => {
-            LogEngine::open(&config.data_dir, families, &LogOptions::default())
-                .map(|engine| Arc::new(engine) as Arc<dyn Engine>)
+            LogEngine::open(&config.data_dir, families, &LogOptions::default()).map(|engine| {
+                // The other half is for its writes, and for connections to other nodes.
+                let files = OpenFiles::now(config).tables;
+                engine.limit_open_files(files.map_or(LOG_FILES_MAX, |files| files as usize / 2));
+                Arc::new(engine) as Arc<dyn Engine>
+            })
         }
     };
     opened.map_err(|error| Error::from(error).in_folder(&config.data_dir))
@@ -92,7 +100,7 @@ fn open_rocksdb(config: &NodeConfig, _: Vec<Family>) -> Result<Arc<dyn Engine>, 
 fn rocks_options(config: &NodeConfig) -> dynamokv_storage::RocksOptions {
     dynamokv_storage::RocksOptions {
         memory_bytes: config.memory_mib.saturating_mul(1 << 20),
-        tables_open_max: crate::node::open_files::OpenFiles::now(config).tables,
+        tables_open_max: OpenFiles::now(config).tables,
         ..Default::default()
     }
 }

@@ -30,6 +30,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 
+use crate::memory::MemoryLimit;
 use crate::node::open_files::OpenFiles;
 use crate::node::parts::{Addresses, Parts, Surroundings};
 use crate::scrape::Scrape;
@@ -99,14 +100,17 @@ impl NodeBuilder {
 
     async fn start_on_tcp(mut self) -> Result<Node, Error> {
         self.config = self.config.with_plain_addresses()?;
+        let limit_mib = self.config.memory_limit_mib;
+        self.config.fit_memory();
         let engine = self.open_engine()?;
+        let memory = MemoryLimit::new(limit_mib, Arc::clone(&engine));
         self.config.connections_max = OpenFiles::share(&self.config).connections;
         let (guard, security) = self.config.load_security()?;
         let (listener, local) = listen(&self.config.listen).await?;
         let peers = self.config.peers();
         let connect = |book| Peers::secured(Arc::new(book), peers, security);
         let config = self.config.clone();
-        let mut node = self.serve(engine, (listener, guard), local, connect)?;
+        let mut node = self.serve((engine, memory), (listener, guard), local, connect)?;
         let pauses = Arc::clone(node.parts.pauses());
         pauses.set_clock(machine_clock());
         let (service, load, health) = (
@@ -157,7 +161,7 @@ impl NodeBuilder {
         };
         let peers = self.config.peers();
         let connect = |book| Peers::over(Arc::new(book), peers, network);
-        self.serve(engine, (listener, guard), local, connect)
+        self.serve((engine, None), (listener, guard), local, connect)
     }
 
     fn open_engine(&self) -> Result<Arc<dyn Engine>, Error> {
@@ -170,7 +174,7 @@ impl NodeBuilder {
 
     fn serve(
         self,
-        engine: Arc<dyn Engine>,
+        (engine, memory): (Arc<dyn Engine>, Option<Arc<MemoryLimit>>),
         (listener, guard): (impl Listener, Guard),
         local: String,
         connect: impl FnOnce(Addresses) -> Peers,
@@ -192,6 +196,10 @@ impl NodeBuilder {
                 error.in_folder(&config.data_dir)
             }
         })?;
+        if let Some(memory) = memory {
+            parts.store().limit_memory(memory.clone());
+            parts.service().health.memory.get_or_init(|| memory);
+        }
         let server = parts.service().serve(listener, guard);
         let engine = parts.store().engine().name();
         tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");

@@ -70,10 +70,21 @@ impl<T: Transport> Scrape<T> {
         let certificate = health::certificate::in_use(&self.service.health);
         let expires = certificate.map(|in_use| ([], in_use.expires_in.as_secs_f64()));
         page.gauges(&metric::CERTIFICATE_EXPIRES, expires)?;
+        self.memory(page)?;
         let report = health::report(&self.service.health);
         let is_ready = self.health.is_ready() && !report.iter().any(Problem::is_not_ready);
         page.gauge(&metric::READY, u32::from(is_ready))?;
         problems(page, &report)
+    }
+
+    fn memory(&self, page: &mut Page<'_>) -> fmt::Result {
+        let memory = self.service.health.memory.get();
+        let resident = memory.and_then(|memory| memory.resident_bytes());
+        page.gauge(&metric::MEMORY_RESIDENT, resident.unwrap_or(0))?;
+        let reading = memory.and_then(|memory| memory.reading());
+        let (used, limit) = reading.map_or((0, 0), |reading| (reading.used, reading.limit));
+        page.gauge(&metric::MEMORY_USED, used)?;
+        page.gauge(&metric::MEMORY_LIMIT, limit)
     }
 
     fn load(&self, page: &mut Page<'_>) -> fmt::Result {

@@ -25,6 +25,7 @@ use dynamokv_api::{Caller, Outcomes, Request, Store};
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::{Health, KvFrontEnd, Listener, RunningServer, ServerBuilder};
 use dynamokv_security::Guard;
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -97,8 +98,10 @@ impl<T: Transport> Store for Service<T> {
 
 async fn follow_health<T: Transport>(service: Arc<Service<T>>, health: Health) {
     let checks = &service.health;
+    let memory = checks.memory.get();
     tokio::join!(
         follow_readiness(checks, &health),
+        OptionFuture::from(memory.map(|memory| memory.watch(&checks.problems))),
         file_descriptors::watch(&checks.problems)
     );
 }

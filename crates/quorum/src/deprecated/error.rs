@@ -238,11 +238,17 @@ pub enum Error {
     /// The key has a value that cannot be incremented. Nothing was done; delete or replace it.
     #[error("not applied: the value is no decimal integer of 64 bits; delete or replace it")]
     NotANumber,
-    /// The result of an increment would be outside its bounds. Nothing was done.
-    #[error("not applied: the number is {present}, and the result would be out of bounds")]
+    /// An increment would take the number beyond a bound. Nothing was done.
+    #[error(
+        "not applied: the number is {present}, and adding {by} would end beyond the bound {bound}"
+    )]
     OutOfBounds {
         /// The number that the key has.
         present: i64,
+        /// The amount.
+        by: i64,
+        /// The lower bound for a negative amount, otherwise the upper one.
+        bound: i64,
     },
     /// The write was settled first. **Not applied**; send it with a new idempotency key if it is
     /// still wanted.
@@ -361,7 +367,7 @@ fn storage_kind(error: &dynamokv_storage::Error) -> ErrorKind {
         | E::ContextTooLarge { .. }
         | E::KeyspaceDropped { .. } => ErrorKind::Precondition,
         E::DiskFull { .. } => ErrorKind::Overloaded,
-        E::NotWritten { .. } => ErrorKind::NotApplied,
+        E::NotWritten { .. } | E::MemoryFull { .. } => ErrorKind::NotApplied,
         E::Unsynced { .. } => ErrorKind::Unknown,
         E::Damaged { .. } => ErrorKind::Damaged,
         _ => ErrorKind::Internal,

@@ -3,14 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use super::index::Indexed;
+use super::removal::Removal;
 use super::write::Staged;
 use super::{Change, ObjectStore};
 use crate::delta::{Incoming, is_all_of};
-use crate::engine::Batch;
+use crate::engine::{Batch, Claim};
 use crate::hash::StateHash;
 use crate::key::ObjectKey;
 use crate::sync::WriteSeq;
-use crate::{Result, Usage, join_states};
+use crate::{Error, Result, Usage, join_states};
 
 /// Greatest number of keys in a batch, whose locks are held meanwhile.
 const TOGETHER: usize = 16;
@@ -37,6 +38,7 @@ struct StagedJoin {
     staged: Option<Staged>,
     change: Change,
     growth: Usage,
+    claim: Claim,
     changed: bool,
     hash: StateHash,
     replaced_damaged: bool,
@@ -50,9 +52,8 @@ impl ObjectStore {
     /// Nothing is written if the state does not change and `markers` adds nothing.
     ///
     /// # Errors
-    /// [`Error::KeyspaceDropped`](crate::Error::KeyspaceDropped),
-    /// [`Error::Closed`](crate::Error::Closed), [`Error::Poisoned`](crate::Error::Poisoned) or the
-    /// engine's failure.
+    /// [`Error::KeyspaceDropped`], [`Error::MemoryFull`], [`Error::Closed`], [`Error::Poisoned`] or
+    /// the engine's failure.
     pub fn join<'a>(
         &self,
         key: &ObjectKey,
@@ -63,7 +64,7 @@ impl ObjectStore {
         self.refuse_if_closed()?;
         let mut batch = Batch::new();
         let join = self.stage_join(&mut batch, key, incoming.into())?;
-        markers(&mut batch);
+        markers(batch.set_claim(join.claim));
         let seq = self.note_written(join.staged, self.write_some(batch))?;
         self.notify_observer(join.change);
         self.notify_resized(key, join.growth);
@@ -80,25 +81,42 @@ impl ObjectStore {
     /// batch. Returns the last write; `None` if there was nothing to join.
     ///
     /// # Errors
-    /// As those of [`join`](Self::join). The batches before the failed one are written then.
+    /// As those of [`join`](Self::join). The batches before the failed one are written then, and
+    /// without disk space or memory also the other deletes, since they make room.
     pub fn join_all<'a, I: Into<Incoming<'a>>>(
         &self,
         entries: impl IntoIterator<Item = (&'a ObjectKey, I)>,
     ) -> Result<Option<WriteSeq>> {
-        let mut newest = None;
-        let mut some: Vec<(&ObjectKey, Incoming<'_>)> = Vec::with_capacity(TOGETHER);
-        for (key, incoming) in entries {
+        let entries = entries.into_iter().map(|(key, state)| (key, state.into()));
+        let entries: Vec<(&ObjectKey, Incoming<'_>)> = entries.collect();
+        let (mut newest, mut rest) = (None, entries.as_slice());
+        while !rest.is_empty() {
             // A batch cannot read its own writes, so each key is in it once.
-            if some.len() == TOGETHER || some.iter().any(|(other, _)| *other == key) {
-                newest = Some(self.join_together(&some)?);
-                some.clear();
+            let is_repeated =
+                |nth: &usize| rest[..*nth].iter().any(|(key, _)| *key == rest[*nth].0);
+            let most = rest.len().min(TOGETHER);
+            let (some, later) = rest.split_at((1..most).find(is_repeated).unwrap_or(most));
+            let joined = self.join_together(some);
+            if matches!(
+                joined,
+                Err(Error::DiskFull { .. } | Error::MemoryFull { .. })
+            ) {
+                self.join_deletes(rest);
             }
-            some.push((key, incoming.into()));
-        }
-        if !some.is_empty() {
-            newest = Some(self.join_together(&some)?);
+            (newest, rest) = (Some(joined?), later);
         }
         Ok(newest)
+    }
+
+    /// Joins the entries with tombstones, each in a batch that has its own claim.
+    fn join_deletes(&self, entries: &[(&ObjectKey, Incoming<'_>)]) {
+        for (key, incoming) in entries {
+            let mut values = incoming.state.values();
+            if values.any(|(_, value)| value.is_tombstone()) {
+                // The sender learns of the refusal, and sends all entries again.
+                let _ = self.join(key, *incoming, |_| {});
+            }
+        }
     }
 
     fn join_together(&self, entries: &[(&ObjectKey, Incoming<'_>)]) -> Result<WriteSeq> {
@@ -110,6 +128,8 @@ impl ObjectStore {
             .iter()
             .map(|(key, incoming)| self.stage_join(&mut batch, key, *incoming));
         let mut joins = joins.collect::<Result<Vec<StagedJoin>>>()?;
+        let written = joins.iter().filter(|join| join.staged.is_some());
+        batch.set_claim(written.map(|join| join.claim).min().unwrap_or_default());
         let staged = joins.iter_mut().filter_map(|join| join.staged.take());
         let seq = self.note_written(staged, self.write_some(batch))?;
         for ((key, _), join) in entries.iter().zip(&joins) {
@@ -142,9 +162,13 @@ impl ObjectStore {
             )
         });
         let indexed = Indexed::of(&stored.state);
+        let engine_entries = stored.entries(indexed);
         let usage_before = Usage::of(key, &stored.state);
+        let removal = Removal::of(&stored.state, incoming.state);
         let mut state = stored.state;
         let changed = join_states(&mut state, incoming.state);
+        let claim = Removal::claim(removal, &engine_key, &state);
+        self.admit(&engine_key, engine_entries, &state)?;
         let (staged, hash) = match previous {
             Some(hash) if !changed && !self.drops_in_doubt.load(Ordering::Acquire) => (None, hash),
             _ => {
@@ -168,6 +192,7 @@ impl ObjectStore {
                 new: Some(hash),
             },
             growth: Usage::of(key, &state) - usage_before,
+            claim,
             changed,
             hash,
             replaced_damaged,

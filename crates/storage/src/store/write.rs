@@ -6,10 +6,11 @@ use dynamokv_vclock::{CausalContext, Dot, Position, issue_dot};
 use parking_lot::MutexGuard;
 
 use super::cache::Cached;
-use super::index::Indexed;
+use super::index::{Indexed, is_deleted};
+use super::removal::Removal;
 use super::{Change, ObjectStore, identity};
 use crate::delta::{Delta, Incoming, is_all_of};
-use crate::engine::{Batch, Family};
+use crate::engine::{Batch, Claim, Family};
 use crate::hash::StateHash;
 use crate::key::ObjectKey;
 #[cfg(feature = "planted-bugs")]
@@ -87,8 +88,8 @@ impl ObjectStore {
     ///
     /// # Errors
     /// - [`Error::ValueLength`], [`Error::ContentTypeLength`], [`Error::TooManySiblings`],
-    ///   [`Error::SiblingsTooLarge`], [`Error::ContextTooLarge`], [`Error::KeyspaceDropped`]:
-    ///   nothing was written and no dot was issued.
+    ///   [`Error::SiblingsTooLarge`], [`Error::ContextTooLarge`], [`Error::KeyspaceDropped`],
+    ///   [`Error::MemoryFull`]: nothing was written and no dot was issued.
     /// - [`Error::Closed`], [`Error::Poisoned`], [`Error::EpochsExhausted`], [`Error::NotWritten`]:
     ///   likewise.
     /// - The engine's failure: the value is not visible, but may reappear after a crash. Its dot is
@@ -134,6 +135,7 @@ impl ObjectStore {
 
         let previous = stored.hash(key);
         let indexed = Indexed::of(&stored.state);
+        let engine_entries = stored.entries(indexed);
         let usage_before = Usage::of(key, &stored.state);
         let entries_before = stored.state.context().len();
         #[cfg(feature = "planted-bugs")]
@@ -154,11 +156,14 @@ impl ObjectStore {
             },
         )?;
         let delta = placed.into_delta(dot);
+        let removal = Removal::of(&stored.state, &delta);
         let mut state = stored.state;
         join_states(&mut state, &delta);
         self.check_context(key, entries_before, state.context())?;
+        self.admit(&engine_key, engine_entries, &state)?;
 
         let mut batch = Batch::new();
+        batch.set_claim(Removal::claim(removal, &engine_key, &state));
         let staged = self
             .stage(
                 &mut batch,
@@ -180,6 +185,7 @@ impl ObjectStore {
         if stored.damage.is_some() {
             self.replaced_damage.add(key, &mut batch);
         }
+        self.sync.admit(&batch)?;
         let written = self
             .sync
             .write(batch)
@@ -226,6 +232,9 @@ impl ObjectStore {
             });
         }
         let mut update = LockedUpdate::default();
+        if is_deleted(&stored.state) {
+            update.batch.set_claim(Claim::Tombstone);
+        }
         let hash = stored.hash(key);
         let output = decide(hash.map(|hash| (&stored.state, hash)), &mut update);
         let dropped = hash.filter(|_| update.drops_record);
@@ -238,7 +247,8 @@ impl ObjectStore {
         {
             let position = self.valid_position(stored.position);
             let indexed = Indexed::of(&stored.state);
-            let batch = &mut update.batch;
+            let claim = update.batch.claim().min(Claim::Deletion);
+            let batch = update.batch.set_claim(claim);
             // The record is written unchanged, so the cached one stays valid.
             let state = (&stored.state).into();
             self.stage(batch, key, engine_key, position, state, indexed)?;
@@ -246,6 +256,7 @@ impl ObjectStore {
         if dropped.is_some() {
             key.with_encoded(|engine_key| self.cache.remove(engine_key));
         }
+        self.sync.admit(&update.batch)?;
         let seq = self.write_some(update.batch).inspect_err(|_| {
             if dropped.is_some() {
                 self.drops_in_doubt.store(true, Ordering::Release);

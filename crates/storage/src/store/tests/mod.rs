@@ -1,8 +1,10 @@
+mod admission;
 mod bounds;
 mod cache;
 mod check;
 mod expiry;
 mod faults;
+mod full_disk;
 mod items;
 mod live_items;
 mod model;

@@ -1,0 +1,70 @@
+//! A node whose process has a memory limit.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use tokio::process::Command;
+
+use crate::program::Dynamokv;
+use crate::support::process::Process;
+use crate::support::{Client, eventually};
+
+/// Starts a node with 160 MiB of `RLIMIT_DATA`, which also counts the stacks of its threads.
+async fn start(folder: &Path) -> (Process, Client) {
+    let child = Command::new("sh")
+        .args(["-c", "ulimit -d 163840 && exec \"$@\"", "sh"])
+        .arg(env!("CARGO_BIN_EXE_dynamokv"))
+        .args(["serve", "--single", "--engine=log", "--listen=127.0.0.1:0"])
+        .args(["--gossip-interval-ms=100", "--data-dir"])
+        .arg(folder)
+        .env("TOKIO_WORKER_THREADS", "2")
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn();
+    let node = Process::await_address(child.unwrap(), folder).await;
+    let client = node.client();
+    eventually("the node is ready", async || client.get("k").await.is_ok()).await;
+    (node, client)
+}
+
+/// Long keys reach the limit with few requests.
+fn key(number: usize) -> String {
+    format!("{number}{}", "k".repeat(60_000))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_refuses_new_keys_before_its_memory_ends_and_lives() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut node, client) = start(folder.path()).await;
+    let mut written = 0;
+    let refused = loop {
+        match client.put(&key(written), "v", &[]).await {
+            Ok(_) => written += 1,
+            Err(refused) => break refused,
+        }
+    };
+    let message = refused.message();
+    assert!(message.contains("RLIMIT_DATA allows 160 MiB"), "{message}");
+    assert!(written > 100, "{written}");
+    assert!(client.values(&key(written)).await.is_empty());
+    let shell = Dynamokv::through([node.address.as_str()]);
+    let status = shell.run(&["--output", "json", "status"]).await.stdout;
+    assert!(String::from_utf8(status).unwrap().contains("memory-"));
+
+    let context = async |number| client.get(&key(number)).await.unwrap().context;
+    client.put(&key(0), "w", &context(0).await).await.unwrap();
+    client.delete(&key(1), &context(1).await).await.unwrap();
+
+    node.kill().await;
+    let (node, client) = start(folder.path()).await;
+    assert_eq!(client.values(&key(0)).await, ["w"]);
+    while client.put(&key(written), "v", &[]).await.is_ok() {
+        written += 1;
+    }
+    let shell = Dynamokv::through([node.address.as_str()]);
+    shell.text(&["keyspace", "clear", "default", "--yes"]).await;
+    for number in 0..written / 2 {
+        let put = async || client.put(&key(number), "v", &[]).await.is_ok();
+        eventually("a new key is taken", put).await;
+    }
+}

@@ -1,0 +1,192 @@
+//! Keeps the process below its memory limit: warns, and then refuses new keys.
+//!
+//! An allocation that fails ends the process, and so does a control group that is full. A node on a
+//! network of the caller, as in the simulator, has no [`MemoryLimit`].
+
+pub(crate) mod shares;
+mod system;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use dynamokv_storage::{Engine, Error, Growth, MemoryGate};
+use parking_lot::Mutex;
+
+use self::system::{Reading, System};
+use crate::problems::{Kind, Problems};
+
+/// How short memory is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Level {
+    #[default]
+    Enough,
+    Low,
+    /// New keys are refused.
+    Full,
+    /// Tombstones are refused too: they take memory until they are collected.
+    Exhausted,
+}
+
+/// Percent of the limit from which on a level holds.
+type Thresholds = &'static [(Level, u64)];
+
+/// The rest is for requests, caches that are not full yet, scans, and the next start.
+const KEYS_IN_MEMORY: Thresholds = &[(Level::Low, 65), (Level::Full, 75), (Level::Exhausted, 90)];
+/// The memory of RocksDB does not grow with its keys, so it may be most of the limit.
+const KEYS_ON_DISK: Thresholds = &[(Level::Low, 85), (Level::Full, 95)];
+/// Percent below its threshold at which a level ends.
+const HYSTERESIS: u64 = 2;
+
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// What a new key counts beside its bytes, in index and caches, until memory is measured.
+const KEY_BYTES: usize = 2_048;
+
+/// Measures the memory of the process, and admits writes by it.
+pub(crate) struct MemoryLimit {
+    system: System,
+    engine: Arc<dyn Engine>,
+    thresholds: Thresholds,
+    /// Bytes that may be admitted before the next measurement.
+    allowance: AtomicI64,
+    state: Mutex<State>,
+    peak: Mutex<Peak>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    level: Level,
+    /// Of the limit that is closest.
+    reading: Option<Reading>,
+}
+
+/// The moment at which the engine had the most memory, since memory is low.
+#[derive(Default)]
+struct Peak {
+    engine_bytes: u64,
+    used: u64,
+}
+
+impl MemoryLimit {
+    /// Returns `None` if the setting `memory-limit-mib` turns all limits off.
+    pub(crate) fn new(limit_mib: Option<usize>, engine: Arc<dyn Engine>) -> Option<Arc<Self>> {
+        let setting = limit_mib.map(|mib| (mib as u64).saturating_mul(1 << 20));
+        (setting != Some(0)).then(|| Arc::new(Self::on(System::new(setting), engine)))
+    }
+
+    fn on(system: System, engine: Arc<dyn Engine>) -> Self {
+        Self {
+            system,
+            thresholds: match engine.name() {
+                "rocksdb" => KEYS_ON_DISK,
+                _ => KEYS_IN_MEMORY,
+            },
+            engine,
+            allowance: AtomicI64::new(0),
+            state: Mutex::default(),
+            peak: Mutex::default(),
+        }
+    }
+
+    /// The limit that was closest at the last measurement.
+    pub(crate) fn reading(&self) -> Option<Reading> {
+        self.state.lock().reading
+    }
+
+    /// Resident bytes of the process, without mapped files.
+    pub(crate) fn resident_bytes(&self) -> Option<u64> {
+        self.system.resident_bytes()
+    }
+
+    pub(crate) fn refuses_new_keys(&self) -> bool {
+        self.state.lock().level >= Level::Full
+    }
+
+    /// Measures for as long as the node runs, and logs the problems.
+    pub(crate) async fn watch(&self, problems: &Problems) {
+        loop {
+            self.measure();
+            self.report(problems);
+            problems.log();
+            tokio::time::sleep(MEASURE_EVERY).await;
+        }
+    }
+
+    /// Enters the result of the last measurement.
+    pub(crate) fn report(&self, problems: &Problems) {
+        let State { level, reading } = *self.state.lock();
+        let problem = |holds: bool| reading.filter(|_| holds).map(|reading| ("", reading));
+        problems.replace(Kind::MemoryLow, problem(level == Level::Low));
+        problems.replace(Kind::MemoryFull, problem(level >= Level::Full));
+    }
+
+    fn measure(&self) {
+        // No writer waits for another's measurement.
+        let Some(mut peak) = self.peak.try_lock() else {
+            return;
+        };
+        let readings = self.system.read().into_iter();
+        let reading = readings.max_by_key(|reading| reading.percent());
+        let before = self.state.lock().level;
+        let level = reading.map_or(Level::Enough, |reading| match self.level(reading, before) {
+            Level::Enough => {
+                *peak = Peak::default();
+                Level::Enough
+            }
+            Level::Exhausted => Level::Exhausted,
+            _ => self.level(self.without_freed(reading, &mut peak), before),
+        });
+        *self.state.lock() = State { level, reading };
+        let allowance = reading.map_or(UNLIMITED_ALLOWANCE, |reading| reading.limit / 100);
+        self.allowance.store(allowance as i64, Ordering::Relaxed);
+    }
+
+    fn level(&self, reading: Reading, before: Level) -> Level {
+        let reached = self.thresholds.iter().rfind(|(level, percent)| {
+            reading.percent() + if *level <= before { HYSTERESIS } else { 0 } >= *percent
+        });
+        reached.map_or(Level::Enough, |(level, _)| *level)
+    }
+
+    /// Takes off what the index has freed since its peak. The allocator mostly keeps those bytes,
+    /// and uses them for the next keys.
+    fn without_freed(&self, reading: Reading, peak: &mut Peak) -> Reading {
+        let statistics = (self.thresholds == KEYS_IN_MEMORY).then(|| self.engine.statistics());
+        let Some(Ok(Some(statistics))) = statistics else {
+            return reading;
+        };
+        let (engine_bytes, used) = (statistics.memory_bytes, reading.used);
+        if engine_bytes >= peak.engine_bytes {
+            *peak = Peak { engine_bytes, used };
+        }
+        let freed = peak.engine_bytes - engine_bytes;
+        let used = used.min(used.max(peak.used).saturating_sub(freed));
+        Reading { used, ..reading }
+    }
+}
+
+/// Without a limit, the measurements only look for a new one.
+const UNLIMITED_ALLOWANCE: u64 = 1 << 30;
+
+impl MemoryGate for MemoryLimit {
+    fn admit(&self, growth: Growth, key_bytes: usize) -> Result<(), Error> {
+        // The key may be in the index twice, and in the cache.
+        let bytes = (KEY_BYTES + 3 * key_bytes) as i64;
+        if self.allowance.fetch_sub(bytes, Ordering::Relaxed) < bytes {
+            self.measure();
+        }
+        let refused_from = match growth {
+            Growth::NewKey => Level::Full,
+            _ => Level::Exhausted,
+        };
+        let State { level, reading } = *self.state.lock();
+        match reading.filter(|_| level >= refused_from) {
+            None => Ok(()),
+            Some(reading) => Err(Error::MemoryFull {
+                reason: reading.to_string().into(),
+            }),
+        }
+    }
+}

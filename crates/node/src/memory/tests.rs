@@ -1,0 +1,131 @@
+use std::fs;
+use std::path::Path;
+
+use dynamokv_storage::{Batch, Family, LogEngine, LogOptions, MemoryEngine};
+
+use super::*;
+use crate::NodeConfig;
+
+const MIB: u64 = 1 << 20;
+
+fn write(folder: &Path, name: &str, text: &str) {
+    let path = folder.join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+}
+
+fn limits(process: &Path) -> Vec<(u64, u64)> {
+    let readings = System::at(process, None).read().into_iter();
+    readings.map(|each| (each.used, each.limit)).collect()
+}
+
+fn set_resident(process: &Path, mib: u64) {
+    write(process, "status", &format!("RssAnon:\t {} kB\n", mib << 10));
+}
+
+#[test]
+fn a_control_group_counts_with_its_ancestors_and_without_the_page_cache() {
+    let folder = tempfile::tempdir().unwrap();
+    let (at, shown) = (folder.path(), folder.path().display());
+    assert_eq!(limits(at), []);
+    write(at, "cgroup", "0::/pod/node\n");
+    let mount = format!("30 25 0:26 / {shown}/v2 rw shared:4 - cgroup2 cgroup2 rw\n");
+    write(at, "mountinfo", &mount);
+    for (group, limit) in [("v2/pod", "1000\n"), ("v2/pod/node", "max\n")] {
+        write(&at.join(group), "memory.max", limit);
+        let stat = "anon_thp 7\nanon 300\nfile 600\nshmem 20\n";
+        write(&at.join(group), "memory.stat", stat);
+    }
+    assert_eq!(limits(at), [(320, 1_000)]);
+
+    // A container sees its own group as the root of the mount.
+    write(at, "cgroup", "5:cpu:/other\n4:memory:/docker/a\n0::/\n");
+    let mount = format!("40 36 0:36 /docker/a {shown}/v1 rw - cgroup cgroup rw,memory\n");
+    write(at, "mountinfo", &mount);
+    for (limit, found) in [(900, &[(400, 900)][..]), (i64::MAX - 4_095, &[])] {
+        let stat = format!("hierarchical_memory_limit {limit}\ntotal_cache 9\ntotal_rss 400\n");
+        write(at, "v1/memory.stat", &stat);
+        assert_eq!(limits(at), found);
+    }
+}
+
+#[test]
+fn the_limit_of_data_counts_what_is_mapped() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = folder.path();
+    write(at, "status", "VmData:\t 4 kB\nRssAnon:\t 1 kB\n");
+    write(
+        at,
+        "limits",
+        "Max data size   unlimited  unlimited  bytes\n",
+    );
+    assert_eq!(limits(at), []);
+    write(at, "limits", "Max data size   8192  unlimited  bytes\n");
+    assert_eq!(limits(at), [(4_096, 8_192)]);
+}
+
+#[tokio::test]
+async fn a_warning_comes_first_then_new_keys_are_refused_and_last_tombstones() {
+    let folder = tempfile::tempdir().unwrap();
+    let system = System::at(folder.path(), Some(100 * MIB));
+    let limit = MemoryLimit::on(system, Arc::new(MemoryEngine::new([])));
+    let problems = Problems::new(Duration::ZERO);
+    for (mib, kind, admitted) in [
+        (64, None, [true, true]),
+        (65, Some(Kind::MemoryLow), [true, true]),
+        (75, Some(Kind::MemoryFull), [false, true]),
+        (90, Some(Kind::MemoryFull), [false, false]),
+        (74, Some(Kind::MemoryFull), [false, true]),
+        (72, Some(Kind::MemoryLow), [true, true]),
+        (50, None, [true, true]),
+    ] {
+        set_resident(folder.path(), mib);
+        limit.measure();
+        limit.report(&problems);
+        assert_eq!(problems.all().first().map(|first| first.kind), kind);
+        let admits = |growth| limit.admit(growth, 20).is_ok();
+        assert_eq!([Growth::NewKey, Growth::IndexEntry].map(admits), admitted);
+    }
+}
+
+#[test]
+fn memory_that_the_index_has_freed_counts_as_free_while_the_allocator_keeps_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (data, options) = (folder.path().join("data"), LogOptions::default());
+    let engine = Arc::new(LogEngine::open(&data, [Family::DEFAULT], &options).unwrap());
+    let mut batch = Batch::new();
+    for number in 0..100 {
+        batch.put(&Family::DEFAULT, vec![number; 60_000], "");
+    }
+    engine.write(batch).unwrap();
+    engine.sync().unwrap();
+    let system = System::at(folder.path(), Some(100 * MIB));
+    let limit = MemoryLimit::on(system, engine.clone());
+    let refuses_at = |mib| {
+        set_resident(folder.path(), mib);
+        limit.measure();
+        limit.refuses_new_keys()
+    };
+    assert!(refuses_at(76));
+    let mut batch = Batch::new();
+    batch.delete_range(&Family::DEFAULT, vec![0], vec![100]);
+    engine.write(batch).unwrap();
+    assert!(!refuses_at(76));
+    assert!(refuses_at(85));
+}
+
+#[test]
+fn only_caches_of_the_default_size_are_fitted_into_the_limit() {
+    let fitted = |cache_mib, limit_mib| {
+        let mut config = NodeConfig {
+            cache_mib,
+            ..NodeConfig::default()
+        };
+        config.fit_into(limit_mib);
+        let records = config.idempotency_records_max().get();
+        (config.cache_mib, config.memory_mib, records)
+    };
+    assert_eq!(fitted(160, 256), (25, 64, 119_837));
+    assert_eq!(fitted(100, 256), (100, 64, 119_837));
+    assert_eq!(fitted(160, 4_096), (160, 128, 393_216));
+}
