@@ -116,6 +116,8 @@ bugs! {
     LogLossForgotten = "log-loss-forgotten",
     /// The log engine removes a file with deletions, and does not note which older values they hid.
     LogDeletionDropped = "log-deletion-dropped",
+    /// A nearly full disk refuses deletes like all other writes.
+    ReserveRefused = "reserve-refused",
     /// An owner of a register answers before its promise or its accepted value is synced.
     VoteNotSynced = "vote-not-synced",
     /// An owner that may have lost promises or values counts towards a majority.

@@ -3,6 +3,7 @@
 
 mod configuration;
 mod disk_faults;
+mod full_disk;
 mod health;
 mod monitoring;
 #[cfg(unix)]

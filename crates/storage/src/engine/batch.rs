@@ -1,11 +1,13 @@
 use bytes::Bytes;
 
-use super::Family;
+use super::{Claim, Family};
 
 /// Operations that an engine applies atomically and in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     ops: Vec<Op>,
+    /// The claim of the puts.
+    claim: Claim,
 }
 
 /// An operation of a [`Batch`].
@@ -85,9 +87,33 @@ impl Batch {
         self
     }
 
+    /// Sets how much of a nearly full disk the puts may take. Default [`Claim::Write`].
+    pub fn set_claim(&mut self, claim: Claim) -> &mut Self {
+        self.claim = claim;
+        self
+    }
+
+    /// How much of a nearly full disk the batch may take. One that only deletes needs no
+    /// [`set_claim`](Self::set_claim). O(operations).
+    #[must_use]
+    pub fn claim(&self) -> Claim {
+        let mut claim = Claim::Meta;
+        for op in self.ops.iter().filter(|op| *op.family() != Family::META) {
+            if matches!(op, Op::Put { .. }) {
+                return self.claim;
+            }
+            claim = Claim::Deletion;
+        }
+        claim
+    }
+
     /// The operations, in order.
     pub fn ops(&self) -> impl ExactSizeIterator<Item = &Op> {
         self.ops.iter()
+    }
+
+    pub(crate) fn as_slice(&self) -> &[Op] {
+        &self.ops
     }
 
     /// Consumes the batch and returns its operations, in order.

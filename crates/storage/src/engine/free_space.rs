@@ -3,15 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::engine::{Batch, Family};
+use crate::engine::{Batch, Claim};
+use crate::planted::{self, Bug};
 use crate::{Error, Result};
 
-/// Keeps a part of the disk free, for compactions and for the store's own entries.
+/// Keeps a part of the disk free, for deletes, compactions and the store's own entries.
 pub(super) struct FreeSpaceGuard {
     engine: &'static str,
     pub(super) path: PathBuf,
     free: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub(super) bytes_min: u64,
+    /// Bytes that the engine needs to compact its data. Writes leave them free besides the reserve.
+    pub(super) compaction_bytes: AtomicU64,
     /// Approximate number of bytes written since the last check of the disk.
     written: AtomicU64,
     full: AtomicBool,
@@ -36,6 +39,7 @@ impl FreeSpaceGuard {
             path: path.to_owned(),
             free: Box::new(free),
             bytes_min,
+            compaction_bytes: AtomicU64::new(0),
             // The first write checks the disk.
             written: AtomicU64::new(CHECK_EVERY_BYTES),
             full: AtomicBool::new(false),
@@ -44,14 +48,18 @@ impl FreeSpaceGuard {
 
     /// Checks whether the disk has space for `bytes` more and stays above the limit.
     pub(super) fn check_for(&self, bytes: u64) -> Result<()> {
-        let free = self.free_bytes();
-        if free >= bytes.saturating_add(self.bytes_min) {
-            return Ok(());
-        }
-        Err(self.low_space_error(free, bytes))
+        self.check_above(self.bytes_min, bytes)
     }
 
-    fn low_space_error(&self, free: u64, wanted: u64) -> Error {
+    fn check_above(&self, floor: u64, wanted: u64) -> Result<()> {
+        let free = self.free_bytes();
+        if free >= wanted.saturating_add(floor) {
+            return Ok(());
+        }
+        Err(self.low_space_error(free, floor, wanted))
+    }
+
+    fn low_space_error(&self, free: u64, floor: u64, wanted: u64) -> Error {
         let wanted = match wanted {
             0 => String::new(),
             bytes => format!("{} MiB are needed, ", (bytes >> 20) + 1),
@@ -62,7 +70,7 @@ impl FreeSpaceGuard {
                 "{} has {} MiB free, {wanted}and {} MiB must stay free",
                 self.path.display(),
                 free >> 20,
-                self.bytes_min >> 20
+                floor >> 20
             )
             .into(),
         }
@@ -73,10 +81,10 @@ impl FreeSpaceGuard {
         (self.free)().unwrap_or(u64::MAX)
     }
 
-    /// Refuses a batch of `bytes` if free space is low. The store's own entries are small and
-    /// always accepted, so that it can be opened and closed, and take part in membership changes.
+    /// Refuses a batch of `bytes` if free space is too low for its [`Claim`].
     pub(super) fn check(&self, batch: &Batch, bytes: usize) -> Result<()> {
-        if batch.ops().all(|op| *op.family() == Family::META) {
+        let claim = batch.claim();
+        if claim == Claim::Meta {
             return Ok(());
         }
         let bytes = WRITE_BYTES + bytes as u64;
@@ -84,13 +92,23 @@ impl FreeSpaceGuard {
         if written < CHECK_EVERY_BYTES && !self.full.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.check_disk()
+        self.check_claim(claim)
     }
 
-    /// Checks the disk. Returns an error if free space is low.
+    /// Checks the disk. Returns an error if free space is too low for `claim`.
+    pub(super) fn check_claim(&self, claim: Claim) -> Result<()> {
+        self.check_disk().or_else(|refused| match claim {
+            Claim::Meta => Ok(()),
+            Claim::Write => Err(refused),
+            _ if planted::is(Bug::ReserveRefused) => Err(refused),
+            _ => self.check_above(claim.leaves(self.bytes_min), 0),
+        })
+    }
+
+    /// Checks the disk. Returns an error if free space is too low for [`Claim::Write`].
     pub(super) fn check_disk(&self) -> Result<()> {
         self.written.store(0, Ordering::Relaxed);
-        let outcome = self.check_for(0);
+        let outcome = self.check_for(self.compaction_bytes.load(Ordering::Relaxed));
         self.full.store(outcome.is_err(), Ordering::Relaxed);
         outcome
     }

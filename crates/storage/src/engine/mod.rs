@@ -2,6 +2,7 @@
 
 mod backwards;
 mod batch;
+mod claim;
 mod cow;
 mod draft;
 mod family;
@@ -10,6 +11,7 @@ mod folder;
 mod free_space;
 pub mod log;
 mod loss;
+mod mark;
 mod memory;
 mod packed_keys;
 #[cfg(feature = "rocksdb")]
@@ -27,6 +29,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 pub use batch::{Batch, Op};
+pub use claim::Claim;
 pub use draft::Draft;
 pub use family::Family;
 pub use fault::{Failing, FaultEngine, FaultPoint};
@@ -124,9 +127,21 @@ pub trait Engine: Send + Sync + 'static {
     /// call; [`write`](Engine::write) asks only now and then.
     ///
     /// # Errors
-    /// [`Error::DiskFull`] if writes are refused.
+    /// [`Error::DiskFull`] if writes are refused, except those with a greater [`Claim`].
     fn check_room(&self) -> Result<()> {
         Ok(())
+    }
+
+    /// As [`check_room`](Engine::check_room), for a batch with this claim. The default accepts all
+    /// that may use the reserve.
+    ///
+    /// # Errors
+    /// [`Error::DiskFull`] if such batches are refused.
+    fn check_room_for(&self, claim: Claim) -> Result<()> {
+        match claim {
+            Claim::Write => self.check_room(),
+            _ => Ok(()),
+        }
     }
 
     /// Writes a consistent copy of the running engine into the new folder `path`, whose parent must

@@ -11,7 +11,7 @@ use super::index::{self, is_deleted};
 use super::range::Bounds;
 use super::{Cursor, LockedUpdate, ObjectStore};
 use crate::Result;
-use crate::engine::Family;
+use crate::engine::{Claim, Family};
 use crate::hash::StateHash;
 use crate::key::ObjectKey;
 use crate::sync::WriteSeq;
@@ -142,7 +142,7 @@ impl ObjectStore {
         let updated = self.update_locked(key, |state, update| {
             let same = is_deleted_as(state, hash);
             if same {
-                let batch = update.batch();
+                let batch = update.batch().set_claim(Claim::Preparation);
                 batch.put(&Family::TOMBSTONES, key.encode(), proof.encode());
             }
             same

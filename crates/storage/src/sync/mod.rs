@@ -109,13 +109,25 @@ impl GroupCommit {
         &self.shared.engine
     }
 
+    /// Refuses a batch for which a disk that was full still has no room. Unlike a failed
+    /// [`write`](Self::write), this leaves no doubt that nothing was written.
+    pub(crate) fn admit(&self, batch: &Batch) -> Result<()> {
+        if !self.shared.full.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.shared.engine.check_room_for(batch.claim())
+    }
+
     /// Applies a batch and returns its number, for [`wait_durable`](Self::wait_durable) and
     /// [`wait_fsync`](Self::wait_fsync).
     pub(crate) fn write(&self, batch: Batch) -> Result<WriteSeq> {
         self.shared.refuse_if_poisoned()?;
         let written = self.shared.engine.write(batch);
-        let full = matches!(written, Err(Error::DiskFull { .. }));
-        if full != self.shared.full.load(Ordering::Relaxed) {
+        let was_full = self.shared.full.load(Ordering::Relaxed);
+        // A delete succeeds on a disk that is still full.
+        let full = matches!(written, Err(Error::DiskFull { .. }))
+            || (was_full && self.shared.engine.check_room().is_err());
+        if full != was_full {
             self.shared.full.store(full, Ordering::Relaxed);
         }
         if let Err(error) = written {

@@ -19,7 +19,7 @@ pub(super) fn write(engine: &RocksEngine, path: &Path) -> Result<()> {
         reason: reason.into(),
     };
     let newest = engine.db.latest_sequence_number();
-    Checkpoint::new(&engine.db)
+    Checkpoint::new(&*engine.db)
         .and_then(|checkpoint| checkpoint.create_checkpoint(path))
         .map_err(|error| failed(error.to_string()))?;
     // The copied log needs the file too, so that damage to it is noticed.

@@ -21,7 +21,8 @@ pub(super) fn rebuild(path: &Path, families: &[Family], options: &RocksOptions) 
         reason: format!("the damaged database could not be replaced: {error}").into(),
     };
     draft::remove_if_there(&new).map_err(failed)?;
-    let open = |path: &Path| RocksEngine::open(path, families.iter().cloned(), options);
+    let open =
+        |path: &Path| RocksEngine::open_without_reclaimer(path, families.iter().cloned(), options);
     copy(&open(path)?, &open(&new)?)?;
     // Makes the next opening report that data is missing.
     Mark::keep(&new)

@@ -6,7 +6,7 @@ use super::*;
 use crate::Error;
 use crate::engine::EVERYTHING;
 use crate::engine::tests::{holds, put, try_put};
-use crate::testing::{Disk, FAMILIES, engine_suite};
+use crate::testing::{Disk, FAMILIES, engine_suite, folder_suite};
 
 struct Folder(tempfile::TempDir);
 
@@ -36,6 +36,12 @@ fn open(path: &std::path::Path, families: &[Family]) -> crate::Result<RocksEngin
 #[test]
 fn rocks_engine_conforms() {
     engine_suite(|| Folder(tempfile::tempdir().unwrap()));
+}
+
+#[test]
+fn rocks_engine_conforms_in_a_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    folder_suite(folder.path(), |path| Ok(Box::new(open(path, &FAMILIES)?)));
 }
 
 #[test]
@@ -115,6 +121,41 @@ fn with_low_disk_space_only_store_entries_are_written() {
     engine.write(batch).unwrap();
     engine.sync().unwrap();
     assert!(!holds(&engine, "key"));
+}
+
+#[test]
+fn a_full_disk_takes_deletes_and_gets_their_room_back() {
+    const KEYS: u32 = 256;
+    let folder = tempfile::tempdir().unwrap();
+    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+    for key in (0..KEYS).map(|n| n.to_be_bytes().to_vec()) {
+        // Not compressible.
+        let value: Vec<u8> = (0..2_048u32)
+            .flat_map(|n| xxhash_rust::xxh3::xxh3_64_with_seed(&key, n.into()).to_be_bytes())
+            .collect();
+        puts.put(&Family::OBJECTS, key.clone(), value);
+        deletes.delete(&Family::OBJECTS, key);
+    }
+    engine.write(puts).unwrap();
+    engine.rewrite().unwrap();
+    drop(engine);
+
+    // Writes need half as much again as the disk has, and deletes less than half of it.
+    let free = crate::engine::free_space::free_bytes(folder.path()).unwrap();
+    let options = RocksOptions {
+        room_bytes_min: free + free / 2,
+        ..RocksOptions::default()
+    };
+    let engine = RocksEngine::open(folder.path(), FAMILIES, &options).unwrap();
+    let table_bytes = || engine.statistics().unwrap().unwrap().table_bytes;
+    assert!(table_bytes() > 4 << 20 && try_put(&engine, "key").is_err());
+    engine.write(deletes).unwrap();
+    let began = std::time::Instant::now();
+    while table_bytes() > 1 << 20 {
+        assert!(began.elapsed().as_secs() < 60, "{} bytes", table_bytes());
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
 }
 
 #[test]

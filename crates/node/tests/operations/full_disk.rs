@@ -1,0 +1,165 @@
+//! Nodes whose own data has filled their disks take writes again when it expires or is deleted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv::rpc::pb::PutRequest;
+use dynamokv::storage::testing::SimDisk;
+use dynamokv::storage::{Family, LogEngine, LogOptions};
+use dynamokv_client::Client;
+use futures_util::stream::{self, StreamExt};
+use tonic::Code;
+
+use crate::support::{TestNode, cluster_with, eventually, set_keyspace};
+
+const RESERVE_BYTES: u64 = 512 << 10;
+const KEYSPACE: &str = "data";
+/// Numbers and sizes of values. Either fills the reserve several times.
+const LARGE: (usize, usize) = (200, 8 << 10);
+const SMALL: (usize, usize) = (8_000, 1);
+
+struct World {
+    nodes: Vec<TestNode>,
+    disks: Vec<SimDisk>,
+    /// The keys that were written.
+    keys: Vec<String>,
+}
+
+impl World {
+    /// Starts a cluster, writes values, and then takes the room for further ones away.
+    async fn full(size: usize, settings: &str, (values, bytes): (usize, usize)) -> Self {
+        let disks: Vec<SimDisk> = (0..size).map(|seed| SimDisk::new(seed as u64)).collect();
+        let nodes = cluster_with(size, |number, config| {
+            config.replicas = size;
+            if (values, bytes) == SMALL {
+                (config.hint_age_max_s, config.tombstone_grace_s) = (1, 2);
+                config.tombstone_interval_ms = 50;
+            }
+            let options = LogOptions {
+                segment_bytes_max: 16 << 10,
+                room_bytes_min: RESERVE_BYTES,
+                ..LogOptions::default()
+            };
+            let disk = Arc::new(disks[number - 1].clone());
+            Arc::new(LogEngine::open_on(disk, Family::CLUSTER, &options).unwrap())
+        })
+        .await;
+        set_keyspace(&nodes, KEYSPACE, settings).await;
+        let keys = (0..values).map(|n| format!("key {n}")).collect();
+        let world = Self { nodes, disks, keys };
+        let client = world.client().await;
+        let put = async |key: &String| client.put(key.clone(), vec![7; bytes]).await.is_ok();
+        world.for_all_keys("a value is written", put).await;
+        for (node, disk) in world.nodes.iter().zip(&world.disks) {
+            disk.set_room(disk.used() + RESERVE_BYTES * 9 / 16);
+            let status = node.client().status().await;
+            let mut problems = status.problems.iter();
+            assert!(problems.any(|problem| problem.kind == "disk-full"));
+            assert!(status.ready, "deletes must reach the node");
+        }
+        assert_eq!(world.write().await, Err(Code::ResourceExhausted));
+        world
+    }
+
+    async fn client(&self) -> Client {
+        let addresses = self.nodes.iter().map(TestNode::address);
+        let client = Client::connect(addresses.collect::<Vec<_>>()).await;
+        client.unwrap().in_keyspace(KEYSPACE)
+    }
+
+    async fn write(&self) -> Result<(), Code> {
+        let request = PutRequest {
+            key: "new".into(),
+            ..PutRequest::default()
+        };
+        let written = self.nodes[0].client().put_request(request).await;
+        written.map(drop).map_err(|status| status.code())
+    }
+
+    /// Repeats a request for each key until it succeeds.
+    async fn for_all_keys(&self, what: &str, request: impl AsyncFn(&String) -> bool) {
+        let all = self.keys.iter();
+        let all = all.map(|key| eventually(what, async || request(key).await));
+        stream::iter(all).buffer_unordered(16).count().await;
+    }
+
+    async fn delete_all(&self) {
+        let client = self.client().await;
+        let delete = async |key: &String| client.delete(key.clone()).await.is_ok();
+        self.for_all_keys("a key is deleted", delete).await;
+    }
+
+    async fn recovers(&self) {
+        for node in &self.nodes {
+            eventually("the disk has room again", async || {
+                let problems = node.client().status().await.problems;
+                problems.iter().all(|problem| problem.kind != "disk-full")
+            })
+            .await;
+        }
+        eventually("writes go on", async || self.write().await.is_ok()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expiry_empties_a_full_disk() {
+    let mut world = World::full(1, "ttl-s=120", LARGE).await;
+    let node = &mut world.nodes[0];
+    node.stop().await;
+    // After a stop of over three minutes, deletion would wait for the clock to be trusted.
+    node.ahead = Duration::from_secs(125);
+    node.restart().await.unwrap();
+    world.recovers().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_empty_the_full_disks_of_all_replicas() {
+    let world = World::full(3, "strict", LARGE).await;
+    world.delete_all().await;
+    world.recovers().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_of_linearizable_keys_empty_the_full_disks_of_all_replicas() {
+    let world = World::full(3, "linearizable", LARGE).await;
+    world.delete_all().await;
+    world.recovers().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drop_empties_a_full_disk_after_tombstones_have_taken_their_share_of_the_reserve() {
+    let world = World::full(1, "strict", LARGE).await;
+    let disk = &world.disks[0];
+    let client = world.nodes[0].client();
+    disk.set_room(u64::MAX);
+    let small = client.put("small", "v", b"").await.unwrap();
+    disk.set_room(disk.used() + RESERVE_BYTES * 12 / 32);
+    assert!(!client.status().await.problems.is_empty());
+    let refused = client.delete("small", &small.context).await.unwrap_err();
+    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+    client.order_keyspace(KEYSPACE, Some("drop")).await.unwrap();
+    world.recovers().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_of_values_that_are_smaller_than_their_tombstones_empty_a_full_disk() {
+    let world = World::full(1, "strict", SMALL).await;
+    world.delete_all().await;
+    world.recovers().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it_refuses() {
+    let mut world = World::full(3, "strict", LARGE).await;
+    world.disks[0].set_room(u64::MAX);
+    world.disks[1].set_room(u64::MAX);
+    let client = world.client().await;
+    world.nodes[2].stop().await;
+    let exchange = async |key: &String| {
+        let put = client.put(format!("next {key}"), "v").await;
+        put.is_ok() && client.delete(key.clone()).await.is_ok()
+    };
+    world.for_all_keys("a key is exchanged", exchange).await;
+    world.nodes[2].restart().await.unwrap();
+    world.recovers().await;
+}

@@ -1,0 +1,144 @@
+//! Frees the room of deleted data while the disk is full.
+//!
+//! RocksDB flushes and compacts when enough is written. On a full disk nothing is, so deleted data
+//! would stay in its log and tables. A compaction also writes its tables before it deletes the old
+//! ones, so writes must stop while there is still room for one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use rocksdb::properties::{self, PropName};
+use rocksdb::{ColumnFamily, DB, FlushOptions};
+
+use super::setup::COMPACTION_BYTES_MAX;
+use crate::engine::free_space::FreeSpaceGuard;
+use crate::engine::{Claim, Family};
+use crate::{Error, Result};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Bytes of writes that may have replaced enough older values to be worth a compaction.
+const WORTH_BYTES: u64 = 8 << 20;
+
+/// A thread that ends when this handle is dropped, and with it all background work of the database.
+pub(super) struct Reclaimer {
+    work: Arc<Work>,
+    stop: mpsc::Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Work {
+    db: Arc<DB>,
+    families: Vec<Family>,
+    free_space: Arc<FreeSpaceGuard>,
+    /// Bytes written since the last compaction began. A delete counts as [`WORTH_BYTES`].
+    written: AtomicU64,
+}
+
+impl Reclaimer {
+    pub(super) fn start(
+        db: Arc<DB>,
+        families: Vec<Family>,
+        free_space: Arc<FreeSpaceGuard>,
+    ) -> Result<Self> {
+        let work = Arc::new(Work {
+            db,
+            families,
+            free_space,
+            written: AtomicU64::new(0),
+        });
+        // The last process may have deleted data.
+        if work.sizes(properties::LIVE_SST_FILES_SIZE).sum::<u64>() > 0 {
+            work.written.store(WORTH_BYTES, Ordering::Relaxed);
+        }
+        let (stop, stopped) = mpsc::channel();
+        let shared = Arc::clone(&work);
+        let thread = std::thread::Builder::new().name("dynamokv-reclaim".into());
+        let thread = thread.spawn(move || {
+            while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                shared.step();
+            }
+        });
+        let thread = thread.map_err(|error| Error::Thread {
+            reason: error.to_string().into(),
+        })?;
+        Ok(Self {
+            work,
+            stop,
+            thread: Some(thread),
+        })
+    }
+
+    /// Notes a batch that was written.
+    pub(super) fn note(&self, claim: Claim, bytes: usize) {
+        let bytes = match claim {
+            Claim::Meta => return,
+            Claim::Deletion => WORTH_BYTES,
+            Claim::Write | Claim::Tombstone | Claim::Preparation => bytes as u64,
+        };
+        let written = &self.work.written;
+        if written.load(Ordering::Relaxed) < WORTH_BYTES {
+            written.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Reclaimer {
+    fn drop(&mut self) {
+        // Fails only if the thread has ended.
+        let _ = self.stop.send(());
+        // Ends a compaction for which the thread waits.
+        self.work.db.cancel_all_background_work(false);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Work {
+    fn step(&self) {
+        let buffers: u64 = self.sizes(properties::CUR_SIZE_ALL_MEM_TABLES).sum();
+        let tables: u64 = self.sizes(properties::LIVE_SST_FILES_SIZE).sum();
+        let needed = buffers + tables.min(COMPACTION_BYTES_MAX);
+        let guard = &self.free_space;
+        guard.compaction_bytes.store(needed, Ordering::Relaxed);
+        // A flush that finds no room would stop all writes, also the deletes.
+        if self.written.load(Ordering::Relaxed) >= WORTH_BYTES
+            && guard.check_disk().is_err()
+            && guard.free_bytes() > buffers.saturating_add(guard.bytes_min / 8)
+        {
+            self.compact();
+        }
+    }
+
+    /// The flush deletes the log, and the compactions the tables with deleted or replaced values.
+    fn compact(&self) {
+        self.written.store(0, Ordering::Relaxed);
+        let handles: Vec<&ColumnFamily> = self.handles().collect();
+        if let Err(error) = self.db.flush_cfs_opt(&handles, &FlushOptions::default()) {
+            tracing::debug!(%error, "flush for room failed");
+            self.written.store(WORTH_BYTES, Ordering::Relaxed);
+            return;
+        }
+        for handle in handles {
+            self.db
+                .compact_range_cf(handle, None::<&[u8]>, None::<&[u8]>);
+        }
+        let free_mib = self.free_space.free_bytes() >> 20;
+        tracing::info!(free_mib, "compacted for room");
+    }
+
+    fn handles(&self) -> impl Iterator<Item = &ColumnFamily> {
+        let families = self.families.iter();
+        families.filter_map(|family| self.db.cf_handle(family.as_str()))
+    }
+
+    /// A property of each family that has it.
+    fn sizes(&self, property: &'static PropName) -> impl Iterator<Item = u64> {
+        self.handles()
+            .filter_map(move |handle| self.db.property_int_value_cf(handle, property).ok()?)
+    }
+}
