@@ -35,7 +35,10 @@ fn open(content: &[u8]) {
     let view = engine.snapshot();
     for family in Family::CLUSTER {
         for entry in view.range(&family, EVERYTHING).expect("it is known") {
-            let (key, value) = entry.expect("what is damaged was left out");
+            let Ok((key, value)) = entry else {
+                assert!(!engine.losses().is_empty(), "what is damaged is named");
+                continue;
+            };
             assert_eq!(engine.get(&family, &key).expect("it is there"), Some(value));
         }
     }
