@@ -57,6 +57,7 @@ services:
       DYNAMOKV_GATEWAY_ADMIN_LISTEN: 0.0.0.0:9100
       DYNAMOKV_GATEWAY_SEEDS: first:7070,second:7070,third:7070
     # It is no node: that the cluster answers through it is what can be asked of it.
+    # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/deployment.md shows.
     healthcheck:
       test: [CMD, /usr/local/bin/dynamokv, keys, --limit, "1", --wait-ms, "2000"]
     networks: [cluster]

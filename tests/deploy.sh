@@ -17,6 +17,12 @@ sed 's/\${[^}]*}//g' "$compose" "$kubernetes" | grep -o 'DYNAMOKV_[A-Z_]*' | sor
 done
 echo "variables: all are settings"
 
+# An image must run on every processor of its architecture; virtual ones lack many features.
+! grep -En 'target-(feature|cpu)|-march=' .cargo/config.toml Cargo.toml Dockerfile Makefile || fail "a build needs features of the processor"
+
+# The health check of the gateway is the command line, which does not read the gateway's variables.
+grep -q 'DYNAMOKV_GATEWAY_TLS_CERT: \(.*\), DYNAMOKV_TLS_CERT: \1}' docs/deployment.md || fail "the gateway's health check has no certificate"
+
 if command -v docker-compose >/dev/null; then
     docker-compose --file "$compose" config --quiet
     echo "$compose: passed"

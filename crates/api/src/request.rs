@@ -92,9 +92,9 @@ pub struct Write {
 pub struct Increment {
     /// The amount; a negative one subtracts.
     pub by: i64,
-    /// A lower result is refused.
+    /// A step down to a lower result is refused.
     pub min: Option<i64>,
-    /// A higher result is refused.
+    /// A step up to a higher result is refused.
     pub max: Option<i64>,
 }
 
@@ -107,14 +107,14 @@ impl Increment {
         }
     }
 
-    /// Refuses a result below `min`.
+    /// Refuses a step down to less than `min`.
     #[must_use]
     pub fn at_least(self, min: i64) -> Self {
         let min = Some(min);
         Self { min, ..self }
     }
 
-    /// Refuses a result above `max`.
+    /// Refuses a step up to more than `max`.
     #[must_use]
     pub fn at_most(self, max: i64) -> Self {
         let max = Some(max);

@@ -152,11 +152,13 @@ impl Connect {
         let endpoint = endpoint(address).map_err(|error| error.to_string())?;
         let timeout = self.timeout();
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
-        let endpoint = endpoint.connect_timeout(timeout).tcp_nodelay(true);
+        let endpoint = endpoint.tcp_nodelay(true);
         let security = self.security().map_err(|error| error.to_string())?;
         warn_if_exposed(&security, [address]);
-        let channel = security.connect(&endpoint).await;
-        let channel = channel.map_err(|error| reason(&error))?;
+        let channel = tokio::time::timeout(timeout, security.connect(&endpoint))
+            .await
+            .map_err(|_| format!("no connection within {timeout:?} (--wait-ms)"))?
+            .map_err(|error| reason(&error))?;
         Ok(Admin {
             address: address.to_owned(),
             timeout: Some(timeout),

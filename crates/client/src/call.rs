@@ -229,7 +229,7 @@ impl<T: Transport> Shared<T> {
         is_first: bool,
     ) -> Result<Answered, AttemptError> {
         let sharing = &self.sharing;
-        let shared = (is_first && sharing.suits(&request))
+        let shared = (is_first && sharing.suits(&request) && !self.transport.needs_handshake(to.1))
             .then(|| {
                 sharing
                     .lanes

@@ -32,7 +32,8 @@ pub struct ClientConfig {
     pub hedge_after_min: Duration,
     /// Longest wait before a read is hedged.
     pub hedge_after_max: Duration,
-    /// Longest time to connect.
+    /// Longest time to connect by TCP, so more than a round trip. With TLS, connecting may take
+    /// four times as long.
     pub connect_timeout: Duration,
     /// Interval of topology refreshes when no response reports a change.
     pub follow_interval: Duration,

@@ -1,6 +1,6 @@
 //! The gRPC transport.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub struct Grpc {
     message_bytes_max: usize,
     security: ClientSecurity,
     channels: Mutex<BTreeMap<String, Channel>>,
+    /// The addresses that have answered; `None` without TLS.
+    handshaken: Option<Mutex<BTreeSet<String>>>,
 }
 
 impl Grpc {
@@ -34,6 +36,7 @@ impl Grpc {
             message_bytes_max,
             security: ClientSecurity::default(),
             channels: Mutex::default(),
+            handshaken: None,
         }
     }
 
@@ -41,7 +44,11 @@ impl Grpc {
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn secured(self, security: ClientSecurity) -> Self {
-        Self { security, ..self }
+        Self {
+            handshaken: security.credentials().map(|_| Mutex::default()),
+            security,
+            ..self
+        }
     }
 
     /// Returns a request with its timeout, its id and the identity of the caller.
@@ -147,7 +154,19 @@ impl Transport for Grpc {
                 }
             }
         };
+        let needs_handshake = self.needs_handshake(address);
+        let mut timeout = timeout;
+        if needs_handshake {
+            // Otherwise the first attempt at each far node would end before its request is sent.
+            timeout = timeout.saturating_add(self.connect_timeout.saturating_mul(2));
+        }
         let answer = progress.unless_silent(timeout, asked).await;
+        if let Some(handshaken) = &self.handshaken
+            && needs_handshake
+            && answer.as_ref().is_some_and(is_from_node)
+        {
+            handshaken.lock().insert(address.to_owned());
+        }
         answer.unwrap_or_else(|| {
             let message = format!("no answer within {timeout:?}");
             Err(AttemptError::new(Cause::Lost, message))
@@ -181,6 +200,22 @@ impl Transport for Grpc {
     fn keep_only(&self, addresses: &[&str]) {
         let mut channels = self.channels.lock();
         channels.retain(|address, _| addresses.contains(&address.as_str()));
+        if let Some(handshaken) = &self.handshaken {
+            let mut handshaken = handshaken.lock();
+            handshaken.retain(|address| channels.contains_key(address));
+        }
+    }
+
+    fn needs_handshake(&self, address: &str) -> bool {
+        let handshaken = self.handshaken.as_ref();
+        handshaken.is_some_and(|handshaken| !handshaken.lock().contains(address))
+    }
+}
+
+fn is_from_node(answer: &Result<Answered, AttemptError>) -> bool {
+    match answer {
+        Ok(_) => true,
+        Err(failed) => matches!(failed.cause, Cause::Said(_)),
     }
 }
 

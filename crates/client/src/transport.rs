@@ -137,6 +137,12 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Tells the addresses of all current nodes; connections to others can be closed.
     fn keep_only(&self, addresses: &[&str]);
+
+    /// Returns whether a request to `address` must first wait for a handshake. It is then sent by
+    /// [`attempt`](Self::attempt), which allows for that time, and shares no stream.
+    fn needs_handshake(&self, _address: &str) -> bool {
+        false
+    }
 }
 
 impl Request {

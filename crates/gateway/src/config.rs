@@ -51,6 +51,11 @@ pub struct GatewayConfig {
     /// other.
     #[schemars(range(min = 1, max = 60_000))]
     pub timeout_ms: u64,
+    /// Longest time in milliseconds to connect to a node by TCP; it must exceed the round trip.
+    /// With TLS, connecting may take four times as long. An attempt of a request may take twice as
+    /// long, and at least 1 s.
+    #[schemars(range(min = 1, max = 10_000))]
+    pub connect_timeout_ms: u64,
     /// Requests in progress, counted separately for HTTP and gRPC. Further ones are refused as
     /// overloaded.
     #[schemars(range(min = 1))]
@@ -84,6 +89,7 @@ impl Default for GatewayConfig {
             allowed_hosts: Vec::new(),
             insecure: false,
             timeout_ms: 2_000,
+            connect_timeout_ms: 500,
             in_flight_max: 4_096,
             connections_max: 4_096,
             value_bytes_max: 4 << 20,
@@ -166,10 +172,14 @@ impl GatewayConfig {
 
     pub(crate) fn client(&self) -> ClientConfig {
         let timeout = Duration::from_millis(self.timeout_ms);
+        let connect_timeout = Duration::from_millis(self.connect_timeout_ms);
         let default = ClientConfig::default();
+        // The node needs a round trip to the replicas, and its response needs another.
+        let attempt_timeout = default.attempt_timeout.max(2 * connect_timeout);
         ClientConfig {
             timeout,
-            attempt_timeout: default.attempt_timeout.min(timeout),
+            attempt_timeout: attempt_timeout.min(timeout),
+            connect_timeout,
             ..default
         }
     }

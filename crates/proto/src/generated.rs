@@ -158,10 +158,10 @@ pub struct IncrementKey {
     /// The amount; a negative one subtracts.
     #[prost(sint64, tag = "2")]
     pub by: i64,
-    /// A lower result is refused with the reason `out_of_bounds`.
+    /// A step down to a lower result is refused with the reason `out_of_bounds`.
     #[prost(sint64, optional, tag = "3")]
     pub min: ::core::option::Option<i64>,
-    /// As is a higher result.
+    /// As is a step up to a higher result.
     #[prost(sint64, optional, tag = "4")]
     pub max: ::core::option::Option<i64>,
 }

@@ -207,11 +207,18 @@ fn a_write_from_before_the_receipts_is_not_applied_again() {
 fn functions_refuse_what_they_cannot_do() {
     let mut unknown = add(1);
     unknown.name = "later".into();
+    let bounded = |by| Increment::new(by, 0..=50, 0).call();
     for (value, call, verdict) in [
         (" 41\n", add(1), Verdict::Applied),
         ("1.5", add(1), Verdict::NotANumber),
         ("", add(1), Verdict::NotANumber),
         ("9223372036854775807", add(1), Verdict::OutOfBounds),
+        ("80", bounded(-1), Verdict::Applied),
+        ("80", bounded(1), Verdict::OutOfBounds),
+        ("80", bounded(-81), Verdict::OutOfBounds),
+        ("-5", bounded(1), Verdict::Applied),
+        ("-5", bounded(-1), Verdict::OutOfBounds),
+        ("-5", bounded(56), Verdict::OutOfBounds),
         (
             "1",
             IfVersion::new(7, add(1)).call(),

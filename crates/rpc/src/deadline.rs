@@ -33,7 +33,7 @@ pub(crate) fn of_request<M>(request: &Request<M>) -> Option<Duration> {
 
 /// Returns the time that the work may take when the caller waits for `timeout`: a tenth less, at
 /// most 50 ms less, so that the response arrives in time.
-pub(crate) fn less_response_time(timeout: Duration) -> Duration {
+pub fn less_response_time(timeout: Duration) -> Duration {
     timeout - (timeout / 10).min(RESPONSE_TIME_MAX)
 }
 

@@ -22,6 +22,7 @@ pub use clock::machine_clock;
 pub use condition::{Condition, version_dot};
 pub use connection::{Connector, channel_over};
 pub use convert::{decode_facts, encode_facts};
+pub use deadline::less_response_time;
 pub use deprecated::*;
 pub use envelope::{Envelope, WrongNode};
 pub use items::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};

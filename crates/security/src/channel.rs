@@ -8,6 +8,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -80,15 +81,21 @@ impl ClientSecurity {
     }
 
     /// Returns a channel to `endpoint`, which connects at its first use.
+    ///
+    /// The connect timeout of the endpoint is for TCP. With the TLS handshake, which needs further
+    /// round trips, connecting may take four times as long.
     pub fn channel(&self, endpoint: &Endpoint) -> Channel {
         self.warn_if_exposed(endpoint);
         match &self.tls {
             None => endpoint.connect_lazy(),
-            Some(tls) => endpoint.connect_with_connector_lazy(Connector(tls.clone())),
+            Some(tls) => {
+                let (endpoint, connector) = Connector::of(endpoint, tls);
+                endpoint.connect_with_connector_lazy(connector)
+            }
         }
     }
 
-    /// Connects to `endpoint` at once.
+    /// Connects to `endpoint` at once, with the timeouts of [`channel`](Self::channel).
     ///
     /// # Errors
     /// The failure of the connection or of the TLS handshake.
@@ -97,9 +104,8 @@ impl ClientSecurity {
         match &self.tls {
             None => endpoint.connect().await,
             Some(tls) => {
-                endpoint
-                    .connect_with_connector(Connector(tls.clone()))
-                    .await
+                let (endpoint, connector) = Connector::of(endpoint, tls);
+                endpoint.connect_with_connector(connector).await
             }
         }
     }
@@ -120,7 +126,24 @@ impl ClientSecurity {
     }
 }
 
-struct Connector(Tls);
+#[derive(Clone)]
+struct Connector {
+    tls: Tls,
+    /// Longest time for a TCP connection.
+    tcp_timeout: Duration,
+}
+
+impl Connector {
+    /// Takes over the connect timeout of the endpoint. tonic would apply it to the handshake too,
+    /// and would not say which step was late.
+    fn of(endpoint: &Endpoint, tls: &Tls) -> (Endpoint, Self) {
+        let connector = Self {
+            tls: tls.clone(),
+            tcp_timeout: endpoint.get_connect_timeout().unwrap_or(Duration::MAX),
+        };
+        (endpoint.clone().connect_timeout(Duration::MAX), connector)
+    }
+}
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<ClientStream<TcpStream>>;
@@ -132,14 +155,28 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let tls = self.0.clone();
+        let Self { tls, tcp_timeout } = self.clone();
         Box::pin(async move {
             let address = uri.authority().ok_or(io::ErrorKind::InvalidInput)?.as_str();
-            let open = || open(address);
-            let stream = connect(address, &tls.credentials, tls.mode, tls.role, open).await?;
-            Ok(TokioIo::new(stream))
+            let open = || within(tcp_timeout, "TCP connection", open(address));
+            let secured = connect(address, &tls.credentials, tls.mode, tls.role, open);
+            let limit = tcp_timeout.saturating_mul(ROUND_TRIPS);
+            Ok(TokioIo::new(within(limit, "TLS handshake", secured).await?))
         })
     }
+}
+
+async fn within<T>(
+    limit: Duration,
+    what: &str,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    timeout(limit, step).await.unwrap_or_else(|_| {
+        let reason = format!(
+            "no {what} within {limit:?}; if the server runs and is far away, raise the timeout"
+        );
+        Err(io::Error::new(io::ErrorKind::TimedOut, reason))
+    })
 }
 
 async fn open(address: &str) -> io::Result<TcpStream> {
@@ -152,5 +189,8 @@ async fn open(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// Round trips of a connection with TLS: one for TCP, up to two for the handshake, and one for the
+/// first byte of the server.
+const ROUND_TRIPS: u32 = 4;
 /// Idle connections are probed by TCP, since many proxies refuse pings without a call.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);

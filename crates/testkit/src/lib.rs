@@ -3,6 +3,7 @@
 
 mod client;
 mod cluster;
+mod far_link;
 pub mod http;
 mod node;
 mod port;
@@ -13,6 +14,7 @@ mod wait;
 
 pub use client::{Client, bodies, on_all_replicas, read_as};
 pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
+pub use far_link::far_link;
 pub use node::{TestNode, config, is_recovering, memory, now_ms, upgraded};
 pub use port::reserved_address;
 pub use running::{RunningNode, loopback};

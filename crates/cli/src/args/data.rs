@@ -162,10 +162,10 @@ pub(crate) struct IncrementArgs {
     /// The amount; a negative one subtracts
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     pub(crate) by: i64,
-    /// Refuse a result below this
+    /// Refuse a step down to less than this
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) min: Option<i64>,
-    /// Refuse a result above this
+    /// Refuse a step up to more than this
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) max: Option<i64>,
     /// Let a key that this creates expire after this time, such as `30m`, or `never` [default: that

@@ -23,7 +23,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     let plans = args.plans()?;
     let baseline = args.compare.as_deref().map(read_results).transpose()?;
     let meter = cpu_meter(&args.watch_pids)?;
-    let client = data::client(&args.connect, &args.quorum).await?;
+    let client = data::usual_client(&args.connect, &args.quorum).await?;
     let mut results = Results::new(about(args, &client));
     let store = match args.mode {
         Mode::Unary => Store::Unary(client),

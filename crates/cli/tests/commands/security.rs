@@ -1,9 +1,12 @@
 //! Certificates and tokens as an operator makes and uses them.
 
 use std::path::Path;
+use std::time::Duration;
+
+use dynamokv_gateway::{Gateway, GatewayConfig};
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, config, eventually};
+use crate::support::{TestNode, config, eventually, far_link};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_commands_secure_a_cluster() {
@@ -104,6 +107,47 @@ async fn two_commands_secure_a_cluster() {
         .text(&["certs", "allow", serial, "--tls-cert", &admin])
         .await;
     assert!(reads().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_reach_a_far_node_and_check_the_health_of_a_gateway() {
+    let folder = tempfile::tempdir().unwrap();
+    let certs = folder.path().to_str().unwrap();
+    let anywhere = Dynamokv::through(["127.0.0.1:1"]);
+    for make in [
+        "certs create",
+        "certs node n1",
+        "certs client gateway --role gateway --role write",
+    ] {
+        let args: Vec<_> = make.split(' ').chain(["--dir", certs]).collect();
+        anywhere.text(&args).await;
+    }
+    let mut config = config("n1");
+    (config.single, config.tls_cert) = (true, Some(folder.path().join("n1.crt")));
+    let node = TestNode::start(config).await;
+    let mut config = GatewayConfig::default();
+    config.seeds = vec![node.address().to_owned()];
+    config.http_listen = "127.0.0.1:0".to_owned();
+    config.grpc_listen = Some("127.0.0.1:0".to_owned());
+    config.tls_cert = Some(folder.path().join("gateway.crt"));
+    let gateway = Gateway::start(config).await.unwrap();
+
+    let far = far_link(node.address(), Duration::from_millis(400)).await;
+    let health_check = "keys --limit 1 --wait-ms 2000";
+    for (address, certificate, args) in [
+        (far.as_str(), "admin.crt", "put cart tea"),
+        (far.as_str(), "admin.crt", "members"),
+        (gateway.grpc_address().unwrap(), "gateway.crt", health_check),
+    ] {
+        let shell = Dynamokv::through([address]);
+        eventually(args, async || {
+            let mut command = shell.command(&args.split(' ').collect::<Vec<_>>());
+            command.env_remove("DYNAMOKV_WAIT_MS");
+            command.env("DYNAMOKV_TLS_CERT", folder.path().join(certificate));
+            exit(&command.output().await.unwrap()) == 0
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

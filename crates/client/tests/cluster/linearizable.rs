@@ -33,8 +33,13 @@ async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
     assert!(first.expires_ms.is_some());
     assert_eq!(read.values[0].expires_ms, first.expires_ms);
 
-    let beyond = client.increment("n", Increment::by(3).at_most(0)).await;
-    assert_eq!(reason(&beyond.unwrap_err()), Reason::OutOfBounds);
+    for (by, bound) in [(3, 0), (-8, -9)] {
+        let step = Increment::by(by).at_least(-9).at_most(0);
+        let error = client.increment("n", step).await.unwrap_err();
+        assert_eq!(reason(&error), Reason::OutOfBounds);
+        let named = format!("is -2, and adding {by} would end beyond the bound {bound}");
+        assert!(error.to_string().contains(&named), "{error}");
+    }
     client.put("n", "many").await.unwrap();
     let error = add(&client, 1).await.unwrap_err();
     assert_eq!(reason(&error), Reason::NotANumber);

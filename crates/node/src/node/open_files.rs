@@ -10,16 +10,29 @@ pub fn raise_open_files_limit() {
     {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         let limit = getrlimit(Resource::Nofile);
-        let raised = Rlimit {
-            current: limit.maximum,
-            ..limit
-        };
-        if raised != limit
-            && let Err(error) = setrlimit(Resource::Nofile, raised)
-        {
+        let set = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+        if let Err(error) = raise(limit.current, limit.maximum, set) {
             tracing::warn!(%error, limit = limit.current, "limit of open files not raised");
         }
     }
+}
+
+/// Sets the soft limit to the hard one, or else to `OPEN_MAX` of macOS, which refuses an unlimited
+/// soft limit. `None` is no limit.
+#[cfg(unix)]
+fn raise<E>(
+    soft: Option<u64>,
+    hard: Option<u64>,
+    set: impl Fn(Option<u64>) -> Result<(), E>,
+) -> Result<(), E> {
+    const OPEN_MAX: u64 = 10_240;
+    if soft == hard {
+        return Ok(());
+    }
+    set(hard).or_else(|error| match soft {
+        Some(soft) if soft < OPEN_MAX => set(Some(OPEN_MAX)),
+        _ => Err(error),
+    })
 }
 
 /// File descriptors by use. The rest is for log files and for connections to other nodes.
@@ -89,6 +102,25 @@ const TABLES_ALL: u32 = 32_768;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn the_soft_limit_rises_although_the_hard_one_is_refused() {
+        for (soft, hard, raised) in [
+            (256, Some(20_000), 20_000),
+            (256, None, 10_240),
+            (256, Some(1 << 20), 10_240),
+            (20_000, None, 20_000),
+        ] {
+            let now = std::cell::Cell::new(soft);
+            let as_macos = |limit: Option<u64>| {
+                now.set(limit.filter(|limit| *limit <= 24_576).ok_or(())?);
+                Ok::<_, ()>(())
+            };
+            let result = raise(Some(soft), hard, as_macos);
+            assert_eq!((now.get(), result.is_ok()), (raised, raised > soft));
+        }
+    }
 
     #[test]
     fn connections_leave_enough_files_to_the_engine() {

@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::proposer::Proposer;
 use super::{Registers, forward};
+use crate::lost;
 use crate::transport::Transport;
 
 pub(crate) async fn get<T: Transport>(
@@ -43,7 +44,7 @@ pub(crate) async fn get<T: Transport>(
     // The owners usually differ because of a write, which should not be interrupted.
     let read = Command::new(Read::default().call());
     let decided = Box::pin(forward::submit(registers, &request.key, read, deadline)).await?;
-    let register = Register::decode(applied(decided.outcome)?.answer);
+    let register = Register::decode(applied(decided.outcome, None)?.answer);
     Ok(GetReply {
         state: state_of(register.map_err(super::unreadable)?),
         answers: decided.answers,
@@ -96,8 +97,13 @@ pub(crate) async fn put<T: Transport>(
     if let Some(ticket) = ticket.filter(|_| !is_unknown) {
         registers.slots.give_back(ticket);
     }
-    let decided = decided?;
-    let outcome = applied(decided.outcome)?;
+    let decided = match amendment {
+        // A lost register has lost its receipts too.
+        Some(Amendment::Settle) => decided?,
+        _ if condition.repeated => decided?,
+        _ => decided.map_err(lost::refusal)?,
+    };
+    let outcome = applied(decided.outcome, amendment)?;
     value.expires_ms = outcome.expires_ms;
     let has_answer = !outcome.answer.is_empty();
     if has_answer {
@@ -139,7 +145,7 @@ fn call(request: &PutRequest, condition: Condition, amendment: Option<Amendment>
     }
 }
 
-fn applied(outcome: Outcome) -> Result<Outcome, Error> {
+fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<Outcome, Error> {
     Err(match outcome.verdict() {
         Verdict::Applied => return Ok(outcome),
         Verdict::VersionDiffers => Error::VersionDiffers {
@@ -147,9 +153,18 @@ fn applied(outcome: Outcome) -> Result<Outcome, Error> {
         },
         Verdict::NoValue => Error::NoValue,
         Verdict::NotANumber => Error::NotANumber,
-        Verdict::OutOfBounds => Error::OutOfBounds {
-            present: Increment::parse(&outcome.answer).unwrap_or_default(),
-        },
+        Verdict::OutOfBounds => {
+            let sum = match amendment {
+                Some(Amendment::Increment(sum)) => sum,
+                _ => Default::default(),
+            };
+            let (min, max) = (sum.min.unwrap_or(i64::MIN), sum.max.unwrap_or(i64::MAX));
+            Error::OutOfBounds {
+                present: Increment::parse(&outcome.answer).unwrap_or_default(),
+                by: sum.by,
+                bound: if sum.by < 0 { min } else { max },
+            }
+        }
         Verdict::Settled => Error::Settled,
         Verdict::Reused => Error::IdempotencyKeyReused,
         Verdict::Unsupported => Error::FunctionUnknown,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod choice;
+mod single;
 mod snapshots;
 
 use dynamokv_testkit as support;

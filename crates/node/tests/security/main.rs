@@ -3,6 +3,7 @@
 
 mod changes;
 mod endings;
+mod far;
 mod gate;
 mod gateways;
 mod maintenance;

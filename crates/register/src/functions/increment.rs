@@ -20,8 +20,8 @@ pub struct Increment {
 }
 
 impl Increment {
-    /// Creates an increment that refuses a result outside `bounds`. Only a new key gets the ttl; 0
-    /// means never.
+    /// Creates an increment that refuses to lower the number below `bounds`, or to raise it above
+    /// them. Only a new key gets the ttl; 0 means never.
     pub fn new(by: i64, bounds: RangeInclusive<i64>, ttl_ms: u64) -> Self {
         let (min, max) = bounds.into_inner();
         Self {
@@ -46,7 +46,9 @@ impl Function for Increment {
             return refuse(Verdict::NotANumber);
         };
         let sum = present.checked_add(self.by);
-        let Some(sum) = sum.filter(|sum| (self.min..=self.max).contains(sum)) else {
+        // A number beyond a bound must be able to come back, as after a limit was lowered.
+        let allowed = self.min.min(present)..=self.max.max(present);
+        let Some(sum) = sum.filter(|sum| allowed.contains(sum)) else {
             return Effect::Refuse(Verdict::OutOfBounds, present.to_string().into());
         };
         let (content_type, ttl) = match found.body {

@@ -49,7 +49,8 @@ pub trait AddressBook: Send + Sync + 'static {
 /// Settings of the connections to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeersConfig {
-    /// Longest time to connect.
+    /// Longest time to connect by TCP, so more than a round trip. With TLS, connecting may take
+    /// four times as long.
     pub connect_timeout: Duration,
     /// Idle time after which a connection is probed.
     pub keep_alive_interval: Duration,

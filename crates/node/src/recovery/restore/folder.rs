@@ -7,8 +7,9 @@ use std::path::Path;
 
 use dynamokv_storage::{Draft, Family, FolderKind, open_folder};
 
+use super::convert::convert;
 use super::{Restore, refused, restore_on};
-use crate::Error;
+use crate::{EngineKind, Error};
 
 /// Makes the data directory. A node that starts on it uses new epochs. In its old cluster it does
 /// not count in reads of a partition until that is refilled; in a new cluster it counts at once,
@@ -40,7 +41,16 @@ pub fn restore(order: &Restore) -> Result<(), Error> {
             ),
         ));
     }
-    copy(snapshot, draft.path()).map_err(|error| refused(data_dir, error))?;
+    match order.engine {
+        EngineKind::Auto => {
+            copy(snapshot, draft.path()).map_err(|error| refused(data_dir, error))?;
+        }
+        EngineKind::Memory => {
+            let reason = "the engine `memory` has no files: choose `log` or `rocksdb`";
+            return Err(refused(data_dir, reason));
+        }
+        engine => convert(snapshot, draft.path(), engine)?,
+    }
     prepare(draft.path(), order)?;
     share_owner(data_dir, draft.path()).map_err(|error| refused(data_dir, error))?;
     Ok(draft.publish()?)
