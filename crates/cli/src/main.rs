@@ -1,6 +1,12 @@
 //! `dynamokv`: see `dynamokv help`.
 
+use std::env;
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
+use std::thread::available_parallelism;
+
+use dynamokv::SystemMemory;
+use tokio::runtime::Builder;
 
 /// Each request allocates dozens of small objects on one thread and frees many on another. The
 /// system's allocator needs a sixth of a node's CPU time for that. Version 2 of mimalloc, because
@@ -8,28 +14,46 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[tokio::main]
-async fn main() -> ExitCode {
-    #[cfg(target_os = "linux")]
-    restart_with_frugal_allocator();
-    dynamokv_cli::run(std::env::args_os()).await
+fn main() -> ExitCode {
+    let mut runtime = Builder::new_multi_thread();
+    let runs_node =
+        env::args_os().any(|word| word == "serve" || word == "join" || word == "replace");
+    if let Some(memory) = runs_node.then(SystemMemory::read).flatten() {
+        #[cfg(unix)]
+        if memory.counts_reserved || memory.limit_mib <= 512 {
+            restart_with_frugal_allocator();
+        }
+        fit_threads(&mut runtime, memory.limit_mib);
+    }
+    match runtime.enable_all().build() {
+        Ok(runtime) => runtime.block_on(dynamokv_cli::run(env::args_os())),
+        Err(error) => {
+            eprintln!("error: cannot start the runtime: {error}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
-/// Makes the allocator of a node with little memory take it page by page. By default it maps 1 GiB
-/// or 32 MiB at once, which `RLIMIT_DATA` counts, and gives each thread huge pages. It reads its
-/// options before `main`, so the program replaces itself; if that fails, it continues as it is.
-#[cfg(target_os = "linux")]
+/// Keeps the threads to about a quarter of the memory. Each has a stack and a heap of its own, of
+/// up to 8 MiB together.
+fn fit_threads(runtime: &mut Builder, limit_mib: usize) {
+    runtime.max_blocking_threads((limit_mib / 48).clamp(2, 512));
+    let cores = available_parallelism().map_or(1, NonZeroUsize::get);
+    if env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        runtime.worker_threads(cores.min((limit_mib / 96).max(2)));
+    }
+}
+
+/// Makes the allocator take memory page by page. By default it maps 1 GiB or 32 MiB at once, which
+/// `RLIMIT_DATA` counts, and gives each thread huge pages. It reads its options before `main`, so
+/// the program replaces itself; if that fails, it continues as it is.
+#[cfg(unix)]
 fn restart_with_frugal_allocator() {
-    use std::env;
     use std::os::unix::process::CommandExt;
 
     let options = ["MIMALLOC_ARENA_RESERVE", "MIMALLOC_EAGER_COMMIT"].into_iter();
     let unset: Vec<_> = options.filter(|name| env::var_os(name).is_none()).collect();
-    let runs_node =
-        env::args_os().any(|word| word == "serve" || word == "join" || word == "replace");
-    if runs_node
-        && !unset.is_empty()
-        && dynamokv::memory_is_tight()
+    if !unset.is_empty()
         && let Ok(program) = env::current_exe()
     {
         let _failed = std::process::Command::new(program)

@@ -74,7 +74,7 @@ pub use deprecated::asked_to_stop;
 pub use config::{DurabilityMode, EngineKind, NodeConfig};
 pub use dynamokv_settings::Invalid as ConfigError;
 pub use error::Error;
-pub use memory::shares::memory_is_tight;
+pub use memory::shares::SystemMemory;
 pub use node::open_files::raise_open_files_limit;
 pub use node::parts::{Addresses, Parts, Surroundings};
 pub use node::process::{serve, serve_with_names};

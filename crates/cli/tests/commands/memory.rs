@@ -9,7 +9,7 @@ use crate::program::Dynamokv;
 use crate::support::process::Process;
 use crate::support::{Client, eventually};
 
-/// Starts a node with 160 MiB of `RLIMIT_DATA`, which also counts the stacks of its threads.
+/// Starts a node with 160 MiB of `RLIMIT_DATA`.
 async fn start(folder: &Path) -> (Process, Client) {
     let child = Command::new("sh")
         .args(["-c", "ulimit -d 163840 && exec \"$@\"", "sh"])
@@ -17,7 +17,6 @@ async fn start(folder: &Path) -> (Process, Client) {
         .args(["serve", "--single", "--engine=log", "--listen=127.0.0.1:0"])
         .args(["--gossip-interval-ms=100", "--data-dir"])
         .arg(folder)
-        .env("TOKIO_WORKER_THREADS", "2")
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn();

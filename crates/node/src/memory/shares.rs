@@ -6,12 +6,28 @@ use super::system::System;
 use crate::NodeConfig;
 use crate::config::MIB;
 
-/// Returns whether the operating system leaves this process little memory: it has an `RLIMIT_DATA`,
-/// or a control group with at most 512 MiB. An allocator should reserve nothing ahead then.
-#[must_use]
-pub fn memory_is_tight() -> bool {
-    let mut limits = System::new(None).read().into_iter();
-    limits.any(|reading| reading.counts_reserved() || reading.limit <= 512 << 20)
+/// The memory that the operating system allows this process. A program fits its threads and its
+/// allocator to it; a node fits its caches by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SystemMemory {
+    /// The lowest limit of the control groups and of `RLIMIT_DATA`, in MiB.
+    pub limit_mib: usize,
+    /// There is an `RLIMIT_DATA`, which also counts memory that is mapped but was never used.
+    pub counts_reserved: bool,
+}
+
+impl SystemMemory {
+    /// Reads the limits from Linux. Returns `None` if there is none, and on other systems.
+    #[must_use]
+    pub fn read() -> Option<Self> {
+        let readings = System::new(None).read();
+        let limit = readings.iter().map(|reading| reading.limit).min()?;
+        Some(Self {
+            limit_mib: usize::try_from(limit >> 20).unwrap_or(usize::MAX),
+            counts_reserved: readings.iter().any(|reading| reading.counts_reserved()),
+        })
+    }
 }
 
 impl NodeConfig {
@@ -21,9 +37,8 @@ impl NodeConfig {
         if self.memory_limit_mib == Some(0) {
             return;
         }
-        let limits = System::new(None).read().into_iter();
-        let limits = limits.filter_map(|reading| usize::try_from(reading.limit >> 20).ok());
-        if let Some(limit_mib) = limits.chain(self.memory_limit_mib).min() {
+        let of_system = SystemMemory::read().map(|memory| memory.limit_mib);
+        if let Some(limit_mib) = of_system.into_iter().chain(self.memory_limit_mib).min() {
             self.fit_into(limit_mib.max(1));
         }
     }
