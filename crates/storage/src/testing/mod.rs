@@ -19,6 +19,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod dice;
+mod folder_suite;
 mod model;
 mod sim_disk;
 #[cfg(test)]
@@ -26,6 +27,7 @@ pub(crate) mod strategies;
 mod suite;
 
 pub use dice::Dice;
+pub use folder_suite::folder_suite;
 pub use model::engine_model;
 pub use sim_disk::SimDisk;
 pub use suite::engine_suite;

@@ -153,6 +153,12 @@ impl SimDisk {
         self.0.lock().fails_next_sync = true;
     }
 
+    /// Cancels [`fail_next_sync`](Self::fail_next_sync). Returns whether that failure was still to
+    /// come.
+    pub fn spare_next_sync(&self) -> bool {
+        std::mem::take(&mut self.0.lock().fails_next_sync)
+    }
+
     /// Sets a function that is called after a sync has failed and before that call returns, until
     /// the next [`take_over`](Self::take_over). Other threads can use the disk meanwhile.
     pub fn on_failed_sync(&self, tell: impl Fn() + Send + Sync + 'static) {

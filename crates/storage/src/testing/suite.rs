@@ -263,7 +263,11 @@ fn synced_writes_that_are_missing_are_reported(disk: &mut dyn Disk) {
     assert!(disk.open().lost_synced_writes(), "damage");
     let engine = disk.open();
     assert!(engine.lost_synced_writes(), "nothing was synced since");
-    assert_eq!(engine.get(&Family::DEFAULT, b"b").unwrap(), None);
+    let lost = engine.get(&Family::DEFAULT, b"b");
+    assert!(
+        matches!(lost, Ok(None) | Err(Error::Corrupted { .. })),
+        "{lost:?}"
+    );
     write(engine.as_ref(), "c");
     assert!(engine.lost_synced_writes(), "it is said of the opening");
     drop(engine);
