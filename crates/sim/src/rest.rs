@@ -9,6 +9,7 @@ use dynamokv::ring::{NodeId, Token, TokenRange};
 use dynamokv::storage::{State, StateHash};
 use dynamokv::{Parts, Transport};
 use std::sync::Arc;
+use tokio::runtime::Handle;
 
 use crate::end::{End, NodeEnd};
 use crate::history::Key;
@@ -23,7 +24,7 @@ impl World {
     /// # Errors
     /// As those of [`at_rest`].
     pub fn at_rest(&self) -> Result<(), Vec<String>> {
-        self.with_nodes(|nodes| at_rest(&self.occupied(), nodes))
+        self.with_nodes(|nodes| at_rest(&self.occupied(), nodes, |_| None))
     }
 
     /// As [`end_state`], of the nodes of this world.
@@ -47,11 +48,15 @@ impl World {
 /// Whether a node runs at each of these places, and all agree on the ring, have nothing under way, hold nothing for
 /// others, want no change, and have equal copies.
 ///
+/// `runtime_of` returns the runtime of a place, unless that is the caller's. Outside of its runtime
+/// a node would read the real time, and take it for a leap of its clock.
+///
 /// # Errors
 /// What is not at rest, one line each.
 pub fn at_rest<T: Transport>(
     places: &[usize],
     nodes: &[(usize, &Parts<T>)],
+    runtime_of: impl Fn(usize) -> Option<Handle>,
 ) -> Result<(), Vec<String>> {
     let mut restless: Vec<String> = places
         .iter()
@@ -64,6 +69,8 @@ pub fn at_rest<T: Transport>(
     let agreed = first.view();
     let known = known(first);
     for (place, parts) in nodes {
+        let runtime = runtime_of(*place);
+        let _entered = runtime.as_ref().map(Handle::enter);
         let view = parts.view();
         if self::known(parts) != known {
             restless.push(format!("n{place} knows other members, or less of them"));

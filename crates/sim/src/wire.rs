@@ -7,8 +7,7 @@
 //!
 //! A seed repeats, but for what these libraries take from the machine: the `date` header of each reply is the real time of day
 //! (it shows in no event), and h2 remembers the streams that it reset for one real second (in a run that is so slow that a
-//! message for such a stream comes later, it is answered by one segment more). A run with registers may not repeat; the
-//! cause is not known.
+//! message for such a stream comes later, it is answered by one segment more).
 
 mod cell;
 mod grpc;
@@ -201,7 +200,8 @@ impl Stage {
         let places: Vec<usize> = (0..self.record.places()).collect();
         loop {
             self.pass(GAUGING, &mut tend)?;
-            let rest = self.with_nodes(|nodes| at_rest(&places, nodes));
+            let runtime_of = |place: usize| self.cells[place].runtime();
+            let rest = self.with_nodes(|nodes| at_rest(&places, nodes, runtime_of));
             match rest {
                 Ok(()) => {
                     self.record.note(Place::Everybody, format_args!("at rest"));

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use dynamokv_sim::{Fault, Plan, Report, wire};
 
 fn run(seed: u64) -> Report {
-    let plan = Plan::new(seed, OPERATIONS).without(&[Fault::Registers]);
-    wire::run(plan, true)
+    let further = seed.is_multiple_of(2).then_some(Fault::Registers);
+    wire::run(Plan::new(seed, OPERATIONS).with(further.as_slice()), true)
 }
 
 #[test]
@@ -27,6 +27,15 @@ fn promises_are_kept_over_grpc_and_a_seed_repeats() {
         assert_eq!(difference, None, "{}", report.plan);
         assert_eq!(report.digest, again.digest, "{}", report.plan);
         assert!(report.counts.get("writes acknowledged") > Some(&0));
+        if report.plan.has(Fault::Registers) {
+            for what in [
+                "register writes applied",
+                "increments applied",
+                "leases granted",
+            ] {
+                assert!(report.counts.contains_key(what), "{what}: {}", report.plan);
+            }
+        }
         digests.insert(report.digest);
     }
     assert_eq!(
@@ -34,23 +43,6 @@ fn promises_are_kept_over_grpc_and_a_seed_repeats() {
         SEEDS.count(),
         "each seed is a run of its own"
     );
-}
-
-/// These runs may differ from one time to the next: see [`wire`].
-#[test]
-fn registers_keep_their_promises_over_grpc() {
-    for seed in [6, 8, 10] {
-        let plan = Plan::new(seed, OPERATIONS).with(&[Fault::Registers]);
-        let report = wire::run(plan, false);
-        assert_eq!(report.violation, None, "{}", report.plan);
-        for what in [
-            "register writes applied",
-            "increments applied",
-            "leases granted",
-        ] {
-            assert!(report.counts.contains_key(what), "{what}: {}", report.plan);
-        }
-    }
 }
 
 const OPERATIONS: usize = 150;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use dynamokv::storage::{State, SyncMode};
 use dynamokv::{Error, Node, NodeConfig};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 
 use super::network::Turmoil;
 use crate::dice::Dice;
@@ -29,6 +30,8 @@ pub(super) struct Cell {
 struct Inner {
     disk: Disk,
     node: Weak<Node>,
+    /// The runtime of the last node, which has its virtual time.
+    runtime: Option<Handle>,
     /// Whether the node stopped by itself, or its power went.
     ended: bool,
     slow: bool,
@@ -50,6 +53,7 @@ impl Cell {
             inner: Mutex::new(Inner {
                 disk: host::empty_disk(plan, place),
                 node: Weak::new(),
+                runtime: None,
                 ended: false,
                 slow: false,
                 seeds: Dice::new(plan.seed, &format!("node {place}")),
@@ -94,6 +98,7 @@ impl Cell {
         let (plug, random_seed) = {
             let mut inner = self.inner.lock();
             inner.ended = false;
+            inner.runtime = Some(Handle::current());
             let plug = inner.disk.plug_in()?;
             self.record.keep(inner.disk.check());
             (plug, inner.seeds.number())
@@ -128,6 +133,11 @@ impl Cell {
     pub(super) fn node(&self) -> Option<Arc<Node>> {
         let inner = self.inner.lock();
         inner.node.upgrade().filter(|_| !inner.ended)
+    }
+
+    /// The runtime of the node.
+    pub(super) fn runtime(&self) -> Option<Handle> {
+        self.inner.lock().runtime.clone()
     }
 
     /// Whether its node stopped by itself.
