@@ -4,6 +4,7 @@ mod plug;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use self::plug::Log;
 pub use self::plug::Plug;
 use crate::dice::Dice;
 use crate::history::Key;
-use crate::invariants::{Violation, crashes_leave_what_was_synced};
+use crate::invariants::{Violation, crashes_leave_what_was_synced, losses_are_reported};
 
 /// The storage engine of a run's nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -56,6 +57,14 @@ pub struct Disk {
     has_damage: bool,
     /// The last crash, with the account as it was then.
     before: Option<(FaultEngine, Crash)>,
+    /// What has happened to a file since the last crash.
+    harm: Option<String>,
+    /// Whether a file was ever cut short or deleted.
+    has_lost_a_file: bool,
+    /// The free space that the log engine keeps.
+    reserve_bytes: u64,
+    /// The size of the disk, if it is limited over restarts.
+    size_bytes: Option<u64>,
     /// The records that [`safe_copies`](Self::safe_copies) has read, since most stay as they are.
     read: HashMap<Key, (Bytes, Option<State>)>,
     dice: Dice,
@@ -74,6 +83,15 @@ pub enum Crash {
     },
 }
 
+/// What happens to a file while its node is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Harm {
+    /// It loses a synced end.
+    Cut,
+    /// It is deleted.
+    Missing,
+}
+
 impl Disk {
     /// An empty disk.
     pub fn new(engine: EngineKind, mut dice: Dice) -> Self {
@@ -84,9 +102,20 @@ impl Disk {
             is_damaged: false,
             has_damage: false,
             before: None,
+            harm: None,
+            has_lost_a_file: false,
+            reserve_bytes: ROOM_BYTES_MIN,
+            size_bytes: None,
             read: HashMap::new(),
             dice,
         }
+    }
+
+    /// The same disk with a log engine that keeps so many bytes free.
+    #[must_use]
+    pub fn with_reserve(mut self, bytes: u64) -> Self {
+        self.reserve_bytes = bytes;
+        self
     }
 
     /// Opens the engine for the next node. The one before can no longer reach the disk.
@@ -108,7 +137,7 @@ impl Disk {
         let options = LogOptions {
             // Small, so that files are completed and compacted within a short run.
             segment_bytes_max: [2 << 10, 8 << 10, 32 << 10][self.dice.index(3)],
-            room_bytes_min: ROOM_BYTES_MIN,
+            room_bytes_min: self.reserve_bytes,
             upkeep: Upkeep::Manual,
         };
         let open = |files: &SimDisk| {
@@ -122,6 +151,9 @@ impl Disk {
             drop(open(files));
             *files = survivors(files, *crash);
         }
+        if let Some(bytes) = self.size_bytes {
+            files.set_room(bytes);
+        }
         if self.is_damaged {
             LogEngine::rebuild_on(Arc::new(files.clone()), Family::CLUSTER, &options)?;
             self.is_damaged = false;
@@ -131,6 +163,7 @@ impl Disk {
         Ok(Some(Log {
             engine: Arc::new(engine),
             files: files.clone(),
+            fails_upkeep: AtomicBool::new(false),
             dice: Mutex::new(Dice::new(self.dice.number(), "upkeep")),
         }))
     }
@@ -140,15 +173,20 @@ impl Disk {
     /// # Errors
     /// The engine has lost what it had synced.
     pub fn check(&mut self) -> Result<(), Violation> {
-        match self.before.take() {
-            Some((before, crash)) => {
+        match (self.before.take(), self.harm.take()) {
+            (Some((before, _)), Some(harm)) => {
+                let reporting = self.plug.upgrade().filter(|plug| plug.lost_synced_writes());
+                let reported = reporting.map(|plug| plug.losses());
+                losses_are_reported::check(&before, &harm, reported.as_deref(), &self.content)
+            }
+            (Some((before, crash)), None) => {
                 let kept_min = match crash {
                     Crash::Process => before.flushed(),
                     Crash::Power { .. } => 0,
                 };
                 crashes_leave_what_was_synced::check(&before, kept_min, &self.content)
             }
-            None => Ok(()),
+            (None, _) => Ok(()),
         }
     }
 
@@ -185,6 +223,10 @@ impl Disk {
             is_damaged: self.is_damaged,
             has_damage: self.has_damage,
             before: None,
+            harm: None,
+            has_lost_a_file: self.has_lost_a_file,
+            reserve_bytes: self.reserve_bytes,
+            size_bytes: None,
             read: HashMap::new(),
             dice: Dice::new(seed, "copy"),
         }
@@ -196,7 +238,7 @@ impl Disk {
             None => EngineKind::Memory,
             Some(_) => EngineKind::Log,
         };
-        Self::new(engine, Dice::new(self.dice.number(), "another"))
+        Self::new(engine, Dice::new(self.dice.number(), "another")).with_reserve(self.reserve_bytes)
     }
 
     /// Makes the next `times` calls at `point` fail. On the files of the log engine, one call of any
@@ -213,11 +255,63 @@ impl Disk {
         match &self.files {
             // With some room left, so that the engine notices either in time or too late.
             Some(files) if full => {
-                files.set_room(files.used() + self.dice.below(2 * ROOM_BYTES_MIN));
+                files.set_room(files.used() + self.dice.below(2 * self.reserve_bytes));
             }
             Some(files) => files.set_room(u64::MAX),
             None => self.content.set_full(full),
         }
+    }
+
+    /// Limits the files to so many further bytes above the reserve, also over restarts. `None` ends
+    /// the limit.
+    pub fn leave_room(&mut self, bytes: Option<u64>) {
+        if let Some(files) = &self.files {
+            self.size_bytes = bytes.map(|bytes| files.used() + self.reserve_bytes + bytes);
+            files.set_room(self.size_bytes.unwrap_or(u64::MAX));
+        }
+    }
+
+    /// Lets the next sync fail that the background work of the running log engine makes.
+    pub fn fail_upkeep(&self) {
+        if let Some(plug) = self.plug.upgrade() {
+            plug.set_failing_upkeep(true);
+        }
+    }
+
+    /// Calls `wait` for each read of a file by the running node.
+    pub fn on_read(&self, wait: impl Fn() + Send + Sync + 'static) {
+        if let Some(files) = &self.files {
+            files.on_read(wait);
+        }
+    }
+
+    /// Returns whether a node runs on files that have power.
+    pub fn has_files_in_use(&self) -> bool {
+        self.plug.strong_count() > 0 && self.files.as_ref().is_some_and(|files| !files.is_off())
+    }
+
+    /// Damages the newest log or any file. No node may be running. Returns what was done.
+    pub fn lose_file(&mut self, harm: Harm) -> Option<String> {
+        let files = self.files.as_ref()?;
+        let newest = files
+            .names()
+            .into_iter()
+            .rfind(|name| name.starts_with("log-"));
+        let name = newest.as_deref().filter(|_| self.dice.chance(300));
+        let done = match harm {
+            Harm::Cut => {
+                let (name, bytes) = files.cut_file(name)?;
+                format!("{name} is cut to {bytes} bytes")
+            }
+            Harm::Missing => format!("{} is missing", files.lose_file(name)?),
+        };
+        (self.harm, self.has_lost_a_file) = (Some(done.clone()), true);
+        Some(done)
+    }
+
+    /// Returns whether a lost file is the reason that no node starts on this disk any more.
+    pub fn explains(&self, error: &Error) -> bool {
+        self.has_lost_a_file && matches!(error, Error::Corrupted { .. } | Error::DamagedMeta { .. })
     }
 
     /// Cuts the power in the middle of a later call of the running node.
@@ -241,7 +335,9 @@ impl Disk {
         }
         if let Some(plug) = self.plug.upgrade() {
             plug.spare();
+            plug.set_failing_upkeep(false);
         }
+        self.on_read(|| {});
     }
 
     /// The number of batches that a power loss may take.

@@ -17,7 +17,7 @@ use dynamokv::{
 use tokio::task::JoinSet;
 
 use crate::dice::Dice;
-use crate::disk::{Crash, Disk, Plug};
+use crate::disk::{Crash, Disk, Harm, Plug};
 use crate::down::Down;
 use crate::history::{HELD_FOR, Key};
 use crate::network::Place;
@@ -224,7 +224,10 @@ impl Host {
         self.ended = None;
         self.stopping = false;
         let random_seed = world.draw_seed();
-        let plug = self.disk.plug_in().map_err(|error| error.to_string())?;
+        let plug = self.disk.plug_in().map_err(|error| {
+            self.turned_away |= self.disk.explains(&error);
+            error.to_string()
+        })?;
         world.keep(self.disk.check());
         if world.plan().has(Fault::Upgrade) && self.config.bootstrap && self.id.is_none() {
             // A node that has settings of an earlier release begins no catalog.
@@ -251,6 +254,9 @@ impl Host {
         let hold = |task| Box::pin(standstill.hold(task)) as _;
         let parts = Parts::start_held(&self.config, around, connect, hold).map_err(|error| {
             self.turned_away |= matches!(error, Error::OlderDisk { .. });
+            if let Error::Storage(reason) | Error::DataDir { reason, .. } = &error {
+                self.turned_away |= self.disk.explains(reason);
+            }
             let reason = error.to_string();
             // As one that hears of it only after its start.
             self.ended = matches!(error, Error::Removed).then(|| reason.clone());
@@ -340,6 +346,15 @@ impl Host {
         self.disk.damage_record(dice).unwrap_or(false)
     }
 
+    /// Kills the node and damages one of its files. Returns what was done.
+    pub fn lose_file(&mut self, harm: Harm) -> Option<String> {
+        // After a power loss, an engine need not know how far it had synced in its last moments.
+        self.crash(Crash::Process);
+        self.keep_id();
+        self.outrun = true;
+        self.disk.lose_file(harm)
+    }
+
     /// Whether the node is being stopped cleanly.
     pub fn is_stopping(&self) -> bool {
         self.stopping && self.running.is_some()
@@ -399,11 +414,16 @@ impl Host {
 
     /// Empties the disk under a node whose id stands in its configuration.
     pub fn empty_disk(&mut self) {
-        self.config.id = self.id.map(|id| id.to_string());
-        self.config.bootstrap = false;
+        self.keep_id();
         let empty = self.disk.another();
         self.change_disk(empty);
         self.outrun = true;
+    }
+
+    /// Puts the id of the node into its configuration, since the disk may lose it.
+    fn keep_id(&mut self) {
+        self.config.id = self.id.map(|id| id.to_string());
+        self.config.bootstrap = false;
     }
 
     /// A node has ended for good. If it was a copy of the one that is here, it may have gone on where the disk here ends.
@@ -452,7 +472,7 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
         config.peer_message_mib_max = 1;
         config.siblings_bytes_max = config.peer_message_bytes_max() + 2 * LARGE_VALUE_BYTES_MAX;
     }
-    if plan.has(Fault::DamagedRecord) {
+    if plan.has(Fault::DamagedRecord) || plan.has(Fault::SlowReads) {
         // What is in memory would hide what is wrong on the disk.
         config.cache_mib = 0;
     }
@@ -493,7 +513,12 @@ async fn watch_power(world: Arc<World>, place: usize, start: (u64, u64), plug: A
 
 /// The first disk of a place.
 pub(crate) fn empty_disk(plan: &Plan, place: usize) -> Disk {
-    Disk::new(plan.engine, Dice::new(plan.seed, &format!("files {place}")))
+    let disk = Disk::new(plan.engine, Dice::new(plan.seed, &format!("files {place}")));
+    if plan.has(Fault::SmallDisks) {
+        disk.with_reserve(RESERVE_BYTES)
+    } else {
+        disk
+    }
 }
 
 /// An address of a place's own: each number is used once.
@@ -514,6 +539,8 @@ pub(crate) fn home_of(address: &str) -> Option<usize> {
 
 /// The greatest value, where some are large.
 pub(crate) const LARGE_VALUE_BYTES_MAX: usize = 3 << 20;
+/// The reserve of a disk that must empty itself: more than is written between two checks of its space.
+const RESERVE_BYTES: u64 = 256 << 10;
 const FIRST_PORT: u64 = 7_000;
 const GOSSIP_INTERVAL_MS: u64 = 200;
 const EXCHANGE_INTERVAL_MS: u64 = 500;

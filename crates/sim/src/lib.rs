@@ -24,6 +24,7 @@ mod down;
 mod dropping;
 pub mod end;
 mod expiry;
+mod filling;
 pub mod history;
 mod host;
 mod incarnations;

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use self::operator::{Loss, Operator};
 use crate::dice::Dice;
-use crate::disk::FAULT_POINTS;
+use crate::disk::{FAULT_POINTS, Harm};
 use crate::network::{Place, Weather};
 use crate::plan::Fault;
 use crate::world::World;
@@ -217,6 +217,10 @@ impl Nemesis {
             Fault::Suspension => self.suspend(place),
             Fault::ClockLeap => self.leap_clock(place),
             Fault::DamagedRecord => self.lose_disk(place, Loss::Damaged),
+            Fault::CutFile => self.lose_file(place, Harm::Cut),
+            Fault::MissingFile => self.lose_file(place, Harm::Missing),
+            Fault::FailingUpkeep => self.world.host(place, |host| host.disk().fail_upkeep()),
+            Fault::SlowReads => self.slow_down_reads(place),
             // The clients see to it, or the nodes were told.
             Fault::RepeatedRequests
             | Fault::LargeValues
@@ -228,6 +232,7 @@ impl Nemesis {
             | Fault::Registers
             | Fault::Orders
             | Fault::Upgrade
+            | Fault::SmallDisks
             | Fault::KeyspaceDrop => {}
             Fault::RivalOrders => {
                 let loss = Loss::Contested;
@@ -254,6 +259,37 @@ impl Nemesis {
 
     fn lose_disk(&mut self, place: usize, loss: Loss) {
         self.operator.lose_disk(place, loss, &mut self.dice);
+    }
+
+    fn lose_file(&mut self, place: usize, harm: Harm) {
+        if self
+            .world
+            .host(place, |host| host.disk().has_files_in_use())
+        {
+            self.lose_disk(place, Loss::File(harm));
+        }
+    }
+
+    /// One thread runs all nodes, so a read cannot block. The messages and syncs of its node wait
+    /// instead.
+    fn slow_down_reads(&mut self, place: usize) {
+        let (time, node) = (
+            self.dice.duration(SHORT / 100, SHORT / 5),
+            Place::Node(place),
+        );
+        let world = Arc::downgrade(&self.world);
+        let wait = move || {
+            let Some(world) = world.upgrade() else { return };
+            let now = world.now();
+            world.count("slow reads", 1);
+            world.network(|network| {
+                let queued = network.standstill(now, node);
+                if queued < LONG / 3 {
+                    network.pause(node, now + queued + time);
+                }
+            });
+        };
+        self.world.host(place, |host| host.disk().on_read(wait));
     }
 
     /// Whether the node at `place` may be down, or stand still, for longer than by a crash: one at a time, or soon nobody would be there;
@@ -288,7 +324,7 @@ impl Nemesis {
             _ => {}
         });
         match fault {
-            Fault::FailingDisk => self.heal_disk(place),
+            Fault::FailingDisk | Fault::SlowReads => self.heal_disk(place),
             Fault::FullDisk => self.world.host(place, |host| host.disk().set_full(false)),
             _ => {}
         }

@@ -110,9 +110,28 @@ pub enum Fault {
     Ranges,
     /// A further client uses a keyspace in which the last writer wins.
     LastWriter,
+    /// A node is killed, and one of the files of its log engine loses a synced end.
+    CutFile,
+    /// A node is killed, and one of the files of its log engine is deleted.
+    MissingFile,
+    /// A sync of the log engine's background work fails, and no later sync is told of it.
+    FailingUpkeep,
+    /// Each read of the log engine's files takes milliseconds, for which the node is silent.
+    SlowReads,
+    /// At the end, values that expire fill the disks of the log engine, and nothing else makes room.
+    SmallDisks,
 }
 
 impl Fault {
+    /// Those that need files, and so have no effect on the memory engine.
+    pub const FILES: [Self; 5] = [
+        Self::CutFile,
+        Self::MissingFile,
+        Self::FailingUpkeep,
+        Self::SlowReads,
+        Self::SmallDisks,
+    ];
+
     /// Those by which a single item, or their number, exceeds what the nodes can do at once.
     pub const EXTREMES: [Self; 4] = [
         Self::LargeValues,
@@ -171,6 +190,8 @@ impl Fault {
                 | Self::RestoredSnapshot
                 | Self::ForeignSnapshot
                 | Self::DamagedRecord
+                | Self::CutFile
+                | Self::MissingFile
         )
     }
 
@@ -181,7 +202,10 @@ impl Fault {
             5
         } else if Self::EXTREMES.contains(&self) {
             50
-        } else if Self::IDENTITY.contains(&self) || self == Self::Upgrade {
+        } else if Self::IDENTITY.contains(&self)
+            || Self::FILES.contains(&self)
+            || self == Self::Upgrade
+        {
             150
         } else if self.loses_a_disk()
             || [

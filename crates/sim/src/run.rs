@@ -13,6 +13,7 @@ use crate::admin::create;
 use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
+use crate::filling::Filling;
 use crate::history::Key;
 use crate::incarnations::Incarnations;
 use crate::invariants::stages_stay_in_step::Step;
@@ -211,12 +212,16 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     beside.ranges.end().await;
     beside.last_writer.end().await;
     let merged = merge(world).await;
+    let emptied = match Filling::new(world).filter(|_| rested.is_ok()) {
+        Some(filling) => fill(world, nemesis, filling).await,
+        None => Ok(()),
+    };
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;
     failed_probes.extend(merged.err());
     let tasks_left = tasks_left(world).await;
     operations_ended(world).await;
     let mut end = world.end_state();
-    match rested {
+    match rested.and(emptied) {
         Ok(()) if mended => end.settled_after = Some(settled_after),
         Ok(()) => end.unsettled.push("the replacement of a node".to_owned()),
         Err(reasons) => end.unsettled = reasons,
@@ -238,6 +243,23 @@ async fn await_rest(world: &Arc<World>, patience: Duration) -> Result<(), Vec<St
             Err(reasons) if world.now() >= deadline => return Err(reasons),
             Err(_) => sleep(GAUGING).await,
         }
+    }
+}
+
+/// Fills the disks, and waits for rest after that.
+async fn fill(
+    world: &Arc<World>,
+    nemesis: &mut Nemesis,
+    filling: Filling,
+) -> Result<(), Vec<String>> {
+    let filled = async {
+        filling.fill_twice().await;
+        await_rest(world, SETTLING_MAX).await
+    };
+    tokio::select! {
+        biased;
+        rested = filled => rested,
+        never = nemesis.keep_tending() => match never {},
     }
 }
 

@@ -65,6 +65,15 @@ const CAUGHT_ELSEWHERE: [Bug; 6] = [
     Bug::MemberNotAsked,
 ];
 
+/// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
+const CAUGHT_BY_THE_ENGINE: [Bug; 5] = [
+    Bug::LogEndTrusted,
+    Bug::LogSyncFailureMissed,
+    Bug::LogLossForgotten,
+    Bug::LogDeletionDropped,
+    Bug::ReserveRefused,
+];
+
 /// The bugs that were found where members change, for some bite nowhere else. The others were found where they do not.
 const OF_CHANGES: [Bug; 3] = [
     Bug::MoveSkipsKey,
@@ -151,8 +160,9 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],
     };
-    let mut plan =
-        Plan::new(seed, 500).without(&[Fault::KeyspaceDrop, Fault::Orders, Fault::Upgrade]);
+    let mut plan = Plan::new(seed, 500)
+        .without(&[Fault::KeyspaceDrop, Fault::Orders, Fault::Upgrade])
+        .without(&Fault::FILES);
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log
     } else {
@@ -222,7 +232,7 @@ fn each_planted_bug_is_caught_and_only_with_the_bug() {
     assert!(
         Bug::ALL
             .iter()
-            .filter(|bug| !CAUGHT_ELSEWHERE.contains(bug))
+            .filter(|bug| !CAUGHT_ELSEWHERE.contains(bug) && !CAUGHT_BY_THE_ENGINE.contains(bug))
             .all(|bug| CATCHING.iter().any(|(caught, _)| caught == bug)),
         "every bug is looked for"
     );

@@ -1,6 +1,7 @@
 //! The storage engine of a running node, with its power supply and its background work.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,8 @@ pub struct Plug {
 pub(super) struct Log {
     pub(super) engine: Arc<LogEngine>,
     pub(super) files: SimDisk,
+    /// Whether the next sync of the background work fails.
+    pub(super) fails_upkeep: AtomicBool,
     pub(super) dice: Mutex<Dice>,
 }
 
@@ -83,12 +86,23 @@ impl Plug {
         let Some(log) = &self.log else {
             return false;
         };
-        let pauses = log.dice.lock().chance(500);
+        if log.dice.lock().chance(500) {
+            return true;
+        }
+        if log.fails_upkeep.load(Ordering::Relaxed) {
+            log.files.fail_next_sync();
+        }
+        let has_more = self.with_power(|_| log.engine.run_upkeep());
+        self.set_failing_upkeep(log.files.spare_next_sync());
         // After a failure the work goes on with the next write.
-        pauses
-            || self
-                .with_power(|_| log.engine.run_upkeep())
-                .unwrap_or(false)
+        has_more.unwrap_or(false)
+    }
+
+    /// Sets whether the next sync of the background work fails.
+    pub(super) fn set_failing_upkeep(&self, fails: bool) {
+        if let Some(log) = &self.log {
+            log.fails_upkeep.store(fails, Ordering::Relaxed);
+        }
     }
 
     /// Cuts the power in the middle of a later call. `logged` says whether the memory engine keeps the

@@ -17,11 +17,13 @@
 //! | `stages_stay_in_step` | nobody goes ahead of the others through a membership change |
 //! | `views_agree` | all know the same members; who left stays away, and nobody else is taken for left |
 //! | `crashes_leave_what_was_synced` | an engine has after a crash what it had synced before |
+//! | `losses_are_reported` | an engine whose files were cut short or deleted says what it has lost |
 //! | `registers_are_linearizable` | the calls on a linearizable key have an order that respects real time |
 //! | `counters_are_exact` | a counter is the sum of the increments that were answered, and of some unknown ones |
 //! | `leases_last` | no lease ends before its ttl has passed |
 //! | `../dropping.rs` | a dropped keyspace stays empty, and keeps what is written later |
 //! | `../expiry.rs` | expired values are not shown, and are deleted; no other value is |
+//! | `../filling.rs` | disks that values have filled take writes again after their expiry |
 //! | `bounded` | queues and memory stay within their limits |
 
 pub mod acknowledged_copies_stay_durable;
@@ -31,6 +33,7 @@ pub mod crashes_leave_what_was_synced;
 mod deleted_stays_deleted;
 mod dots_are_issued_once;
 pub(crate) mod leases_last;
+pub(crate) mod losses_are_reported;
 mod no_acknowledged_write_lost;
 mod no_value_from_nowhere;
 mod nothing_is_left;

@@ -11,6 +11,7 @@ use dynamokv::rpc::{AdminError, AdminService};
 use super::{LONG, SHORT};
 use crate::admin::Admin;
 use crate::dice::Dice;
+use crate::disk::Harm;
 use crate::host::Host;
 use crate::network::Place;
 use crate::plan::Fault;
@@ -51,6 +52,8 @@ pub(super) enum Loss {
     Contested,
     /// A record on the disk is damaged, and the node goes on.
     Damaged,
+    /// The node is killed, and starts again without one of its files, or without the end of one.
+    File(Harm),
 }
 
 impl Loss {
@@ -58,7 +61,12 @@ impl Loss {
     fn is_recovered_in_place(self) -> bool {
         matches!(
             self,
-            Self::RolledBack | Self::Emptied | Self::Restored | Self::Cloned | Self::Damaged
+            Self::RolledBack
+                | Self::Emptied
+                | Self::Restored
+                | Self::Cloned
+                | Self::Damaged
+                | Self::File(_)
         )
     }
 }
@@ -308,7 +316,13 @@ impl Operator {
             let damaged = self.world.host(place, |host| host.damage_record(dice));
             self.world.count("records damaged", damaged.into());
         }
-        if matches!(loss, Loss::Contested | Loss::Damaged) {
+        if let Loss::File(harm) = loss {
+            let damage = self.world.host(place, |host| host.lose_file(harm));
+            let story = format_args!("is killed, and {}", damage.as_deref().unwrap_or("is whole"));
+            self.world.note(Place::Node(place), story);
+            self.world.count("files damaged", damage.is_some().into());
+        }
+        if matches!(loss, Loss::Contested | Loss::Damaged | Loss::File(_)) {
             self.replacing = Some(replacement);
             return true;
         }
