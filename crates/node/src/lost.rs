@@ -45,6 +45,17 @@ pub(crate) fn explain(view: &View, failure: Error) -> Error {
     }
 }
 
+/// Turns [`error`] into the refusal of a write that depends on the lost value: nothing was done,
+/// and a repeat is of no use.
+pub(crate) fn refusal(mut failure: Error) -> Error {
+    if let Error::Relayed { kind, .. } | Error::Reported { kind, .. } = &mut failure
+        && *kind == ErrorKind::Damaged
+    {
+        *kind = ErrorKind::Precondition;
+    }
+    failure
+}
+
 /// Returns the context for the delete of a lost key. A delete needs one, and this one covers no
 /// value that can still be read or written.
 pub(crate) fn context(me: NodeId) -> CausalContext {

@@ -126,19 +126,21 @@ impl Patient {
     }
 
     async fn is_lost(&self, command: &str) {
-        self.expect(command, 1, &["no replica has a copy", "dynamokv put"])
+        let is_read = command.starts_with("get") || command.starts_with("range");
+        let code = if is_read { 1 } else { 6 };
+        self.expect(command, code, &["no replica has a copy", "dynamokv put"])
             .await;
     }
 
     async fn has_no_problem(&self) {
         eventually("no damage is reported", async || {
             let (_, status) = self.run("status").await;
-            !status.contains("lost") && !status.contains("damage")
+            !status.contains("are lost") && !status.contains("damage")
         })
         .await;
-        assert!(self.node.disk().losses().is_empty());
+        let store = self.node.running().parts().store();
+        assert!(store.engine().losses().is_empty());
         eventually("no key is incomplete", async || {
-            let store = self.node.running().parts().store();
             store.incomplete_keys().is_empty()
         })
         .await;

@@ -57,7 +57,9 @@ pub(super) async fn object<T: Transport>(
             }
             found => found?,
         },
-        _ => gate::read_visible(core, keyspace, read).await?,
+        _ => gate::read_visible(core, keyspace, read)
+            .await
+            .map_err(lost::refusal)?,
     };
     if amendment.replaces() || terms.last_writer {
         request.context.merge(found.state.context());
