@@ -73,7 +73,7 @@ use read::LogSnapshot;
 use scrub::Scrub;
 
 use super::free_space::FreeSpaceGuard;
-use super::{Batch, Engine, EngineStatistics, Family, Loss, ScrubPage, Snapshot};
+use super::{Batch, Claim, Engine, EngineStatistics, Family, Loss, ScrubPage, Snapshot};
 use crate::{Error, Result};
 
 const NAME: &str = "log";
@@ -84,8 +84,8 @@ pub struct LogOptions {
     /// Greatest size of a log segment in bytes. Small logs have smaller ones, and none is larger
     /// than a quarter of `room_bytes_min`, or 1 MiB, unless that is 0. Default 64 MiB.
     pub segment_bytes_max: u32,
-    /// Free disk space in bytes below which writes fail with [`Error::DiskFull`], except those to
-    /// [`Family::META`] only. Default 64 MiB.
+    /// Free disk space in bytes below which writes fail with [`Error::DiskFull`], except those
+    /// with a [`Claim`] on this reserve. Default 64 MiB.
     pub room_bytes_min: u64,
     /// What runs the background work. Default [`Upkeep::Thread`].
     pub upkeep: Upkeep,
@@ -112,7 +112,7 @@ impl Default for LogOptions {
 }
 
 /// A log-structured engine in pure Rust, in a folder of its own. Its index of all keys is in memory
-/// and takes about 110 bytes for each, plus the key.
+/// and takes about 50 bytes for each, plus the key.
 ///
 /// Writes are cheap. Reading a value that the operating system has not cached costs one disk
 /// access. The same holds for each step of an iteration, since values are stored in the order of
@@ -230,7 +230,11 @@ impl Engine for LogEngine {
     }
 
     fn check_room(&self) -> Result<()> {
-        let room = self.core.free_space.check_disk();
+        self.check_room_for(Claim::Write)
+    }
+
+    fn check_room_for(&self, claim: Claim) -> Result<()> {
+        let room = self.core.free_space.check_claim(claim);
         room.inspect_err(|_| self.wake_keeper())
     }
 
@@ -261,6 +265,10 @@ impl Engine for LogEngine {
     }
 
     fn scrub(&self, from: u64, limit_bytes: usize) -> Result<Option<ScrubPage>> {
+        // A log that takes no writes cannot mend its files.
+        if self.core.refuse_if_failed().is_err() {
+            return Ok(None);
+        }
         let page = self.core.scrub(from, limit_bytes);
         // It may have set a file aside.
         self.wake_keeper();
