@@ -1,5 +1,7 @@
 //! Damage that no request meets is found and repaired while the node runs.
 
+use std::fs;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use dynamokv::storage::bytes::Bytes;
@@ -7,7 +9,7 @@ use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Batch, Engine, Family, LogEngine, LogOptions, ObjectStore};
 use dynamokv_client::Client;
 
-use crate::support::{TestNode, cluster_with, eventually, memory, set_keyspace};
+use crate::support::{TestNode, bodies, cluster_with, eventually, memory, set_keyspace};
 
 fn records(disk: &dyn Engine) -> Vec<(Bytes, Bytes)> {
     let snapshot = disk.snapshot();
@@ -68,4 +70,43 @@ async fn a_scrub_in_the_order_of_the_files_leads_to_a_repair() {
         let disk = LogEngine::open(folder.path(), Family::CLUSTER, &LogOptions::default());
         damage_is_repaired(Arc::new(disk.unwrap()), cache_mib).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_bit_in_the_log_is_mended_from_the_cache_without_another_replica() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = LogEngine::open(folder.path(), Family::CLUSTER, &LogOptions::default());
+    let disk: Arc<dyn Engine> = Arc::new(disk.unwrap());
+    let nodes = cluster_with(1, |_, config| {
+        (config.exchange_interval_ms, config.replicas) = (50, 1);
+        Arc::clone(&disk)
+    })
+    .await;
+    let (client, value) = (nodes[0].client(), "the only copy");
+    client.put("key", value, b"").await.unwrap();
+    let places = || {
+        let mut places = Vec::new();
+        for entry in fs::read_dir(folder.path()).unwrap() {
+            let path = entry.unwrap().path();
+            let content = fs::read(&path).unwrap_or_default();
+            let mut windows = content.windows(value.len());
+            places.extend(
+                windows
+                    .position(|at| at == value.as_bytes())
+                    .map(|at| (path, at)),
+            );
+        }
+        places
+    };
+    let (path, at) = places().pop().unwrap();
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.write_at(b"T", at as u64).unwrap();
+
+    eventually("the value is written again", async || {
+        disk.sync().unwrap();
+        !places().is_empty() && disk.losses().is_empty()
+    })
+    .await;
+    assert!(nodes[0].record("key").is_some());
+    assert_eq!(bodies(&client.get("key").await.unwrap().values), [value]);
 }

@@ -37,8 +37,9 @@ pub(super) struct Scrub<'a> {
     /// In the order of the keys: the next bucket, and the number of buckets in a step.
     bucket: usize,
     buckets: usize,
-    /// The engine's losses that are reported already.
+    /// The engine's losses that are reported already, and when it is asked again.
     losses: BTreeSet<Bytes>,
+    losses_due: Instant,
 }
 
 struct Pass {
@@ -64,6 +65,7 @@ impl<'a> Scrub<'a> {
             bucket: 0,
             buckets: 64,
             losses: BTreeSet::new(),
+            losses_due: Instant::now(),
         }
     }
 
@@ -79,6 +81,14 @@ impl<'a> Scrub<'a> {
         now: Instant,
     ) -> Result<Option<Progress>> {
         let progress = (self.due <= now).then(|| self.step(ring, now));
+        if self.losses_due <= now {
+            self.losses_due = now + self.interval;
+            self.report_losses(ring);
+        }
+        progress.transpose()
+    }
+
+    fn report_losses(&mut self, ring: &dyn Placement) {
         let lost = self.store.engine().losses().into_iter();
         let lost: BTreeSet<Bytes> = lost
             .filter_map(|loss| loss.entry)
@@ -88,7 +98,6 @@ impl<'a> Scrub<'a> {
             self.report(ring, engine_key);
         }
         self.losses = lost;
-        progress.transpose()
     }
 
     fn step(&mut self, ring: &dyn Placement, now: Instant) -> Result<Progress> {
