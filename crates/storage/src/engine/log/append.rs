@@ -232,7 +232,7 @@ impl Core {
         loop {
             let first = self.head.lock().complete.first().cloned();
             let Some(complete) = first.filter(|first| first.segment.number <= last) else {
-                return self.sync_position();
+                return self.sync_folder();
             };
             let (segment, steps) = (&complete.segment, &complete.steps);
             let written = self.descriptors.open(|files| {
@@ -245,9 +245,18 @@ impl Core {
         }
     }
 
-    /// Makes the file `SYNCED` durable.
-    pub(super) fn sync_position(&self) -> Result<()> {
-        let file = self.syncing.lock().clone();
+    /// Makes the names of the index files and the file `SYNCED` durable.
+    pub(super) fn sync_folder(&self) -> Result<()> {
+        let syncing = self.syncing.lock();
+        self.refuse_if_failed()?;
+        // This may get the only report of a failure that concerns the name of a segment.
+        match self.descriptors.open(|files| files.sync()) {
+            Ok(()) => {}
+            Err(error) if descriptors::is_exhausted(&error) => return Err(self.failed(&error)),
+            Err(error) => return Err(self.must_reopen(self.failed(&error))),
+        }
+        let file = syncing.clone();
+        drop(syncing);
         let synced = file.map_or(Ok(()), |file| file.sync());
         synced.map_err(|error| self.explain_write(&error))
     }

@@ -27,6 +27,13 @@ pub(super) struct Compaction {
 const STEP_ENTRIES: usize = 128;
 const STEP_BYTES: usize = 128 << 10;
 
+/// A manifest and its mark are written this many times. Until their segment has an index file,
+/// there is no other copy, and without them deleted keys would come back.
+const NOTES: usize = 2;
+
+/// Size of their records without the manifest itself.
+const NOTE_BYTES: u64 = 64;
+
 impl Core {
     /// Runs one step of a compaction. Returns whether there was one to run.
     pub(super) fn compact(&self, under_way: &mut Option<Compaction>) -> Result<bool> {
@@ -35,12 +42,20 @@ impl Core {
         if self.has_lost && self.counters.written.load(Ordering::Relaxed) == 0 {
             return Ok(false);
         }
+        // Nothing is added to records that the disk has no room for.
+        if self.head.lock().leaving.is_some() {
+            self.flush()?;
+        }
         if let Some(mut compaction) = under_way.take() {
             self.copy(&mut compaction.walk)?;
             *under_way = (!compaction.walk.entries.is_empty()).then_some(compaction);
             return Ok(true);
         }
-        let survey = self.survey(self.free_space.free_bytes());
+        let mut survey = self.survey(self.free_space.free_bytes());
+        let needed = &self.free_space.compaction_bytes;
+        needed.store(survey.retire_bytes, Ordering::Relaxed);
+        // A full disk matters more than the way back to an earlier release.
+        survey.is_in_order = survey.is_in_order && !matches!(survey.choose(), Choice::NoRoomFor(_));
         match survey.choose() {
             Choice::Nothing => return Ok(false),
             Choice::Retire => self.retire(&survey)?,
@@ -85,15 +100,17 @@ impl Core {
         let candidates: Vec<Candidate> = candidates.collect();
         // A file that fails must not stop all later ones, whatever the format.
         let fails = |segment: &Candidate| segment.is_condemned || segment.is_unreadable;
+        // Each note is in the segment and in its index file.
+        let retire_bytes = 2 * NOTES as u64 * (usage.manifest_bytes() + NOTE_BYTES);
         Survey {
             is_in_order: is_old && self.holds_format() && !candidates.iter().any(fails),
             candidates,
             bytes: segments.values().map(|s| u64::from(s.written())).sum(),
             live_bytes: usage.live_bytes,
             segment_bytes,
-            manifest_bytes: usage.manifest_bytes(),
+            retire_bytes,
             free_bytes,
-            reserve_bytes: self.free_space.bytes_min,
+            reserve_bytes: self.free_space.bytes_min.saturating_add(retire_bytes),
         }
     }
 
@@ -142,7 +159,7 @@ impl Core {
             Some(last) if survey.is_in_order && !head.has_format_8 => last + 1,
             _ => {
                 let manifest = manifest(&self.index.read(), head.segment.number, &retired);
-                head.note(Step::Manifest(&manifest));
+                (0..NOTES).for_each(|_| head.note(Step::Manifest(&manifest)));
                 head.segment.number
             }
         };
@@ -152,7 +169,7 @@ impl Core {
         }
         let mut head = self.head.lock();
         head.oldest = oldest;
-        head.mark();
+        (0..NOTES).for_each(|_| head.mark());
         drop(head);
         if !planted::is(Bug::LogRemovedEarly) {
             self.sync()?;

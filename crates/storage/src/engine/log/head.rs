@@ -134,7 +134,10 @@ impl Head {
 
     /// Appends a record, and returns the length of the steps before it.
     fn write<'a>(&mut self, steps: impl Iterator<Item = NewStep<'a>> + Clone) -> usize {
-        self.has_format_8 = self.has_format_8 || steps.clone().any(NewStep::needs_format_8);
+        if !self.has_format_8 && steps.clone().any(NewStep::needs_format_8) {
+            tracing::warn!(format = 8, "format of the files raised");
+            self.has_format_8 = true;
+        }
         if self.has_format_8 && !self.has_format_step {
             self.has_format_step = true;
             self.note(Step::Format);

@@ -115,12 +115,13 @@ impl State {
             let is_quiet = written == seen;
             let outcome = core.run_upkeep(is_quiet);
             seen = written;
+            let is_urgent = core.is_urgent();
             is_stopping = self.is_stopping.lock();
             if *is_stopping {
                 return;
             }
             let pause = match outcome {
-                Ok(true) if core.is_urgent() => continue,
+                Ok(true) if is_urgent => continue,
                 Ok(true) => PAUSE,
                 Ok(false) if !is_quiet => QUIET,
                 Ok(false) => {
@@ -130,6 +131,7 @@ impl State {
                     if !is_written && !core.head.lock().needs_upkeep() {
                         self.changed.wait(&mut is_stopping);
                     }
+                    self.is_asleep.store(false, Ordering::SeqCst);
                     continue;
                 }
                 Err(_) => {

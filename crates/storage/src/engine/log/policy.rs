@@ -24,7 +24,8 @@ pub(super) struct Survey {
     pub(super) live_bytes: u64,
     /// Size at which a segment is complete.
     pub(super) segment_bytes: u64,
-    pub(super) manifest_bytes: u64,
+    /// What a deletion of segments writes.
+    pub(super) retire_bytes: u64,
     /// Free space of the disk, and how much of it other writes leave.
     pub(super) free_bytes: u64,
     pub(super) reserve_bytes: u64,
@@ -51,10 +52,9 @@ const GARBAGE_PERCENT: u64 = 88;
 /// A segment is copied only if that frees one part in this many of it.
 const GAIN_MIN: u64 = 50;
 
-/// Segments are deleted once they are this many times as large as the manifest that is then
-/// written. If room is short, a few times are enough.
-const RETIRE_FACTOR: u64 = 64;
-const RETIRE_FACTOR_MIN: u64 = 3;
+/// Segments are deleted once they are this many times as large as what that writes, unless
+/// compaction cannot go on otherwise.
+const RETIRE_FACTOR: u64 = 32;
 
 /// Bytes of a put that are no part of its entry, at most: the header of its record, and a mark.
 const FRAMING_BYTES: u64 = 64;
@@ -78,19 +78,13 @@ impl Survey {
 
     pub(super) fn choose(&self) -> Choice {
         let freed: u64 = self.retirable().map(|segment| segment.bytes).sum();
-        let is_worth = |factor| freed > factor * (self.manifest_bytes + FRAMING_BYTES);
         let is_condemned = self.retirable().any(|segment| segment.is_condemned);
         let is_due = self.excess_bytes() > 0;
         let next = self.next(is_due);
         let is_needed = is_due && (self.is_short() || next.is_none());
-        if is_condemned
-            || (self.is_in_order && self.retirable().next().is_some())
-            || is_worth(if is_needed {
-                RETIRE_FACTOR_MIN
-            } else {
-                RETIRE_FACTOR
-            })
-        {
+        let is_first = self.is_in_order && self.retirable().next().is_some();
+        let factor = if is_needed { 1 } else { RETIRE_FACTOR };
+        if is_condemned || is_first || freed > factor * self.retire_bytes {
             return Choice::Retire;
         }
         match next {
@@ -119,9 +113,13 @@ impl Survey {
             let millionths = segment.live_bytes * 1_000_000 / segment.bytes.max(1);
             (!self.fits(segment), millionths)
         };
-        let best = (alive.clone().find(|segment| segment.is_condemned))
-            .or_else(|| gainful.min_by_key(share))
-            .or_else(|| small.filter(|_| is_crowded).min_by_key(share));
+        let condemned = alive.clone().filter(|segment| segment.is_condemned);
+        let best = [
+            condemned.min_by_key(share),
+            gainful.min_by_key(share),
+            small.filter(|_| is_crowded).min_by_key(share),
+        ];
+        let best = (best.into_iter().flatten()).min_by_key(|segment| !self.fits(segment));
         if !self.is_in_order {
             return best;
         }
@@ -133,7 +131,7 @@ impl Survey {
     /// The copies need an index file too.
     fn fits(&self, segment: &Candidate) -> bool {
         let steps = (FRAMING_BYTES * u64::from(segment.live_puts)).min(segment.live_bytes);
-        segment.live_bytes + steps + 2 * self.manifest_bytes <= self.free_bytes
+        segment.live_bytes + steps + self.retire_bytes <= self.free_bytes
     }
 
     fn garbage_bytes(&self) -> u64 {

@@ -62,7 +62,7 @@ impl Core {
         self.sync()?;
         // The damaged segments get an index file of their readable records.
         self.write_indexes()?;
-        self.sync_position()
+        self.sync_folder()
     }
 }
 

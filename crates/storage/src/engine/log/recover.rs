@@ -92,7 +92,7 @@ impl Found {
         let end = open.last().map(|scan| scan.at(scan.end));
         let sources = (oldest..first_open).map(|number| match Source::read(files, number)? {
             // It has the last writes before a clean stop, which a store needs to open.
-            source if number + 1 == first_open => source.checked(files),
+            source if number + 1 == first_open => io::Result::Ok(source.checked(files)),
             source => Ok(source),
         });
         let mut sources = sources.chain(open.into_iter().map(|scan| Ok(Source::Scan(scan))));
@@ -135,13 +135,15 @@ impl Found {
             Step::Manifest(manifest) => Some(manifest),
             _ => None,
         });
-        let earlier: Vec<(u32, Dead<'_>)> = match manifests.last() {
-            Some(manifest) => usage::listed(manifest).collect(),
-            None if oldest.has_holes() => present.map(|number| (number, Dead::default())).collect(),
+        let earlier: Vec<(u32, Option<Dead<'_>>)> = match manifests.last() {
+            Some(manifest) => usage::listed(manifest)
+                .map(|(number, dead)| (number, Some(dead)))
+                .collect(),
+            None if oldest.has_holes() => present.map(|number| (number, None)).collect(),
             None => Vec::new(),
         };
         for (number, dead) in earlier {
-            self.take(files, Source::read(files, number)?, Some(dead))?;
+            self.take(files, Source::read(files, number)?, dead)?;
         }
         Ok(())
     }

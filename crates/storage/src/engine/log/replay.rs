@@ -29,7 +29,8 @@ pub(super) enum Source {
 impl Source {
     /// Reads a segment that was synced completely.
     pub(super) fn read(files: &dyn Files, number: u32) -> io::Result<Self> {
-        if let Some(steps) = segment::read_index(files, number)? {
+        // The segment has the same steps if the disk fails to read this file.
+        if let Ok(Some(steps)) = segment::read_index(files, number) {
             let damaged = BTreeSet::new();
             return Ok(Self::Index {
                 number,
@@ -42,18 +43,19 @@ impl Source {
         Ok(Self::Scan(scan))
     }
 
-    /// Reads the values too, if that was not done.
-    pub(super) fn checked(mut self, files: &dyn Files) -> io::Result<Self> {
+    /// Reads the values too, if that was not done. If the disk fails, each later read tells.
+    pub(super) fn checked(mut self, files: &dyn Files) -> Self {
         if let Self::Index {
             number,
             steps,
             damaged,
         } = &mut self
-            && let Some(file) = files::if_found(files.open(&segment::log_name(*number)))?
+            && let Ok(file) = files.open(&segment::log_name(*number))
+            && let Ok(bytes) = files::read_all(file.as_ref())
         {
-            damaged.extend(Steps::of(*number, steps).damaged_in(&files::read_all(file.as_ref())?));
+            damaged.extend(Steps::of(*number, steps).damaged_in(&bytes));
         }
-        Ok(self)
+        self
     }
 
     pub(super) fn number(&self) -> u32 {
@@ -123,8 +125,15 @@ impl Replay {
     /// Applies the next segment, whose file has this `length`. `dead` is what a manifest says of it.
     pub(super) fn apply(&mut self, source: &Source, length: Option<u32>, dead: Option<Dead<'_>>) {
         let counted = match source {
-            Source::Scan(scan) => self.report_holes(scan),
-            Source::Index { .. } => u32::MAX,
+            Source::Scan(scan) if source.has_holes() => self.report_holes(scan),
+            // Earlier releases left the puts of damaged values out of an index file.
+            Source::Scan(scan)
+                if dead.is_some_and(|dead| scan.steps().puts().count() != dead.of as usize) =>
+            {
+                self.report(scan.number, "is damaged, and so is its index file");
+                0
+            }
+            _ => u32::MAX,
         };
         for step in source.steps().flatten() {
             match step {

@@ -139,18 +139,20 @@ fn number(digits: &str) -> Option<u32> {
 
 const INDEX_MAGIC: [u8; 4] = *b"dki1";
 
-/// Writes the index file of a complete, synced segment, durably.
+/// Writes the index file of a complete, synced segment. Its name is not durable yet.
 pub(super) fn write_index(files: &dyn Files, number: u32, steps: &[u8]) -> io::Result<()> {
     let name = index_name(number);
     let draft = format!("{name}{DRAFT}");
     let file = files.create(&draft)?;
     let head = [INDEX_MAGIC, index_checksum(number, steps).to_le_bytes()].concat();
-    file.write_at(&head, 0)?;
-    file.write_at(steps, head.len() as u64)?;
-    file.sync()?;
-    drop(file);
-    files.rename(&draft, &name)?;
-    files.sync()
+    let written = (file.write_at(&head, 0))
+        .and_then(|()| file.write_at(steps, head.len() as u64))
+        .and_then(|()| file.sync());
+    if written.is_err() {
+        // It may have taken the last room of the disk. Otherwise the next opening deletes it.
+        let _ = files.remove(&draft);
+    }
+    written.and_then(|()| files.rename(&draft, &name))
 }
 
 /// Reads the steps in a segment's index file. Returns `None` if there is none, or if it is damaged.

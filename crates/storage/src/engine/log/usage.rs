@@ -29,21 +29,26 @@ static UNUSED: Use = Use {
     dead: Vec::new(),
 };
 
-/// One bit for each put of a segment, set if the put was overwritten or deleted. Missing bits are
-/// not set.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Dead<'a>(&'a [u8]);
+/// The dead puts of a segment.
+#[derive(Clone, Copy)]
+pub(super) struct Dead<'a> {
+    /// Number of all its puts.
+    pub(super) of: u32,
+    /// One bit for each, set if it was overwritten or deleted. Missing bits are not set.
+    bits: &'a [u8],
+}
 
 impl Dead<'_> {
     pub(super) fn has(self, value: Place) -> bool {
-        let byte = self.0.get(value.nth as usize / 8);
+        let byte = self.bits.get(value.nth as usize / 8);
         byte.is_some_and(|byte| byte >> (value.nth % 8) & 1 == 1)
     }
 }
 
 impl Use {
-    pub(super) fn dead(&self) -> Dead<'_> {
-        Dead(&self.dead)
+    pub(super) fn is_alive(&self, value: Place) -> bool {
+        let (of, bits) = (self.puts, self.dead.as_slice());
+        value.nth < of && !Dead { of, bits }.has(value)
     }
 }
 
@@ -53,8 +58,7 @@ impl Usage {
     }
 
     pub(super) fn is_alive(&self, value: Place) -> bool {
-        let used = self.of(value.at.segment);
-        value.nth < used.puts && !used.dead().has(value)
+        self.of(value.at.segment).is_alive(value)
     }
 
     /// Counts the next put of a segment.
@@ -84,16 +88,18 @@ impl Usage {
         self.segments.remove(&segment);
     }
 
-    /// Lists these segments with their dead puts: for each its number, the length of its
-    /// [bits](Dead), and the bits.
+    /// Lists these segments with their dead puts: for each its number, the number of its puts, the
+    /// length of its [bits](Dead), and the bits.
     pub(super) fn manifest(&self, segments: impl Iterator<Item = u32>) -> Vec<u8> {
         let mut manifest = Vec::new();
         for number in segments {
+            let used = self.of(number);
             let is_dropped = planted::is(Bug::LogDeletionDropped);
-            let dead = if is_dropped { &UNUSED } else { self.of(number) }.dead();
-            manifest.extend_from_slice(&number.to_le_bytes());
-            manifest.extend_from_slice(&(dead.0.len() as u32).to_le_bytes());
-            manifest.extend_from_slice(dead.0);
+            let bits = if is_dropped { &UNUSED.dead } else { &used.dead };
+            for number in [number, used.puts, bits.len() as u32] {
+                manifest.extend_from_slice(&number.to_le_bytes());
+            }
+            manifest.extend_from_slice(bits);
         }
         manifest
     }
@@ -101,7 +107,7 @@ impl Usage {
     /// Size of the manifest of all segments with live puts.
     pub(super) fn manifest_bytes(&self) -> u64 {
         let listed = self.segments.values().filter(|used| used.live_puts > 0);
-        listed.map(|used| 8 + used.dead.len() as u64).sum()
+        listed.map(|used| 12 + used.dead.len() as u64).sum()
     }
 }
 
@@ -109,10 +115,12 @@ impl Usage {
 pub(super) fn listed(mut manifest: &[u8]) -> impl Iterator<Item = (u32, Dead<'_>)> {
     std::iter::from_fn(move || {
         let (number, rest) = manifest.split_first_chunk()?;
+        let (puts, rest) = rest.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
-        let (dead, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let (bits, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         manifest = rest;
-        Some((u32::from_le_bytes(*number), Dead(dead)))
+        let of = u32::from_le_bytes(*puts);
+        Some((u32::from_le_bytes(*number), Dead { of, bits }))
     })
 }
 

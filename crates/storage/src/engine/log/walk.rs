@@ -69,7 +69,9 @@ impl Core {
             Err(_) => return Ok(None),
         };
         scan.expect_complete();
-        if scan.holes().next().is_some() {
+        // Earlier releases left the puts of damaged values out of an index file.
+        let puts = self.index.read().usage.of(number).puts;
+        if scan.holes().next().is_some() || scan.steps().puts().count() != puts as usize {
             return Ok(None);
         }
         self.refuse_if_failed()?;
@@ -85,7 +87,7 @@ impl Core {
         let (used, families) = (index.usage.of(number).clone(), index.view.tables.names());
         drop(index);
         let alive = Steps::of(number, steps).puts();
-        let alive = alive.filter(|(.., place)| !used.dead().has(*place));
+        let alive = alive.filter(|(.., place)| used.is_alive(*place));
         let entries = alive.filter_map(|(name, key, place)| {
             let family = families.iter().find(|family| family.as_str() == name)?;
             let (family, key) = (family.clone(), steps.slice_ref(key));

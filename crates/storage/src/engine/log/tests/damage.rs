@@ -208,3 +208,49 @@ fn no_sync_succeeds_beside_one_that_fails() {
         });
     }
 }
+
+#[test]
+fn no_flipped_bit_of_a_manifest_or_its_mark_brings_a_deleted_key_back() {
+    let disk = SimDisk::new(1);
+    let engine = open_on(&disk);
+    fill(&engine, (0..200).chain([1_000; 70]));
+    let deleted_in = segment::log_name(engine.core.head.lock().segment.number);
+    delete(&engine, 7);
+    while disk.open(&deleted_in).is_ok() {
+        fill(&engine, [1_000]);
+    }
+    let end = engine.core.head.lock().end();
+    assert!(end.offset < 3_000, "the manifest is in the newest file");
+    disk.kill();
+    drop(engine);
+    for offset in 0..end.offset {
+        let disk = disk.copy(1);
+        let file = disk.open(&segment::log_name(end.segment)).unwrap();
+        let byte = files::read(file.as_ref(), offset.into(), 1).unwrap()[0];
+        file.write_at(&[byte ^ 1], offset.into()).unwrap();
+        let engine = open_on(&disk);
+        assert_eq!(read(&engine, 7).unwrap(), None, "byte {offset}");
+        assert!(read(&engine, 8).unwrap().is_some(), "byte {offset}");
+    }
+}
+
+#[test]
+fn a_disk_that_is_full_to_the_last_byte_piles_nothing_up() {
+    let disk = SimDisk::new(1);
+    let engine = open_on(&disk);
+    for number in 0..500 {
+        write(&engine, number % 10, 1_000);
+        engine.flush().unwrap();
+    }
+    disk.set_room(disk.used() + 20);
+    let pending = || {
+        assert!((0..10).any(|_| engine.run_upkeep().is_err()));
+        engine.core.head.lock().pending.len()
+    };
+    pending();
+    assert_eq!(pending(), pending());
+    assert!(!disk.names().iter().any(|name| segment::is_draft(name)));
+    disk.set_room(u64::MAX);
+    upkeep(&engine);
+    assert!(disk.used() < 200_000 && engine.compaction_failure().is_none());
+}
