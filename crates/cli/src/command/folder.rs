@@ -71,7 +71,7 @@ pub(super) fn verify(args: &VerifyArgs, screen: &Screen) -> Result<()> {
     let mut families = engine.families();
     drop(engine);
     let mut verified = Verified::new(&args.folder, &report);
-    if args.accept_loss && report.has_unknown_keys() {
+    if args.accept_loss && report.keys_unknown {
         if report.owner.is_some() || families.is_empty() {
             families.extend(Family::CLUSTER);
             families.sort();
@@ -86,7 +86,7 @@ pub(super) fn verify(args: &VerifyArgs, screen: &Screen) -> Result<()> {
         return shown;
     }
     let error = Error::Damaged(args.folder.clone());
-    Err(if report.has_unknown_keys() {
+    Err(if report.keys_unknown {
         error.with_hint(UNKNOWN_KEYS)
     } else if has_only_lost_values(&report) {
         error.with_hint(LOST_VALUES)

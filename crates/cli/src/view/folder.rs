@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use dynamokv::storage::{DamagedRecord, Loss, LostRecord, VerifyReport};
+use dynamokv::storage::{DamagedRecord, Family, Loss, LostRecord, VerifyReport};
 use serde::Serialize;
 
 use super::{bytes, counted};
@@ -81,6 +81,8 @@ pub(crate) struct Verified {
 
 /// Greatest length of [`Verified::lost`].
 const LOST_LISTED_MAX: usize = 1_000;
+/// So many of them may be node metadata, whose names tell a user little.
+const META_LISTED_MAX: usize = 3;
 
 /// What a file has lost: the value of an entry, or unknown keys.
 #[derive(Debug, Serialize)]
@@ -153,7 +155,11 @@ impl Verified {
         let losses = report.losses.iter();
         let (named, unknown): (Vec<_>, Vec<_>) = losses.partition(|loss| loss.entry.is_some());
         let lost_entries = named.len();
-        let listed = unknown.into_iter().chain(named).take(LOST_LISTED_MAX);
+        let is_meta = |loss: &&Loss| matches!(&loss.entry, Some((of, _)) if *of == Family::META);
+        let (meta, named): (Vec<_>, Vec<_>) = named.into_iter().partition(is_meta);
+        let meta = meta.into_iter().take(META_LISTED_MAX);
+        let listed = unknown.into_iter().chain(meta).chain(named);
+        let listed = listed.take(LOST_LISTED_MAX);
         Self {
             folder: folder.display().to_string(),
             intact: report.is_intact(),
@@ -171,7 +177,7 @@ impl Verified {
             lost_synced_writes: report.lost_synced_writes,
             lost_entries,
             lost: listed.map(Lost::new).collect(),
-            keys_unknown: report.has_unknown_keys(),
+            keys_unknown: report.keys_unknown,
             loss_accepted: false,
         }
     }

@@ -37,14 +37,22 @@ fn damage(folder: &Path) {
     }
 }
 
-/// Cuts the log off at the first doomed value, and deletes the index files, which have the keys.
+/// Cuts the log off at the first doomed value.
 fn cut(folder: &Path) {
     for log in logs(folder) {
         let bytes = fs::read(&log).unwrap();
         if let Some(at) = (0..bytes.len()).find(|at| bytes[*at..].starts_with(DOOMED.as_bytes())) {
             fs::write(&log, &bytes[..at]).unwrap();
-            let name = log.file_name().unwrap().to_str().unwrap();
-            let _ = fs::remove_file(folder.join(name.replace("log-", "index-")));
+        }
+    }
+}
+
+/// Also deletes the index files, which have the keys.
+fn cut_without_keys(folder: &Path) {
+    cut(folder);
+    for file in fs::read_dir(folder).unwrap().map(|file| file.unwrap()) {
+        if file.file_name().to_string_lossy().starts_with("index-") {
+            fs::remove_file(file.path()).unwrap();
         }
     }
 }
@@ -68,7 +76,7 @@ impl Patient {
 
     async fn single() -> Self {
         let (folder, mut config) = (tempfile::tempdir().unwrap(), config("n1"));
-        config.single = true;
+        (config.single, config.exchange_interval_ms) = (true, 200);
         config.http_listen = Some("127.0.0.1:0".to_owned());
         config.admin_listen = Some("127.0.0.1:0".to_owned());
         let node = TestNode::try_start(config, open(folder.path())).await;
@@ -79,7 +87,7 @@ impl Patient {
     async fn among(size: usize, replicas: usize) -> (Self, Vec<TestNode>) {
         let folder = tempfile::tempdir().unwrap();
         let mut nodes = cluster_with(size, |number, config| {
-            config.replicas = replicas;
+            (config.replicas, config.exchange_interval_ms) = (replicas, 200);
             match number {
                 1 => open(folder.path()),
                 _ => memory(),
@@ -337,7 +345,7 @@ async fn a_single_node_with_unknown_losses_starts_only_once_they_are_accepted() 
     let mut single = Patient::single().await;
     single.until("put a old", 0).await;
     single.expect("put a DOOMED", 0, &[]).await;
-    single.stop_and(cut).await;
+    single.stop_and(cut_without_keys).await;
     for _ in 0..2 {
         let refusal = single.start().await.unwrap_err().to_string();
         let words = ["log-", "older value", "restore", "--accept-loss"];
@@ -355,6 +363,21 @@ async fn a_single_node_with_unknown_losses_starts_only_once_they_are_accepted() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_loss_of_node_metadata_is_accepted_and_named_keys_stay_lost() {
+    let mut single = Patient::single().await;
+    single.until("put a old", 0).await;
+    single.expect("put a DOOMED", 0, &[]).await;
+    single.stop_and(cut).await;
+    let words = ["record default/a is lost", "--accept-loss"];
+    single.expect("verify DIR", 1, &words).await;
+    single.expect("verify DIR --accept-loss", 0, &[]).await;
+    single.start().await.unwrap();
+    single.is_lost("get a").await;
+    single.expect("put a new", 0, &[]).await;
+    single.has_no_problem().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_node_with_unknown_losses_starts_only_once_they_are_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let engine = LogEngine::open(folder.path(), Family::RAW, &LogOptions::default()).unwrap();
@@ -364,7 +387,7 @@ async fn a_standalone_node_with_unknown_losses_starts_only_once_they_are_accepte
         store.sync().unwrap();
     }
     drop(store);
-    cut(folder.path());
+    cut_without_keys(folder.path());
     let mut config = NodeConfig::default();
     config.listen = "127.0.0.1:0".to_owned();
     (config.standalone, config.engine) = (true, EngineKind::Log);

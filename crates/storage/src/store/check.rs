@@ -67,6 +67,9 @@ pub struct VerifyReport {
     pub lost_synced_writes: bool,
     /// What the engine has lost, with the files and, where it knows them, the keys.
     pub losses: Vec<Loss>,
+    /// Whether writes are missing whose keys are unknown. Any key may then have an older value than
+    /// its last one.
+    pub keys_unknown: bool,
 }
 
 const DAMAGED_LISTED_MAX: usize = 1_000;
@@ -80,13 +83,6 @@ impl VerifyReport {
             && self.cut_short.is_empty()
             && !self.lost_synced_writes
             && self.losses.is_empty()
-    }
-
-    /// Returns whether writes are missing whose keys are unknown. Any key may then have an older
-    /// value than its last one.
-    #[must_use]
-    pub fn has_unknown_keys(&self) -> bool {
-        Loss::are_keys_unknown(self.lost_synced_writes, &self.losses)
     }
 }
 
@@ -128,8 +124,13 @@ impl ObjectStore {
     /// # Errors
     /// The engine's failure to begin. All other problems are in the report.
     pub fn verify(engine: &dyn Engine) -> Result<VerifyReport> {
+        let (lost_synced_writes, losses) = (engine.lost_synced_writes(), engine.losses());
+        // An opening for writes sets these back to older values, and reports unknown keys.
+        let mut entries = losses.iter().filter_map(|loss| loss.entry.as_ref());
+        let has_lost_meta = entries.any(|(family, _)| *family == Family::META);
         let mut report = VerifyReport {
-            lost_synced_writes: engine.lost_synced_writes(),
+            lost_synced_writes,
+            keys_unknown: has_lost_meta || Loss::are_keys_unknown(lost_synced_writes, &losses),
             ..VerifyReport::default()
         };
         let snapshot = engine.snapshot();
