@@ -39,6 +39,8 @@ const KEYS_IN_MEMORY: Thresholds = &[(Level::Low, 65), (Level::Full, 75), (Level
 const KEYS_ON_DISK: Thresholds = &[(Level::Low, 85), (Level::Full, 95)];
 /// Percent below its threshold at which a level ends.
 const HYSTERESIS: u64 = 2;
+/// Percent from which on freed memory does not count as free, since its reuse is not certain.
+const BRINK: u64 = 96;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// What a new key counts beside its bytes, in index and caches, until memory is measured.
@@ -67,6 +69,7 @@ struct State {
 struct Peak {
     engine_bytes: u64,
     used: u64,
+    resident: u64,
 }
 
 impl MemoryLimit {
@@ -135,7 +138,7 @@ impl MemoryLimit {
                 *peak = Peak::default();
                 Level::Enough
             }
-            Level::Exhausted => Level::Exhausted,
+            level if reading.percent() >= BRINK => level,
             _ => self.level(self.without_freed(reading, &mut peak), before),
         });
         *self.state.lock() = State { level, reading };
@@ -158,11 +161,19 @@ impl MemoryLimit {
             return reading;
         };
         let (engine_bytes, used) = (statistics.memory_bytes, reading.used);
+        // Mapped pages that are not resident were freed as well.
+        let resident = reading.counts_reserved().then(|| self.resident_bytes());
+        let resident = resident.flatten().unwrap_or(used);
         if engine_bytes >= peak.engine_bytes {
-            *peak = Peak { engine_bytes, used };
+            *peak = Peak {
+                engine_bytes,
+                used,
+                resident,
+            };
         }
+        let grown = resident.saturating_sub(peak.resident);
         let freed = peak.engine_bytes - engine_bytes;
-        let used = used.min(used.max(peak.used).saturating_sub(freed));
+        let used = used.min((peak.used + grown).saturating_sub(freed));
         Reading { used, ..reading }
     }
 }

@@ -68,6 +68,9 @@ pub(super) fn is_deleted(state: &State) -> bool {
     !state.is_empty() && state.values().all(|(_, value)| value.is_tombstone())
 }
 
+/// Long keys end a page early, so that it fits into a small memory limit.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
 /// The key and the value of an entry.
 type Entry = (Bytes, Bytes);
 
@@ -80,7 +83,14 @@ pub(super) fn page(
 ) -> Result<(Vec<Entry>, Option<Cursor>)> {
     let snapshot = engine.snapshot();
     let mut entries = snapshot.range(&Family::TOMBSTONES, range)?;
-    let page: Vec<Entry> = entries.by_ref().take(limit.max(1)).collect::<Result<_>>()?;
+    let (mut page, mut bytes) = (Vec::<Entry>::new(), 0);
+    while page.len() < limit.max(1)
+        && bytes < PAGE_BYTES_MAX
+        && let Some(entry) = entries.next().transpose()?
+    {
+        bytes += entry.0.len();
+        page.push(entry);
+    }
     let last = entries.next().and(page.last());
     let next = last.map(|(key, _)| Cursor(key.clone()));
     Ok((page, next))

@@ -172,7 +172,7 @@ impl ObjectStore {
             last = Some(engine_key.clone());
             let keyspace = keyspace_in(&engine_key).map(Keyspace::from_stored_name);
             if matches!(&keyspace, Some(Ok(keyspace)) if is_wanted(keyspace)) {
-                bytes += stored.len();
+                bytes += engine_key.len() + stored.len();
                 found.push((engine_key, stored));
             }
         }

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::head::{Head, Leaving};
 use super::segment::{self, Segment};
@@ -42,6 +43,12 @@ const SEGMENTS_IN_RESERVE: u64 = 4;
 /// size. They may not be synced, and then keep their files open.
 const UNINDEXED_MAX: usize = 8;
 
+/// Steps of such segments in bytes beyond which a writer of much data writes their index files.
+const UNINDEXED_BYTES_MAX: usize = 4 << 20;
+
+/// Longest wait of that writer for the background work.
+const UPKEEP_WAIT_MAX: Duration = Duration::from_millis(200);
+
 /// Held while records are written to a file, so that they are written in order.
 #[derive(Default)]
 pub(super) struct Turn {
@@ -66,6 +73,7 @@ impl Core {
         if head.pending.len() >= PENDING_BYTES_MAX {
             drop(head);
             self.flush()?;
+            self.catch_up_with_indexes();
             head = self.head.lock();
         }
         head.has_format_8 |= !self.is_format_held.load(Ordering::Relaxed);
@@ -73,6 +81,20 @@ impl Core {
         drop(head);
         self.counters.written.fetch_add(bytes, Ordering::SeqCst);
         Ok(())
+    }
+
+    /// Writes the index files that are far behind, since their steps wait in memory. A drop of a
+    /// keyspace deletes keys faster than the thread writes these files.
+    fn catch_up_with_indexes(&self) {
+        let head = self.head.lock();
+        let waiting: usize = head.complete.iter().map(|each| each.steps.len()).sum();
+        let is_behind = head.complete.len() > 1 && waiting > UNINDEXED_BYTES_MAX;
+        drop(head);
+        // A checkpoint may hold the lock for long.
+        if is_behind && let Some(_upkeep) = self.upkeep.try_lock_for(UPKEEP_WAIT_MAX) {
+            // The thread tries again, and reports a failure.
+            let _ = self.write_indexes();
+        }
     }
 
     /// Appends a record and makes it visible. Returns its size.

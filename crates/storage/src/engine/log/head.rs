@@ -186,7 +186,9 @@ impl Head {
         let (segment, from) = (Arc::clone(&self.segment), self.from);
         if let Some(next) = next {
             self.note(Step::End);
-            let steps = std::mem::take(&mut self.steps).into();
+            // A copy has no spare capacity, and the buffer need not grow again.
+            let steps = Bytes::copy_from_slice(&self.steps);
+            self.steps.clear();
             self.complete.push(Complete {
                 segment: std::mem::replace(&mut self.segment, next),
                 steps,
