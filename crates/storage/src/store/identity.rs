@@ -73,6 +73,9 @@ impl Format {
             meta::stage_number(&mut batch, FORMAT_ENTRY, needed);
             sync.write(batch)?;
             self.current.store(needed, Ordering::Release);
+            if needed >= KEYSPACE_INCARNATIONS_FORMAT {
+                sync.engine().hold_format(false);
+            }
         }
         Ok(())
     }
@@ -85,6 +88,7 @@ pub(super) fn owner(engine: &dyn Engine) -> Result<Option<u64>> {
 
 /// Gives the store to another node. As after a crash, all positions are void at the next opening.
 pub(super) fn change_owner(engine: &dyn Engine, node: u64) -> Result<()> {
+    engine.hold_format(true);
     let mut batch = Batch::new();
     meta::stage_number(&mut batch, NODE_ENTRY, node);
     meta::stage_removal(&mut batch, Owner::Store, CLEAN_ENTRY);
@@ -104,6 +108,10 @@ pub(super) fn advance(engine: &dyn Engine, node: u64, batch: &mut Batch) -> Resu
     }
     if let Some(found) = owner(engine)?.filter(|owner| *owner != node) {
         return Err(Error::ForeignNode { found, given: node });
+    }
+    if let Some(format) = format {
+        // A node may go back to an earlier release until its cluster has the catalog.
+        engine.hold_format(format < KEYSPACE_INCARNATIONS_FORMAT);
     }
     let opened = match (format, meta::read(engine, Owner::Store, CLEAN_ENTRY)?) {
         (None, _) => Opened::Fresh,
