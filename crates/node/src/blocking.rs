@@ -39,7 +39,8 @@ pub(crate) fn hook_storage() {
 /// it leaves `work` to the caller.
 fn leave_runtime(work: &mut dyn FnMut()) {
     thread_local!(static IS_LOCAL_SET: Cell<bool> = const { Cell::new(false) });
-    if !has_worker_threads() || IS_LOCAL_SET.get() {
+    // The panic below must not end the program.
+    if cfg!(panic = "abort") || !has_worker_threads() || IS_LOCAL_SET.get() {
         return;
     }
     let prefetches = PREFETCHES.load(Relaxed) + PREFETCHES_PER_WAIT;

@@ -16,7 +16,9 @@ mod clock; // the time of day, corrected by the other members
 mod error; // why a node does not start, or stops
 mod keyspaces; // the settings of keyspaces
 mod memory; // keeps the process below its memory limit
+mod open_files; // divides the file descriptors of the process
 
+mod engine; // opens the storage engine that the settings name
 mod hints; // hinted handoff: writes kept for unreachable replicas
 mod saved_state; // what a node knows of the cluster across restarts
 mod view; // the current view of the cluster
@@ -75,12 +77,12 @@ pub use config::{DurabilityMode, EngineKind, NodeConfig};
 pub use dynamokv_settings::Invalid as ConfigError;
 pub use error::Error;
 pub use memory::shares::SystemMemory;
-pub use node::open_files::raise_open_files_limit;
 pub use node::parts::{Addresses, Parts, Surroundings};
 pub use node::process::{serve, serve_with_names};
 pub use node::standalone::Standalone;
 pub use node::stop_signal::StopSignal;
 pub use node::{Node, NodeBuilder};
+pub use open_files::raise_open_files_limit;
 pub use recovery::rejoin::{Rejoin, rejoin};
 pub use recovery::restore::{Restore, restore, restore_on};
 pub use recovery::unknown_loss::accept_loss;

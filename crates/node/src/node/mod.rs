@@ -6,8 +6,6 @@
 //! cluster. [`tasks`] lists the background workers.
 
 mod assembly;
-pub(crate) mod engine;
-pub(crate) mod open_files;
 pub(crate) mod parts;
 pub(crate) mod process;
 pub(crate) mod standalone;
@@ -30,9 +28,10 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 
+use crate::engine;
 use crate::memory::MemoryLimit;
-use crate::node::open_files::OpenFiles;
 use crate::node::parts::{Addresses, Parts, Surroundings};
+use crate::open_files::OpenFiles;
 use crate::scrape::Scrape;
 use crate::seed::random_seed;
 use crate::{Error, Network, NodeConfig};

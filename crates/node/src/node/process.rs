@@ -7,7 +7,7 @@ use dynamokv_api::NodeNames;
 use dynamokv_storage::Error as StorageError;
 use futures_util::FutureExt;
 
-use crate::node::engine;
+use crate::engine;
 use crate::recovery::engine_restart;
 use crate::{Error, Node, NodeConfig, Standalone, StopSignal, raise_open_files_limit};
 

@@ -9,11 +9,11 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 
 use crate::memory::MemoryLimit;
-use crate::node::open_files::OpenFiles;
-use crate::node::{self, engine};
+use crate::open_files::OpenFiles;
 use crate::problems::Problems;
 use crate::recovery::{engine_restart, lost_records, unknown_loss};
 use crate::{Error, NodeConfig};
+use crate::{engine, node};
 
 /// A running standalone node. Dropping it stops it without warning.
 pub struct Standalone {

@@ -115,6 +115,12 @@ impl Head {
         complete.unwrap_or(&self.segment).number
     }
 
+    /// Size of the complete segments without an index file.
+    pub(super) fn unindexed_bytes(&self) -> u64 {
+        let segments = self.complete.iter().map(|complete| &complete.segment);
+        segments.map(|segment| u64::from(segment.written())).sum()
+    }
+
     /// Returns the steps of a segment that has no index file.
     pub(super) fn steps_of(&self, number: u32) -> Option<&[u8]> {
         let complete = self.complete.iter().map(|c| (&c.segment, &c.steps[..]));

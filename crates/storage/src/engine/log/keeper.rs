@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::Core;
+use super::compact::Compaction;
 use crate::{Error, Result};
 
 /// Time without a write after which the log gets a mark.
@@ -19,18 +20,32 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// Wait after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// For each so many bytes of segments that got their index files, an urgent compaction runs one
+/// step before the next ones. Under heavy writes, their syncs would otherwise take all of the time.
+const BYTES_PER_STEP: u64 = 8 << 10;
+
+/// What the background work keeps between its steps.
+#[derive(Default)]
+pub(super) struct Work {
+    compaction: Option<Compaction>,
+    /// Number of steps of compaction that go before the next index file.
+    steps_first: u64,
+}
+
+impl Work {
+    /// Returns whether the next step should follow at once. So it does between two compactions,
+    /// where the next step decides.
+    fn is_urgent(&self) -> bool {
+        self.compaction.as_ref().is_none_or(|next| next.is_urgent)
+    }
+}
+
 impl Core {
     /// Runs one step. Returns whether there is more to do.
     pub(super) fn run_upkeep(&self, is_quiet: bool) -> Result<bool> {
-        let mut compaction = self.upkeep.lock();
+        let mut work = self.upkeep.lock();
         self.refuse_if_failed()?;
-        let marked = if is_quiet { self.mark() } else { Ok(()) };
-        let indexed = marked.and_then(|()| self.write_indexes());
-        // If that lacks room, compaction may make some.
-        let outcome = match self.compact(&mut compaction) {
-            Ok(false) => indexed.map(|()| false),
-            compacted => compacted,
-        };
+        let outcome = self.step(&mut work, is_quiet);
         let mut known = self.upkeep_failure.lock();
         if let (Err(error), None) = (&outcome, &*known) {
             tracing::warn!(%error, "compaction stopped");
@@ -39,19 +54,28 @@ impl Core {
         outcome
     }
 
+    fn step(&self, work: &mut Work, is_quiet: bool) -> Result<bool> {
+        let steps_first = std::mem::take(&mut work.steps_first);
+        if steps_first > 0 && work.is_urgent() && self.compact(&mut work.compaction)? {
+            work.steps_first = steps_first - 1;
+            return Ok(true);
+        }
+        work.steps_first = self.head.lock().unindexed_bytes() / BYTES_PER_STEP;
+        let marked = if is_quiet { self.mark() } else { Ok(()) };
+        let indexed = marked.and_then(|()| self.write_indexes());
+        // If that lacks room, compaction may make some.
+        match self.compact(&mut work.compaction) {
+            Ok(false) => indexed.map(|()| false),
+            compacted => compacted,
+        }
+    }
+
     /// Clean stop: makes everything durable. The last segment gets an index file too, which names
     /// its keys if it is damaged later.
     pub(super) fn stop(&self) -> Result<()> {
         let _upkeep = self.upkeep.lock();
         self.sync()?;
         self.seal()
-    }
-
-    /// Returns whether the next step should follow at once. So it does between two compactions,
-    /// where the next step decides.
-    fn is_urgent(&self) -> bool {
-        let compaction = self.upkeep.lock();
-        compaction.as_ref().is_none_or(|next| next.is_urgent)
     }
 }
 
@@ -115,7 +139,7 @@ impl State {
             let is_quiet = written == seen;
             let outcome = core.run_upkeep(is_quiet);
             seen = written;
-            let is_urgent = core.is_urgent();
+            let is_urgent = core.upkeep.lock().is_urgent();
             is_stopping = self.is_stopping.lock();
             if *is_stopping {
                 return;

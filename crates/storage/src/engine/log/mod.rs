@@ -64,11 +64,10 @@ use parking_lot::{Mutex, RwLock};
 pub use files::{Files, LogFile};
 
 use append::Turn;
-use compact::Compaction;
 use descriptors::Descriptors;
 use head::Head;
 use index::Index;
-use keeper::Keeper;
+use keeper::{Keeper, Work};
 use read::LogSnapshot;
 use scrub::Scrub;
 
@@ -135,7 +134,7 @@ struct Core {
     turn: Mutex<Turn>,
     /// Held during a sync. Has the file `SYNCED`, unless the log is only read.
     syncing: Mutex<Option<Arc<dyn LogFile>>>,
-    upkeep: Mutex<Option<Compaction>>,
+    upkeep: Mutex<Work>,
     scrub: Mutex<Scrub>,
     free_space: FreeSpaceGuard,
     /// Why nothing more is written.

@@ -153,3 +153,28 @@ fn the_small_files_of_many_stops_are_merged() {
     let engine = open_on(&disk);
     assert!((0..100).all(|number| read(&engine, number).unwrap().is_some()));
 }
+
+/// A step that writes index files takes as long as two new segments do; other steps take no time.
+#[test]
+fn index_files_do_not_starve_compaction() {
+    const KEYS: u32 = 1_000;
+    let (disk, mut dice) = (SimDisk::new(1), Dice::new(1));
+    let engine = open_on(&disk);
+    fill(&engine, 0..KEYS);
+    for _ in 0..1_000 {
+        let unindexed = || engine.core.head.lock().first_unindexed();
+        let before = unindexed();
+        if engine.run_upkeep().unwrap() && unindexed() == before {
+            continue;
+        }
+        for _ in 0..130 {
+            write(&engine, dice.below(KEYS as usize) as u32, 1_000);
+            engine.flush().unwrap();
+        }
+        assert!(
+            disk.used() < 3_000 * u64::from(KEYS),
+            "{} bytes",
+            disk.used()
+        );
+    }
+}

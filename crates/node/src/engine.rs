@@ -8,8 +8,8 @@ use dynamokv_storage::{
     MemoryEngine,
 };
 
-use super::open_files::OpenFiles;
 use crate::config::{DurabilityMode, EngineKind};
+use crate::open_files::OpenFiles;
 use crate::{ConfigError, Error, NodeConfig};
 
 /// Open files of the engine `log` where the process has plenty: 256 GiB of them.
