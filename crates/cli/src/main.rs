@@ -4,6 +4,7 @@ use std::env;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use dynamokv::SystemMemory;
 use tokio::runtime::Builder;
@@ -16,6 +17,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
+    // Idle threads take turns, so after the usual 10 s none would end, and each keeps a heap.
+    runtime.thread_keep_alive(Duration::from_millis(100));
     let runs_node =
         env::args_os().any(|word| word == "serve" || word == "join" || word == "replace");
     if let Some(memory) = runs_node.then(SystemMemory::read).flatten() {
