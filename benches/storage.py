@@ -145,6 +145,8 @@ def overwrites(node: Node, keys: int, seconds: float) -> str:
 
 
 def bytes_of_a_key(node: Node, keyspace: str, keys: int) -> str:
+    # The threads of the start release their memory first; it would hide that of the keys.
+    time.sleep(5)
     resident, index = node.resident(), node.metric("storage_memory_bytes")
     resident = node.fill(keyspace, keys, 32) - resident
     index = node.metric("storage_memory_bytes") - index
