@@ -5,7 +5,7 @@ mod apply;
 use std::time::Duration;
 
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::Part;
+use dynamokv_storage::{Error as StorageError, Part};
 use dynamokv_vclock::CausalContext;
 use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,6 +24,7 @@ struct AdmittedWrite {
     terms: Terms,
 }
 
+#[derive(Clone, Copy)]
 struct TimeLimits {
     /// When it must be answered.
     deadline: Instant,
@@ -53,11 +54,21 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         if !view.has_member(view.me) {
             return Err(Error::NotMember);
         }
-        let admitted = self.admit_write(&view, &request, terms)?;
-        let owners = forward_targets(&view, request.key.token());
-        if owners.is_empty() {
-            return self.coordinate(&request, admitted).await;
+        let mut admitted = self.admit_write(&view, &request, terms)?;
+        let token = request.key.token();
+        if view.takes_writes(view.me, token) {
+            let time = admitted.time;
+            match self.coordinate(&request, admitted).await {
+                // Nothing was done, and the other owners may have room.
+                Err(Error::Storage(
+                    StorageError::DiskFull { .. } | StorageError::MemoryFull { .. },
+                )) => {}
+                verdict => return verdict,
+            }
+            admitted = self.admit_write(&view, &request, terms)?;
+            admitted.time = time;
         }
+        let owners = other_live_owners(&view, token);
         // Rare work is boxed, so that the future of a normal write stays small.
         Box::pin(self.forward_to_owners(&request, admitted, &owners, view.fence)).await
     }
@@ -262,12 +273,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 }
 
-/// The live owners that this node forwards a write to. Empty if it takes the write itself.
-fn forward_targets(view: &View, token: Token) -> Vec<NodeId> {
-    if view.takes_writes(view.me, token) {
-        return Vec::new();
-    }
+/// The nodes that this one may forward a write to.
+fn other_live_owners(view: &View, token: Token) -> Vec<NodeId> {
     let mut owners = view.write_sets(token).concat();
-    owners.retain(|owner| view.live.contains(owner));
+    owners.retain(|owner| *owner != view.me && view.live.contains(owner));
     owners
 }

@@ -101,8 +101,8 @@ kinds! {
         => "replace its files; the node uses them without a restart"
     DiskFull "disk-full" Degraded after 0:
         "the disk is full: this node refuses writes other than deletes until there is room"
-        => "delete keys, clear a keyspace, or free space on the disk of the data directory; no \
-         restart is needed"
+        => "clear a keyspace, delete large values or snapshots on that disk, or enlarge it; no \
+         restart is needed. Deleted small values keep their room until their tombstones go"
     MemoryFull "memory-full" Degraded after 0:
         "the memory limit is reached: this node refuses new keys"
         => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace; a deleted \
@@ -122,8 +122,8 @@ kinds! {
          snapshot; the log names all keys"
     Compaction "compaction" Degraded after 3:
         "compaction does not advance, so the data directory grows"
-        => "check the disk (`dmesg`, `df`), and make room if it is full; restart the node if \
-         the problem lasts"
+        => "check the disk (`dmesg`, `df`), and make room if it is full; compaction then goes \
+         on by itself"
     Damage "damage" Degraded after 0:
         "damaged records were found"
         => "live owners replace them; if it happens again, stop the node, and run `dynamokv \

@@ -49,6 +49,10 @@ impl Logged {
             }
             now.insert(entry.clone());
         }
+        let replaced = self.0.difference(&now).count();
+        if replaced > 0 {
+            tracing::warn!(replaced, still_lost = now.len(), "lost values replaced");
+        }
         self.0 = now;
     }
 }

@@ -104,8 +104,22 @@ impl<'a, T: Transport> Proposer<'a, T> {
                     return Ok(batch.outcomes);
                 }
             }
+            self.refuse_if_full()?;
             self.pause().await?;
         }
+    }
+
+    /// Fails if the disk of this node is full, and no owner took part in the last attempt. Their
+    /// disks are then most likely full too, and further attempts would only end at the deadline.
+    fn refuse_if_full(&self) -> Result<(), Error> {
+        let has_failed = |answer: &Answer| match &answer.kind {
+            AnswerKind::Failed(reason) => reason != OUTBID && reason != LEARNER,
+            other => matches!(other, AnswerKind::Down),
+        };
+        if self.answers.iter().all(has_failed) && self.has_live_quorum() {
+            self.peers.registers.store.engine().check_room()?;
+        }
+        Ok(())
     }
 
     /// If the only copy of the register is damaged, deletes it for the commands that replace it.

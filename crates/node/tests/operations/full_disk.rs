@@ -163,3 +163,23 @@ async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it
     world.nodes[2].restart().await.unwrap();
     world.recovers().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_node_passes_writes_on_to_owners_with_room() {
+    let world = World::full(3, "strict", LARGE).await;
+    world.disks[1].set_room(u64::MAX);
+    world.disks[2].set_room(u64::MAX);
+    assert_eq!(world.write().await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_linearizable_write_is_refused_like_any_other() {
+    let world = World::full(3, "linearizable", LARGE).await;
+    let request = PutRequest {
+        keyspace: KEYSPACE.into(),
+        key: "new".into(),
+        ..PutRequest::default()
+    };
+    let refused = world.nodes[0].client().put_request(request).await;
+    assert_eq!(refused.unwrap_err().code(), Code::ResourceExhausted);
+}

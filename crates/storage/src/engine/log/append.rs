@@ -221,22 +221,29 @@ impl Core {
         self.sync()
     }
 
-    /// Completes the newest segment unless it is empty, durably.
+    /// Completes the newest segment unless it is empty, and writes all index files.
     pub(super) fn seal(&self) -> Result<()> {
+        let is_used = self.head.lock().end().offset > 0;
+        if is_used {
+            self.complete_segment()?;
+        }
+        self.sync()?;
+        self.write_indexes()
+    }
+
+    /// Continues the log in a new segment, durably.
+    pub(super) fn complete_segment(&self) -> Result<()> {
         let mut head = self.head.lock();
         let number = head.segment.number;
-        let is_used = head.end().offset > 0;
-        if is_used {
-            head.mark();
-            head.is_full = true;
-        }
+        head.mark();
+        head.is_full = true;
         drop(head);
         self.sync()?;
-        if is_used && self.head.lock().synced.segment == number {
+        if self.head.lock().synced.segment == number {
             let error = io::Error::other("too many open files for a new segment");
             return Err(self.failed(&error));
         }
-        self.write_indexes()
+        Ok(())
     }
 
     /// Syncs the complete segments, and writes their index files. The caller must hold the upkeep

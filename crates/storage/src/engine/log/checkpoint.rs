@@ -41,8 +41,10 @@ impl Core {
         let segments = self.index.read().view.segments.clone();
         let files = &self.descriptors.files;
         for (number, _) in segments.range(..next) {
-            files.link(&segment::log_name(*number), path)?;
-            files.link(&segment::index_name(*number), path)?;
+            for name in [segment::log_name(*number), segment::index_name(*number)] {
+                let linked = files.link(&name, path);
+                linked.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
+            }
         }
         let start = Position {
             segment: next,

@@ -61,7 +61,12 @@ impl Core {
             return Ok(true);
         }
         work.steps_first = self.head.lock().unindexed_bytes() / BYTES_PER_STEP;
-        let marked = if is_quiet { self.mark() } else { Ok(()) };
+        let is_condemned = self.head.lock().segment.is_condemned();
+        let marked = match (is_condemned, is_quiet) {
+            (true, _) => self.complete_segment(),
+            (false, true) => self.mark(),
+            (false, false) => Ok(()),
+        };
         let indexed = marked.and_then(|()| self.write_indexes());
         // If that lacks room, compaction may make some.
         match self.compact(&mut work.compaction) {

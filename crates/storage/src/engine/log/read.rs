@@ -93,7 +93,7 @@ impl Core {
         if value.lost_in().is_none() {
             let loss = (self.index.write()).note_damage(family.as_str(), key, value, why);
             if let Some(damage) = loss {
-                tracing::error!(%family, key = %key.escape_ascii(), %damage, "value lost");
+                tracing::warn!(%family, %damage, "value not readable");
             }
         }
         let file = segment::log_name(value.lost_in().unwrap_or(value.at.segment));

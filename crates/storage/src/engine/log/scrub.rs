@@ -1,8 +1,11 @@
 //! Scrubs: read all live entries in the order of the files.
 
+use std::sync::Arc;
+
 use super::record::Position;
+use super::segment::{self, Segment};
 use super::walk::Walk;
-use super::{Core, files, segment};
+use super::{Core, files};
 use crate::Result;
 use crate::engine::ScrubPage;
 
@@ -23,8 +26,11 @@ impl Core {
     /// a put in its segment.
     pub(super) fn scrub(&self, from: u64, limit_bytes: usize) -> Result<ScrubPage> {
         let mut scrub = self.scrub.lock();
+        let newest = Arc::clone(&self.head.lock().segment);
+        // Each write to a file without a name would be lost with the process.
+        self.check_name(&newest);
         if from == 0 || scrub.last == 0 {
-            scrub.last = self.head.lock().segment.number;
+            scrub.last = newest.number;
         }
         let at = Position::from(from);
         let segments = self.index.read().view.segments.clone();
@@ -36,10 +42,7 @@ impl Core {
         let mut walk = match scrub.walk.take() {
             Some((position, walk)) if position == from && walk.segment == number => walk,
             _ => {
-                let name = segment::log_name(number);
-                if let Ok(None) = files::if_found(self.descriptors.files.open(&name)) {
-                    segment.condemn("it is missing");
-                }
+                self.check_name(segment);
                 let _upkeep = self.upkeep.lock();
                 let mut walk = self.walk(segment)?;
                 let first = if number == at.segment { at.offset } else { 0 };
@@ -64,5 +67,13 @@ impl Core {
             bytes,
             next,
         })
+    }
+
+    /// Sets a segment aside if its file was deleted. While that is open, its values can be copied.
+    fn check_name(&self, segment: &Segment) {
+        let name = segment::log_name(segment.number);
+        if let Ok(None) = files::if_found(self.descriptors.files.open(&name)) {
+            segment.condemn("it is missing");
+        }
     }
 }

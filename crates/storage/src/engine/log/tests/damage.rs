@@ -170,14 +170,18 @@ fn a_damaged_index_file_stops_nothing_even_if_its_records_are_damaged_too() {
 
 #[test]
 fn a_file_that_vanishes_while_it_is_open_is_copied() {
-    let disk = SimDisk::new(1);
-    let engine = open_on(&disk);
-    fill(&engine, 0..300);
-    disk.remove(&segment::log_name(1)).unwrap();
-    scrub(&engine);
-    upkeep(&engine);
-    let engine = crash(engine, &disk);
-    assert!(!engine.lost_synced_writes() && read(&engine, 0).unwrap().is_some());
+    for number in [1, 5] {
+        let disk = SimDisk::new(1);
+        let engine = open_on(&disk);
+        fill(&engine, 0..300);
+        assert_eq!(engine.core.head.lock().segment.number, 5);
+        disk.remove(&segment::log_name(number)).unwrap();
+        engine.scrub(0, 1).unwrap();
+        fill(&engine, [300]);
+        let engine = crash(engine, &disk);
+        assert!(!engine.lost_synced_writes());
+        assert!((0..=300).all(|number| read(&engine, number).unwrap().is_some()));
+    }
 }
 
 #[test]
