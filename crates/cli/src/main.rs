@@ -47,21 +47,27 @@ fn fit_threads(runtime: &mut Builder, limit_mib: usize) {
     }
 }
 
-/// Makes the allocator take memory page by page. By default it maps 1 GiB or 32 MiB at once, which
-/// `RLIMIT_DATA` counts, and gives each thread huge pages. It reads its options before `main`, so
-/// the program replaces itself; if that fails, it continues as it is.
+/// Makes the allocator take memory page by page, and reuse that of ended threads at once. By default
+/// it maps 1 GiB or 32 MiB at once, which `RLIMIT_DATA` counts, and gives each thread huge pages. It
+/// reads its options before `main`, so the program replaces itself; if that fails, it continues as
+/// it is.
 #[cfg(unix)]
 fn restart_with_frugal_allocator() {
     use std::os::unix::process::CommandExt;
 
-    let options = ["MIMALLOC_ARENA_RESERVE", "MIMALLOC_EAGER_COMMIT"].into_iter();
-    let unset: Vec<_> = options.filter(|name| env::var_os(name).is_none()).collect();
+    let options = [
+        ("MIMALLOC_ARENA_RESERVE", "0"),
+        ("MIMALLOC_EAGER_COMMIT", "0"),
+        ("MIMALLOC_ABANDONED_RECLAIM_ON_FREE", "1"),
+    ];
+    let is_unset = |(name, _): &(&str, &str)| env::var_os(name).is_none();
+    let unset: Vec<_> = options.into_iter().filter(is_unset).collect();
     if !unset.is_empty()
         && let Ok(program) = env::current_exe()
     {
         let _failed = std::process::Command::new(program)
             .args(env::args_os().skip(1))
-            .envs(unset.into_iter().map(|name| (name, "0")))
+            .envs(unset)
             .exec();
     }
 }
