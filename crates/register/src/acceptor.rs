@@ -489,7 +489,7 @@ impl Acceptor {
     /// The holder of the lock may be waiting for the disk.
     fn stripe(&self, id: PartitionId) -> MutexGuard<'_, BTreeMap<PartitionId, Partition>> {
         let lock = &self.stripes[id.0 as usize % STRIPES];
-        lock.try_lock_for(waiting::BRIEF)
+        lock.try_lock_for(waiting::LOCK_WAIT_MAX)
             .unwrap_or_else(|| waiting::run(|| lock.lock()))
     }
 

@@ -9,8 +9,12 @@ use std::time::{Duration, Instant};
 
 static HOOK: OnceLock<fn(&mut dyn FnMut())> = OnceLock::new();
 
-/// Longest read that counts as answered by a cache, and longest wait for a lock in place.
-pub const BRIEF: Duration = Duration::from_micros(100);
+/// Longest read that counts as answered by a cache.
+const BRIEF: Duration = Duration::from_micros(100);
+
+/// Longest wait for a lock in place. It exceeds a time slice of the scheduler: on a busy machine, a
+/// holder that was only preempted would otherwise cost a switch of threads.
+pub const LOCK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Sets the function that runs all work of this process that may wait for a disk. It is called on
 /// the thread of the caller, and may prepare that for the wait, as `block_in_place` of tokio does.

@@ -49,7 +49,7 @@ impl Stripes {
 
 /// The holder of the lock may be waiting for the disk.
 fn acquire(lock: &Mutex<()>) -> MutexGuard<'_, ()> {
-    lock.try_lock_for(waiting::BRIEF)
+    lock.try_lock_for(waiting::LOCK_WAIT_MAX)
         .unwrap_or_else(|| waiting::run(|| lock.lock()))
 }
 
