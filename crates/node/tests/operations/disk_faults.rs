@@ -5,7 +5,6 @@ use std::sync::Arc;
 use dynamokv::rpc::pb::QuorumMode;
 use dynamokv::storage::{Engine, Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 use futures_util::FutureExt;
-use tonic::Code;
 
 use crate::support::{TestNode, bodies, cluster, config, eventually, settle};
 
@@ -30,22 +29,23 @@ async fn warnings(node: &TestNode) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_a_full_disk_serves_reads_refuses_writes_and_recovers() {
+async fn a_member_with_a_full_disk_serves_reads_passes_writes_on_and_recovers() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let nodes = cluster_on(&disk).await;
     let client = nodes[2].client();
     client.put("before", "v", b"").await.unwrap();
     disk.set_full(true);
-    let refused = client.put("during", "v", b"").await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+    let passed_on = client.put("during", "v", b"").await.unwrap();
+    assert_ne!(passed_on.coordinator, nodes[2].id());
     assert_eq!(client.values("before").await, ["v"]);
     assert!(warnings(&nodes[2]).await.contains("disk is full"));
     // The others have room, and W of them are enough.
     nodes[0].client().put("elsewhere", "v", b"").await.unwrap();
     assert_eq!(client.values("elsewhere").await, ["v"]);
-    assert_eq!(client.values("during").await, [""; 0]);
+    assert_eq!(client.values("during").await, ["v"]);
     disk.set_full(false);
-    client.put("during", "v", b"").await.unwrap();
+    let own = client.put("after", "v", b"").await.unwrap();
+    assert_eq!(own.coordinator, nodes[2].id());
     assert!(!warnings(&nodes[2]).await.contains("disk is full"));
 }
 
@@ -84,13 +84,14 @@ async fn a_sync_on_a_full_disk_leaves_a_write_unknown_and_the_node_running() {
         warnings(&nodes[2]).await.contains("disk is full")
     })
     .await;
-    let refused = client.put("k", "during", b"").await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
+    let passed_on = client.put("during", "v", b"").await.unwrap();
+    assert_ne!(passed_on.coordinator, nodes[2].id());
     assert_eq!(client.values("k").await, ["before"]);
     disk.fail(FaultPoint::SyncWithoutRoom, Failing::Never);
     disk.set_full(false);
     eventually("it takes writes again", async || {
-        client.put("after", "v", b"").await.is_ok()
+        let put = client.put("after", "v", b"").await;
+        put.is_ok_and(|put| put.coordinator == nodes[2].id())
     })
     .await;
     assert!(nodes[2].running().ended().now_or_never().is_none());

@@ -44,7 +44,7 @@ const TABLE: &[(Accident, &[Told])] = &[
     (
         Accident::FullDisk,
         &[
-            (Who::Victim, "disk-full", None, "free space"),
+            (Who::Victim, "disk-full", None, "enlarge it"),
             (Who::First, "exchange", Some(Who::Victim), "status --all"),
             (Who::First, "hints", Some(Who::Victim), "status --all"),
         ],
