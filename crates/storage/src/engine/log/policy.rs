@@ -81,7 +81,8 @@ impl Survey {
         let is_condemned = self.retirable().any(|segment| segment.is_condemned);
         let is_due = self.excess_bytes() > 0;
         let next = self.next(is_due);
-        let is_needed = is_due && (self.is_short() || next.is_none());
+        // Not whenever room is short: a manifest for each segment could take more than that gains.
+        let is_needed = is_due && next.is_none_or(|segment| !self.fits(segment));
         let is_first = self.is_in_order && self.retirable().next().is_some();
         let factor = if is_needed { 1 } else { RETIRE_FACTOR };
         if is_condemned || is_first || freed > factor * self.retire_bytes {

@@ -178,3 +178,28 @@ fn index_files_do_not_starve_compaction() {
         );
     }
 }
+
+#[test]
+fn manifests_do_not_take_what_compaction_gains_on_a_full_disk() {
+    let (disk, mut options) = (SimDisk::new(1), by_hand());
+    options.segment_bytes_max = 16 << 10;
+    let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
+    let write_all = |numbers: &mut dyn Iterator<Item = u32>| {
+        for number in numbers {
+            write(&engine, number, 8 << 10);
+            engine.flush().unwrap();
+            upkeep(&engine);
+        }
+    };
+    write_all(&mut (0..400));
+    let before = disk.used();
+    write_all(&mut (0..80).step_by(2));
+    let garbage = disk.used() - before;
+    drop(engine);
+    options.room_bytes_min = 1 << 30;
+    disk.set_room(disk.used() + (200 << 10));
+    let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
+    upkeep(&engine);
+    let left = disk.used().saturating_sub(before);
+    assert!(left < garbage / 3, "{left} of {garbage} bytes");
+}
