@@ -304,3 +304,10 @@ fn a_damaged_register_that_is_not_used_is_repaired() {
     let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// The check counted from the grant, but an owner with a wrong clock counts from its first sight.
+#[test]
+fn a_lease_that_another_owner_granted_ends_a_ttl_after_it_was_seen() {
+    let report = elsewhere(Plan::new(1756229464496510, 500), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

@@ -142,11 +142,9 @@ impl Leases {
         self.sway(cluster, false);
         let key = caller.dice.index(KEYS);
         // A node whose time is in doubt watches a lease of the last phase for its whole ttl.
-        let by = cluster.record.now() + TTL_MAX + SOON;
-        if cluster.machines.have_receipts() && self.await_lease(&mut caller, key, by).await {
+        if cluster.machines.have_receipts() && self.await_lease(&mut caller, key, TTL_MAX).await {
             self.sway(cluster, true);
-            let by = cluster.record.now() + LAST_TTL + SOON;
-            self.await_lease(&mut caller, key, by).await;
+            self.await_lease(&mut caller, key, LAST_TTL).await;
             self.sway(cluster, false);
         }
         for (key, granted) in self.granted.iter().enumerate() {
@@ -157,14 +155,19 @@ impl Leases {
         }
     }
 
-    /// Asks for a lease, which a request that is sent after `by` must get. Returns whether one did.
+    /// Asks for a lease, which a request must get soon after the `ttl` of the last one. Returns
+    /// whether one did.
     async fn await_lease(
         &self,
         caller: &mut Caller<'_, impl Kv>,
         key: usize,
-        by: Duration,
+        ttl: Duration,
     ) -> bool {
         let cluster = caller.cluster;
+        let mut by = cluster.record.now() + ttl + SOON;
+        // An owner whose clock has jumped leaves grants to another one. It counts their ttl from
+        // its first refusal, and other wrong clocks may keep requests from it until then.
+        let mut may_be_unseen = cluster.record.plan().has(Fault::ClockJump);
         loop {
             let asked = cluster.record.now();
             match self.acquire(caller, key, LAST_TTL).await {
@@ -174,6 +177,9 @@ impl Leases {
                     if asked > by && cluster.record.plan().has(Fault::ClockJump) =>
                 {
                     return false;
+                }
+                Err(Answer::Refused(_)) if may_be_unseen => {
+                    (by, may_be_unseen) = (cluster.record.now() + ttl + SOON, false);
                 }
                 // The client's own second attempt has come first.
                 Err(Answer::Final(Reason::Settled)) => {}
