@@ -41,6 +41,9 @@ const KEYS_ON_DISK: Thresholds = &[(Level::Low, 85), (Level::Full, 95)];
 const HYSTERESIS: u64 = 2;
 /// Percent from which on freed memory does not count as free, since its reuse is not certain.
 const BRINK: u64 = 96;
+/// Bytes of `RLIMIT_DATA` that keys must leave, up to a quarter. The allocator unmaps little, and
+/// one thread cannot use what another has freed, so even a clear maps some 50 MiB more.
+const MAPPED_RESERVE: u64 = 64 << 20;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// What a new key counts beside its bytes, in index and caches, until memory is measured.
@@ -131,7 +134,7 @@ impl MemoryLimit {
             return;
         };
         let readings = self.system.read().into_iter();
-        let reading = readings.max_by_key(|reading| reading.percent());
+        let reading = readings.max_by_key(|reading| self.percent(*reading));
         let before = self.state.lock().level;
         let level = reading.map_or(Level::Enough, |reading| match self.level(reading, before) {
             Level::Enough => {
@@ -146,9 +149,17 @@ impl MemoryLimit {
         self.allowance.store(allowance as i64, Ordering::Relaxed);
     }
 
+    /// Returns the share in use of what the keys may fill.
+    fn percent(&self, mut reading: Reading) -> u64 {
+        if reading.counts_reserved() && self.thresholds == KEYS_IN_MEMORY {
+            reading.limit -= MAPPED_RESERVE.min(reading.limit / 4);
+        }
+        reading.percent()
+    }
+
     fn level(&self, reading: Reading, before: Level) -> Level {
         let reached = self.thresholds.iter().rfind(|(level, percent)| {
-            reading.percent() + if *level <= before { HYSTERESIS } else { 0 } >= *percent
+            self.percent(reading) + if *level <= before { HYSTERESIS } else { 0 } >= *percent
         });
         reached.map_or(Level::Enough, |(level, _)| *level)
     }

@@ -64,6 +64,22 @@ fn the_limit_of_data_counts_what_is_mapped() {
     assert_eq!(limits(at), [(4_096, 8_192)]);
 }
 
+#[test]
+fn keys_leave_a_part_of_the_limit_of_data_to_the_allocator() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = folder.path();
+    for (limit_mib, full_mib) in [(128, 72), (256, 144), (1_024, 720)] {
+        let limits = format!("Max data size   {}  unlimited  bytes\n", limit_mib * MIB);
+        write(at, "limits", &limits);
+        let limit = MemoryLimit::on(System::at(at, None), Arc::new(MemoryEngine::new([])));
+        for mib in [full_mib - 1, full_mib] {
+            write(at, "status", &format!("VmData:\t {} kB\n", mib << 10));
+            limit.measure();
+            assert_eq!(limit.refuses_new_keys(), mib == full_mib);
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_warning_comes_first_then_new_keys_are_refused_and_last_tombstones() {
     let folder = tempfile::tempdir().unwrap();
