@@ -273,9 +273,10 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 }
 
-/// The nodes that this one may forward a write to.
+/// The nodes that this one may forward a write to, those of its zone first.
 fn other_live_owners(view: &View, token: Token) -> Vec<NodeId> {
     let mut owners = view.write_sets(token).concat();
     owners.retain(|owner| *owner != view.me && view.live.contains(owner));
+    owners.sort_by_key(|owner| !view.shares_zone(*owner));
     owners
 }

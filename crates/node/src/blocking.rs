@@ -95,8 +95,8 @@ impl Blocking {
         store: &Arc<ObjectStore>,
         keys: impl IntoIterator<Item = &'a ObjectKey>,
     ) {
-        let prefetches = PREFETCHES.load(Relaxed);
-        if prefetches == 0 || self.jobs.is_none() || !has_worker_threads() {
+        let prefetches = self.prefetches();
+        if prefetches == 0 {
             return;
         }
         let mut reads = Vec::new();
@@ -107,6 +107,14 @@ impl Blocking {
         }
         PREFETCHES.store(prefetches.saturating_sub(reads.len() as u32), Relaxed);
         Box::pin(join_all(reads)).await;
+    }
+
+    /// Returns how many further records are prefetched.
+    pub(crate) fn prefetches(&self) -> u32 {
+        match PREFETCHES.load(Relaxed) {
+            count @ 1.. if self.jobs.is_some() && has_worker_threads() => count,
+            _ => 0,
+        }
     }
 
     /// The real read reports any failure.

@@ -224,8 +224,9 @@ impl ReadPlan {
     /// Plans a read of `token` with R = `quorum`.
     pub fn new(view: &Arc<View>, token: Token, quorum: usize, mode: QuorumMode) -> Self {
         let owners = view.read_ring().owners(token).to_vec();
-        let (mut first, last): (Vec<NodeId>, Vec<NodeId>) =
-            owners.iter().partition(|owner| view.live.contains(owner));
+        let mut first = owners.clone();
+        let is_down = |owner: &mut NodeId| !view.live.contains(owner);
+        let last = first.extract_if(.., is_down).collect();
         first.sort_by_key(|owner| *owner != view.me);
         let fallbacks = match mode {
             QuorumMode::Sloppy => Fallbacks::of(view, token, |view, token| {

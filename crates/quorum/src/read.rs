@@ -284,12 +284,26 @@ impl<V: Merge> ReadOp<V> {
         }
         self.responded = true;
         let reached = self.counted() >= self.quorum;
+        let answers = self.answers();
         let verdict = ReadVerdict {
             reached,
-            value: self.value().filter(|_| reached).cloned(),
-            answers: self.answers(),
+            value: reached.then(|| self.value_for_client()).flatten(),
+            answers,
         };
         self.actions.push_back(ReadAction::Respond(verdict));
+    }
+
+    /// Returns the merge. It is cloned only if a repair may still need it.
+    fn value_for_client(&mut self) -> Option<V> {
+        let agree = self.merged.is_none() && self.answered().all(|(_, value, _)| value.is_some());
+        if !agree || self.pending() > 0 {
+            return self.value().cloned();
+        }
+        self.ended = true;
+        self.asked.iter_mut().find_map(|(_, ask)| match ask {
+            Ask::Answered(Found::Copy { value, .. }) => value.take(),
+            _ => None,
+        })
     }
 
     fn end(&mut self) {

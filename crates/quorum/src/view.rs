@@ -209,6 +209,15 @@ impl View {
             .collect()
     }
 
+    /// Returns whether `node` is a member in the zone of this node.
+    pub fn shares_zone(&self, node: NodeId) -> bool {
+        let zone = |node| {
+            let joining = || self.next.as_ref()?.member(node);
+            Some(&self.current.member(node).or_else(joining)?.zone)
+        };
+        zone(node).is_some_and(|theirs| zone(self.me) == Some(theirs))
+    }
+
     /// Returns whether `node` is a member of the current or the next ring. Only members coordinate,
     /// since a membership change waits only for them.
     pub fn has_member(&self, node: NodeId) -> bool {

@@ -5,6 +5,7 @@ mod attempts;
 mod calls;
 mod delivery;
 mod detach;
+mod latencies;
 mod quorums;
 mod read;
 mod repairs;
@@ -19,6 +20,7 @@ use dynamokv_ring::{NodeId, Token};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
+use self::latencies::Latencies;
 use self::repairs::Repairs;
 pub use self::scan::Scan;
 pub use self::write::Durable;
@@ -61,6 +63,7 @@ struct Shared<S, M, T> {
     replica: Arc<Replica<S, M>>,
     drain: Arc<Drain>,
     repairs: Repairs,
+    latencies: Latencies,
     background: Arc<Semaphore>,
     foreground: Arc<Semaphore>,
 }
@@ -135,6 +138,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 replica,
                 drain: Arc::default(),
                 repairs: Repairs::default(),
+                latencies: Latencies::default(),
             }),
             stop: watch::Sender::new(()),
         }

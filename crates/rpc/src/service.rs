@@ -48,6 +48,12 @@ pub trait PeerService: Send + Sync + 'static {
         read: ReplicaRead,
     ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send;
 
+    /// As [`internal_get`](Self::internal_get), if that need not wait; otherwise returns `None`.
+    /// The reads of a message are then answered in one loop, without a future for each.
+    fn internal_get_now(&self, _read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
+        None
+    }
+
     /// Answers an encoded request of `dynamokv-register`.
     fn ask_acceptor(
         &self,

@@ -77,12 +77,16 @@ impl<'a, T: Transport> Peers<'a, T> {
         }
     }
 
-    /// The owners that count as live: this node first, silent ones last, and else an order of its own.
+    /// The owners that count as live: this node first, then its zone, silent ones last, and else an
+    /// order of its own.
     pub(super) fn live(&self) -> Vec<NodeId> {
         let (me, mut nodes) = (self.registers.me, self.owners.nodes());
         nodes.retain(|node| *node == me || self.view.live.contains(node));
         let silent = &self.registers.silent;
-        nodes.sort_by_key(|node| (silent.has(*node), node.0.wrapping_sub(me.0)));
+        nodes.sort_by_key(|node| {
+            let is_far = !self.view.shares_zone(*node);
+            (silent.has(*node), is_far, node.0.wrapping_sub(me.0))
+        });
         nodes
     }
 

@@ -79,10 +79,12 @@ impl<T: Transport> PeerService for Service<T> {
     async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
         self.core.prefetch([&read.key]).await;
         self.admit_once_started().await?;
-        if !read.as_fallback || self.core.keyspaces.has_ended(read.key.keyspace()) {
-            self.check_ordinary(&read.key)?;
-        }
-        self.core.replica.read(&read)
+        self.read(&read)
+    }
+
+    fn internal_get_now(&self, read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
+        let waits = self.core.blocking.prefetches() > 0 || self.core.cluster.is_quarantined();
+        (!waits).then(|| self.read(read))
     }
 
     async fn ask_acceptor(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
@@ -291,6 +293,13 @@ impl<T: Transport> Service<T> {
         } else {
             Err(ReplicaError::Failed(QUARANTINED.to_owned()))
         }
+    }
+
+    fn read(&self, read: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
+        if !read.as_fallback || self.core.keyspaces.has_ended(read.key.keyspace()) {
+            self.check_ordinary(&read.key)?;
+        }
+        self.core.replica.read(read)
     }
 
     /// Refuses a coordinator that does not know yet that the keyspace is linearizable, or has another

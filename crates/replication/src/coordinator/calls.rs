@@ -27,8 +27,8 @@ impl<'a, R> Calls<'a, R> {
         self.0.is_empty()
     }
 
-    pub(super) fn has(&self, node: NodeId) -> bool {
-        self.0.iter().any(|(to, _)| *to == node)
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().map(|(to, _)| *to)
     }
 
     /// The node and the result of the next call that ends; `None` if there is none. Cancel-safe.

@@ -41,11 +41,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let quorum = self.attempt_quorum(&view, &options);
             let mut plan = ReadPlan::new(&view, token, quorum, options.mode);
             plan.fallbacks.include_coordinator();
+            let probes = self.shared.latencies.order(&view, &mut plan.first, quorum);
             let (respond, response) = oneshot::channel();
             let shared = Arc::clone(&self.shared);
             let run = GetRun {
                 key: key.clone(),
                 fence: view.fence,
+                probes,
                 permit: permit.take(),
             };
             let running = Box::pin(run_get(guard, shared, run, plan, deadline, respond));

@@ -42,6 +42,8 @@ pub(super) struct PutRun<K, V> {
 pub(super) struct GetRun<K> {
     pub(super) key: K,
     pub(super) fence: Fence,
+    /// Whether one node more than R is asked from the start.
+    pub(super) probes: bool,
     /// Held until the client is answered.
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
@@ -106,7 +108,7 @@ pub(super) async fn run_put<S: Hints, M: Membership, T: Transport<S::Key, S::Val
                 }
             }
         }
-        let is_stored = hints.is_empty() && !(run.is_given && calls.has(me));
+        let is_stored = hints.is_empty() && !(run.is_given && calls.nodes().any(|node| node == me));
         if op.is_finished() && (is_stored || Instant::now() >= deadline) {
             break;
         }
@@ -159,6 +161,9 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
     let mut repairs = Vec::new();
     let mut background = None;
     op.start();
+    if run.probes {
+        op.on_slow();
+    }
     loop {
         while let Some(action) = op.poll_action() {
             match action {
@@ -183,8 +188,10 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
                         as_fallback,
                         known,
                     };
-                    let timeout = deadline.saturating_duration_since(Instant::now());
-                    calls.push(node, shared.transport.read(node, request, timeout).boxed());
+                    let asked = Instant::now();
+                    let timeout = deadline.saturating_duration_since(asked);
+                    let read = shared.transport.read(node, request, timeout);
+                    calls.push(node, read.map(move |result| (asked, result)).boxed());
                 }
                 ReadAction::Respond(verdict) => {
                     if let Some(respond) = respond.take() {
@@ -205,11 +212,17 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
         }
         tokio::select! {
             biased;
-            Some((node, result)) = calls.next() => {
+            Some((node, (asked, result))) = calls.next() => {
+                if result.is_ok() {
+                    shared.latencies.note(node, asked.elapsed());
+                }
                 note(&shared, me, node, &result, &mut refused_by);
                 op.on_reply(node, result.map_err(|error| shared.reason(node, &error)));
             }
             () = &mut timer => {
+                for silent in calls.nodes() {
+                    shared.latencies.note(silent, shared.config.slow_after);
+                }
                 let slow = timer.deadline();
                 if slow < deadline {
                     op.on_slow();

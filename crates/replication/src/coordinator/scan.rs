@@ -71,7 +71,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     }
 
     /// Returns the owners of each partition. Live ones that are not being refilled come first,
-    /// among them this node.
+    /// among them this node, and then those of its zone.
     fn owners(&self, view: &View, tokens: TokenRange) -> Vec<(PartitionId, Vec<NodeId>)> {
         let (ring, mut ranks) = (view.read_ring(), BTreeMap::new());
         let mut rank = |owner: &NodeId| {
@@ -80,7 +80,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                     view.live.contains(owner) && !self.shared.membership.is_recovering(*owner);
                 // A node prefers the same owner for many partitions, and different nodes prefer
                 // different owners.
-                (!is_able, owner.0.wrapping_sub(view.me.0))
+                let turn = owner.0.wrapping_sub(view.me.0);
+                (!is_able, !view.shares_zone(*owner), turn)
             })
         };
         let ids = ring.partition_of(tokens.first).0..=ring.partition_of(tokens.last).0;

@@ -156,10 +156,18 @@ where
     Ok(match run(call).await? {
         Reply::Get(reply) => {
             let version = read_version(&reply.state);
-            let page = Part::after(reply.state, &after, Part::BYTES_MAX);
-            let mut values = Values::new(context(&page.seen), reply.answers, reply.coordinator);
-            (values.version, values.more) = (version, page.more);
-            with_state(values, Some(&page.state)).into()
+            let page = |state, seen, more| {
+                let mut values = Values::new(context(seen), reply.answers, reply.coordinator);
+                (values.version, values.more) = (version, more);
+                with_state(values, Some(state)).into()
+            };
+            if after.is_empty() && Part::fits(&reply.state, Part::BYTES_MAX) {
+                // A part would clone the context.
+                page(&reply.state, reply.state.context(), false)
+            } else {
+                let part = Part::after(reply.state, &after, Part::BYTES_MAX);
+                page(&part.state, &part.seen, part.more)
+            }
         }
         Reply::Put(reply) => {
             let mut values = Values::new(context(&reply.context), reply.answers, reply.coordinator);

@@ -42,6 +42,12 @@ impl<T> InFlight<T> {
         item
     }
 
+    /// Returns the items with their ids.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
+        let in_flight = (self.first..).zip(&self.items);
+        in_flight.filter_map(|(number, item)| Some((number, item.as_ref()?)))
+    }
+
     /// Removes all items and returns them with their ids.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = (u64, T)> + use<T> {
         let first = self.first;
@@ -85,6 +91,7 @@ mod tests {
                     }
                     _ => {}
                 }
+                prop_assert!(in_flight.iter().eq(map.iter().map(|(id, item)| (*id, item))));
                 // No removed item takes space before the oldest one left.
                 let oldest = map.first_key_value().map_or(next, |(oldest, _)| *oldest);
                 prop_assert_eq!(in_flight.items.len() as u64, next - oldest);

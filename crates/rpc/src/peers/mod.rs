@@ -1,6 +1,7 @@
 //! Calls to other nodes.
 
 mod failure;
+mod handles;
 mod in_flight;
 mod parts;
 mod pool;
@@ -22,11 +23,14 @@ use dynamokv_ring::NodeId;
 use dynamokv_security::{ClientSecurity, Role};
 use dynamokv_vclock::CausalContext;
 use futures_util::future::Either;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
 use self::failure::{lost, replica_error, unreachable};
+use self::handles::Handles;
 use self::pool::{Client, ConnectionPool, Traffic};
+use self::stream::Limit;
 use crate::connection::{Connector, channel_over};
 use crate::convert::{copy_of, forwarded_verdict};
 use crate::pb::{push_gossip_response, replica_result};
@@ -94,6 +98,7 @@ pub struct Peers {
 struct Shared {
     book: Arc<dyn AddressBook>,
     pool: ConnectionPool,
+    handles: Handles,
     gossip_timeout: Duration,
     part_bytes_max: usize,
 }
@@ -145,6 +150,7 @@ impl Peers {
                 gossip_timeout: config.gossip_timeout,
                 part_bytes_max: config.part_bytes_max(),
                 pool: ConnectionPool::new(config, connect),
+                handles: Handles::default(),
             }),
         }
     }
@@ -317,18 +323,13 @@ impl Peers {
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<replica_result::Outcome>, ReplicaError>> + Send + use<>
     {
-        let sent = self.address_of(to).and_then(|address| {
+        let now = Instant::now();
+        let queue = self.shared.handles.get(to, now, || {
             let envelope = || self.shared.book.envelope(Some(to));
-            let stream = self.shared.pool.stream(&address, to, envelope)?;
-            stream.send(fence, request)
+            self.shared.pool.stream(&self.address_of(to)?, to, envelope)
         });
-        async move {
-            let mut waiting = sent?;
-            match tokio::time::timeout(timeout, waiting.outcome()).await {
-                Ok(outcome) => outcome,
-                Err(_) => Err(waiting.time_out(timeout)),
-            }
-        }
+        let sent = queue.and_then(|queue| queue.send(fence, request, Limit::new(now, timeout)));
+        async move { sent?.await }
     }
 
     async fn request_from<M, T, F: Future<Output = Result<Response<T>, Status>>>(

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,8 +12,9 @@ use dynamokv_ring::NodeId;
 use futures_util::stream;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout_at};
 use tonic::Request;
 
 use super::failure::{lost, replica_error, unreachable};
@@ -33,12 +35,14 @@ pub(super) struct Stream {
 impl Stream {
     pub(super) fn open(client: Client, to: NodeId, envelope: Option<Envelope>) -> Self {
         let queue = SendQueue::default();
+        // A task of its own, so that its timer is not polled for each message.
+        tokio::spawn(queue.clone().time_out_requests());
         let task = tokio::spawn(run(client, envelope, queue.clone())).abort_handle();
         Self { to, queue, task }
     }
 
     pub(super) fn is_open_to(&self, node: NodeId) -> bool {
-        self.to == node && self.queue.shared.requests.lock().is_open
+        self.to == node && self.queue.is_open()
     }
 
     pub(super) fn queue(&self) -> SendQueue {
@@ -89,6 +93,8 @@ struct Shared {
     requests: Mutex<Requests>,
     /// Wakes the sending half of the stream.
     sender: AtomicWaker,
+    /// Wakes the task that times requests out.
+    alarm_moved: Notify,
 }
 
 impl Default for Shared {
@@ -99,10 +105,12 @@ impl Default for Shared {
             unsent: VecDeque::new(),
             unsent_bytes: 0,
             waiting: InFlight::default(),
+            alarm: None,
         };
         Self {
             requests: Mutex::new(requests),
             sender: AtomicWaker::new(),
+            alarm_moved: Notify::new(),
         }
     }
 }
@@ -114,7 +122,32 @@ struct Requests {
     /// In the order of their ids. Cancelled ones are skipped.
     unsent: VecDeque<QueuedRequest>,
     unsent_bytes: usize,
-    waiting: InFlight<oneshot::Sender<Outcome>>,
+    waiting: InFlight<(oneshot::Sender<Outcome>, Limit)>,
+    /// When the one timer of all requests ends; no request has an earlier deadline.
+    alarm: Option<Instant>,
+}
+
+/// The time that a request has.
+#[derive(Clone, Copy)]
+pub(super) struct Limit {
+    deadline: Instant,
+    timeout: Duration,
+}
+
+impl Limit {
+    pub(super) fn new(now: Instant, timeout: Duration) -> Self {
+        let deadline = now + timeout.min(TIMEOUT_MAX);
+        Self { deadline, timeout }
+    }
+
+    /// The error of a request that timed out: whether it was sent decides what is known.
+    fn error(self, was_sent: bool) -> ReplicaError {
+        if was_sent {
+            lost(format!("no answer within {:?}", self.timeout))
+        } else {
+            unreachable(format!("not sent within {:?}", self.timeout))
+        }
+    }
 }
 
 struct QueuedRequest {
@@ -124,11 +157,16 @@ struct QueuedRequest {
 }
 
 impl SendQueue {
+    pub(super) fn is_open(&self) -> bool {
+        self.shared.requests.lock().is_open
+    }
+
     /// Queues a request. Fails at once if the queue is full.
     pub(super) fn send(
-        &self,
+        self,
         fence: Fence,
         mut request: pb::ReplicaRequest,
+        limit: Limit,
     ) -> Result<PendingRequest, ReplicaError> {
         if let Some(id) = RequestId::current() {
             request.request_id = id.as_str().to_owned();
@@ -146,7 +184,11 @@ impl SendQueue {
         if !requests.is_open {
             return Err(unreachable("the stream has just ended".to_owned()));
         }
-        let id = requests.waiting.push(sender);
+        let id = requests.waiting.push((sender, limit));
+        if requests.alarm.is_none_or(|alarm| limit.deadline < alarm) {
+            requests.alarm = Some(limit.deadline);
+            self.shared.alarm_moved.notify_one();
+        }
         request.id = id;
         requests.unsent_bytes += bytes;
         requests.unsent.push_back(QueuedRequest {
@@ -157,11 +199,25 @@ impl SendQueue {
         drop(requests);
         self.shared.sender.wake();
         Ok(PendingRequest {
-            queue: self.clone(),
+            queue: self,
             id,
+            limit,
             outcome,
             is_answered: false,
         })
+    }
+
+    /// Fails each request at its deadline, until the queue ends. Requests that are answered in time
+    /// cause one turn for each timeout, however many they are.
+    async fn time_out_requests(self) {
+        while self.is_open() {
+            let alarm = self.shared.requests.lock().time_out(Instant::now());
+            let moved = self.shared.alarm_moved.notified();
+            match alarm {
+                Some(alarm) => drop(timeout_at(alarm, moved).await),
+                None => moved.await,
+            }
+        }
     }
 
     /// Returns the next message: the queued requests that have the same fence.
@@ -192,7 +248,7 @@ impl SendQueue {
     fn deliver(&self, results: Vec<pb::ReplicaResult>) {
         let mut requests = self.shared.requests.lock();
         for pb::ReplicaResult { id, outcome } in results {
-            if let Some(waiting) = requests.waiting.take(id) {
+            if let Some((waiting, _)) = requests.waiting.take(id) {
                 // The caller may have stopped waiting.
                 let _ = waiting.send(Ok(outcome));
             }
@@ -208,7 +264,8 @@ impl SendQueue {
             requests.unsent_bytes = 0;
             (requests.waiting.take_all(), requests.sent_below)
         };
-        for (id, waiting) in waiting {
+        self.shared.alarm_moved.notify_one();
+        for (id, (waiting, _)) in waiting {
             let outcome = if id < sent_below || matches!(reason, ReplicaError::Unreachable(_)) {
                 reason.clone()
             } else {
@@ -220,6 +277,23 @@ impl SendQueue {
 }
 
 impl Requests {
+    /// Fails the requests that are overdue. Returns the next deadline. O(requests).
+    fn time_out(&mut self, now: Instant) -> Option<Instant> {
+        if self.alarm? > now {
+            return self.alarm;
+        }
+        let overdue = self.waiting.iter();
+        let overdue = overdue.filter(|(_, (_, limit))| limit.deadline <= now);
+        for id in overdue.map(|(id, _)| id).collect::<Vec<_>>() {
+            if let Some((waiting, limit)) = self.waiting.take(id) {
+                let _ = waiting.send(Err(limit.error(id < self.sent_below)));
+            }
+        }
+        let deadlines = self.waiting.iter().map(|(_, (_, limit))| limit.deadline);
+        self.alarm = deadlines.min();
+        self.alarm
+    }
+
     fn take_message(&mut self) -> Option<pb::ReplicateRequest> {
         let mut message: Option<pb::ReplicateRequest> = None;
         let capacity = self.unsent.len().min(MESSAGE_REQUESTS);
@@ -256,27 +330,28 @@ impl Requests {
 pub(super) struct PendingRequest {
     queue: SendQueue,
     id: u64,
+    limit: Limit,
     outcome: oneshot::Receiver<Outcome>,
     is_answered: bool,
 }
 
-impl PendingRequest {
-    pub(super) async fn outcome(&mut self) -> Outcome {
-        let outcome = (&mut self.outcome).await;
-        self.is_answered = true;
-        match outcome {
-            Ok(outcome) => outcome,
-            Err(_) => Err(lost("the connection was closed".to_owned())),
-        }
-    }
+impl Future for PendingRequest {
+    type Output = Outcome;
 
-    /// The error of a request that timed out: whether it was sent decides what is known.
-    pub(super) fn time_out(self, waited: Duration) -> ReplicaError {
-        if self.id < self.queue.shared.requests.lock().sent_below {
-            lost(format!("no answer within {waited:?}"))
-        } else {
-            unreachable(format!("not sent within {waited:?}"))
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
+        let mut outcome = Pin::new(&mut self.outcome).poll(context);
+        // A timer of the caller with the same deadline may end before that of the queue. The caller
+        // must still learn that the node did not answer.
+        if outcome.is_pending()
+            && let now = Instant::now()
+            && now >= self.limit.deadline
+        {
+            self.queue.shared.requests.lock().time_out(now);
+            outcome = Pin::new(&mut self.outcome).poll(context);
         }
+        self.is_answered = outcome.is_ready();
+        let closed = |_| Err(lost("the connection was closed".to_owned()));
+        outcome.map(|outcome| outcome.unwrap_or_else(closed))
     }
 }
 
@@ -288,6 +363,8 @@ impl Drop for PendingRequest {
     }
 }
 
+/// As good as none, and no overflow of an instant.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// Size in bytes at which a message is full.
 const MESSAGE_BYTES: usize = 64 << 10;
 /// Initial capacity of a message.
@@ -332,6 +409,41 @@ mod tests {
         }
     }
 
+    fn within(ms: u64) -> Limit {
+        Limit::new(Instant::now(), Duration::from_millis(ms))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_request_fails_at_its_own_deadline_and_tells_whether_it_was_sent() {
+        let (queue, began) = (SendQueue::default(), Instant::now());
+        let timer = tokio::spawn(queue.clone().time_out_requests());
+        let send = |ms| {
+            let sent = queue.clone().send(fence(0), Default::default(), within(ms));
+            sent.unwrap().map(move |outcome| {
+                let was_sent = matches!(outcome.unwrap_err(), ReplicaError::Lost(_));
+                (began.elapsed().as_millis(), was_sent)
+            })
+        };
+        let long = tokio::spawn(send(900));
+        drop(send(10));
+        assert_eq!(queue.message().await.requests.len(), 1);
+        let unsent = futures_util::future::join(send(300), send(100));
+        assert_eq!(unsent.await, ((300, false), (100, false)));
+        assert_eq!(long.await.unwrap(), (900, true));
+        assert!(queue.shared.requests.lock().take_message().is_none());
+        assert_eq!(send(50).await, (950, false));
+        queue.end(&lost("over".to_owned()));
+        timer.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overdue_request_fails_before_the_timer_has_run() {
+        let sent = SendQueue::default().send(fence(0), Default::default(), within(5));
+        tokio::time::advance(Duration::from_millis(5)).await;
+        let outcome = sent.unwrap().now_or_never();
+        assert!(matches!(outcome, Some(Err(ReplicaError::Unreachable(_)))));
+    }
+
     proptest! {
         /// Compares with a plain list of the queued requests.
         #[test]
@@ -346,7 +458,7 @@ mod tests {
                     Step::Send { number, bytes } => {
                         let delta = Some(vec![0; bytes].into());
                         let request = pb::ReplicaRequest { delta, ..Default::default() };
-                        let waiting = queue.send(fence(number), request).unwrap();
+                        let waiting = queue.clone().send(fence(number), request, within(3_600_000)).unwrap();
                         expected.push_back((waiting.id, number, bytes));
                         in_flight.push(waiting);
                     }
@@ -370,17 +482,14 @@ mod tests {
                     }
                     Step::Cancel(which) if !in_flight.is_empty() => {
                         let waiting = in_flight.swap_remove(which.index(in_flight.len()));
-                        let id = waiting.id;
-                        let lost = matches!(waiting.time_out(Duration::ZERO), ReplicaError::Lost(_));
-                        prop_assert_eq!(lost, sent.contains(&id));
-                        cancelled.insert(id);
+                        cancelled.insert(waiting.id);
                     }
                     Step::Answer(which) if !sent.is_empty() => {
                         let id = *which.get(&Vec::from_iter(sent.iter().copied()));
                         queue.deliver(vec![pb::ReplicaResult { id, outcome: None }]);
                         if let Some(at) = in_flight.iter().position(|waiting| waiting.id == id) {
-                            let mut answered = in_flight.swap_remove(at);
-                            prop_assert_eq!(answered.outcome().now_or_never(), Some(Ok(None)));
+                            let answered = in_flight.swap_remove(at);
+                            prop_assert_eq!(answered.now_or_never(), Some(Ok(None)));
                         }
                     }
                     Step::Cancel(_) | Step::Answer(_) => {}
@@ -388,11 +497,11 @@ mod tests {
             }
             queue.end(&lost("over".to_owned()));
             for mut waiting in in_flight {
-                let outcome = waiting.outcome().now_or_never().unwrap().unwrap_err();
+                let outcome = (&mut waiting).now_or_never().unwrap().unwrap_err();
                 prop_assert_eq!(matches!(outcome, ReplicaError::Lost(_)), sent.contains(&waiting.id));
                 prop_assert!(matches!(outcome, ReplicaError::Lost(_) | ReplicaError::Unreachable(_)));
             }
-            prop_assert!(queue.send(fence(0), pb::ReplicaRequest::default()).is_err());
+            prop_assert!(queue.clone().send(fence(0), pb::ReplicaRequest::default(), within(1)).is_err());
             prop_assert_eq!(queue.shared.requests.lock().waiting.take_all().count(), 0);
         }
     }

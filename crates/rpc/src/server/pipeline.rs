@@ -104,8 +104,7 @@ impl<I: Stream> Pipeline<I> {
             )
             .await;
         };
-        self.batches
-            .push(Box::pin(run_traced(self.ids.draw(), run)));
+        self.batches.push(run_traced(&self.ids, run));
     }
 
     /// Starts operations up to the limit, and reads more input when all of the last message have
@@ -155,7 +154,10 @@ impl<I: Stream> Pipeline<I> {
         while bytes < MESSAGE_BYTES
             && let Some(result) = finished.pop_front()
         {
-            bytes += result.encoded_len();
+            // The last one ends the message whatever its size.
+            if !finished.is_empty() {
+                bytes += result.encoded_len();
+            }
             results.push(result);
         }
         self.in_progress -= results.len();

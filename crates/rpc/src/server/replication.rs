@@ -24,11 +24,12 @@ pub(super) struct Replication<S, I> {
     requests: Option<I>,
     admission: Limit,
     writes: FuturesUnordered<BoxFuture<'static, Vec<pb::ReplicaResult>>>,
-    /// Each read starts when its result fits into the next message, so that large values do not
-    /// fill the memory.
+    /// Reads that must wait. Each starts when its result fits into the next message, so that large
+    /// values do not fill the memory.
     reads: FuturesUnordered<BoxFuture<'static, pb::ReplicaResult>>,
-    /// Results of requests that were refused.
-    refused: Vec<pb::ReplicaResult>,
+    /// Results for the next message, and the size of the copies among them.
+    ready: Vec<pb::ReplicaResult>,
+    ready_bytes: usize,
 }
 
 impl<S: PeerService, I> Replication<S, I> {
@@ -39,7 +40,8 @@ impl<S: PeerService, I> Replication<S, I> {
             admission,
             writes: FuturesUnordered::new(),
             reads: FuturesUnordered::new(),
-            refused: Vec::new(),
+            ready: Vec::new(),
+            ready_bytes: 0,
         }
     }
 
@@ -51,12 +53,12 @@ impl<S: PeerService, I> Replication<S, I> {
                 let refused = message.requests.iter();
                 let refused = refused
                     .map(|request| failure(request.id, ReplicaError::Failed(error.to_string())));
-                self.refused.extend(refused);
+                self.ready.extend(refused);
                 return Ok(());
             }
         };
         let count = message.requests.len();
-        let (mut ids, mut writes) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let (mut ids, mut writes) = (Vec::new(), Vec::new());
         for request in message.requests {
             let id = request.id;
             // A span costs as much as a small read, so it is only made when a log line needs it.
@@ -71,17 +73,27 @@ impl<S: PeerService, I> Replication<S, I> {
             }
             match replicated_from(fence, request) {
                 Ok(Replicated::Write(write)) => {
+                    if writes.is_empty() {
+                        ids.reserve(count);
+                        writes.reserve(count);
+                    }
                     ids.push(id);
                     writes.push(write);
                 }
                 Ok(Replicated::Read(read, part)) => {
+                    if self.ready_bytes < MESSAGE_BYTES
+                        && let Some(answer) = self.service.internal_get_now(&read)
+                    {
+                        self.add_read(copy(id, &part, answer));
+                        continue;
+                    }
                     let service = Arc::clone(&self.service);
                     let answered = async move { copy(id, &part, service.internal_get(read).await) };
                     self.reads.push(holding(Arc::clone(&permit), answered));
                 }
                 Err(error) => {
                     let error = ReplicaError::Failed(error.to_string());
-                    self.refused.push(failure(id, error));
+                    self.ready.push(failure(id, error));
                 }
             }
         }
@@ -92,20 +104,26 @@ impl<S: PeerService, I> Replication<S, I> {
         Ok(())
     }
 
+    fn add_read(&mut self, result: pb::ReplicaResult) {
+        self.ready_bytes += result.encoded_len();
+        self.ready.push(result);
+    }
+
     /// Returns the results that are ready; reads up to the size of a message.
     fn finished(&mut self, context: &mut Context<'_>) -> Vec<pb::ReplicaResult> {
-        let mut results = std::mem::take(&mut self.refused);
-        while let Poll::Ready(Some(written)) = self.writes.poll_next_unpin(context) {
-            results.extend(written);
+        while !self.writes.is_empty()
+            && let Poll::Ready(Some(written)) = self.writes.poll_next_unpin(context)
+        {
+            self.ready.extend(written);
         }
-        let mut bytes = 0;
-        while bytes < MESSAGE_BYTES
+        while self.ready_bytes < MESSAGE_BYTES
+            && !self.reads.is_empty()
             && let Poll::Ready(Some(read)) = self.reads.poll_next_unpin(context)
         {
-            bytes += read.encoded_len();
-            results.push(read);
+            self.add_read(read);
         }
-        results
+        self.ready_bytes = 0;
+        std::mem::take(&mut self.ready)
     }
 }
 
@@ -118,13 +136,13 @@ where
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         // One message, then the results: a busy sender must not delay them.
+        let mut has_read = false;
         if let Some(requests) = &mut self.requests {
             match requests.poll_next_unpin(context) {
                 Poll::Ready(Some(message)) => {
                     self.start(message?)
                         .map_err(|error| status::of_message(&error))?;
-                    // There may be another message.
-                    context.waker().wake_by_ref();
+                    has_read = true;
                 }
                 Poll::Ready(None) => self.requests = None,
                 Poll::Pending => {}
@@ -136,6 +154,10 @@ where
         }
         if self.requests.is_none() && self.writes.is_empty() && self.reads.is_empty() {
             return Poll::Ready(None);
+        }
+        if has_read {
+            // There may be another message.
+            context.waker().wake_by_ref();
         }
         Poll::Pending
     }

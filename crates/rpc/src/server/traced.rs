@@ -41,13 +41,19 @@ pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(
     Box::pin(id.scope(with_id).instrument(span))
 }
 
-/// Runs a batch of the operations of a stream as a request of its own.
-pub(super) fn run_traced<F: Future>(
-    id: RequestId,
-    operation: F,
-) -> impl Future<Output = F::Output> {
+/// Runs a batch of the operations of a stream. No client learns its id, so it gets one only where
+/// requests are logged.
+pub(super) fn run_traced(
+    ids: &RequestIds,
+    batch: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, ()> {
+    if !tracing::enabled!(tracing::Level::DEBUG) {
+        return Box::pin(batch);
+    }
+    let id = ids.draw();
     let span = span_of(&id);
-    id.scope(operation).instrument(span)
+    tracing::debug!(parent: &span, "taken");
+    Box::pin(id.scope(batch).instrument(span))
 }
 
 /// An error span, because it is enabled at every log level: a warning needs its request id.
