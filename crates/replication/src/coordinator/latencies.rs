@@ -10,8 +10,7 @@ use tokio::time::Instant;
 
 use crate::{NodeId, View};
 
-/// A node is slow beyond twice the time of the fastest and this many microseconds. The others keep
-/// the order of the ring, which spreads the load.
+/// A node is slow beyond twice the time of the fastest and this many microseconds.
 const NOISE_US: u64 = 2_000;
 /// Interval in milliseconds at which a slow node is asked as well, to learn whether it still is.
 const PROBE_EVERY_MS: u64 = 1_000;
@@ -49,7 +48,9 @@ impl Latencies {
     }
 
     /// Sorts the live owners of a key: this node, those of its zone, the others; slow ones last
-    /// within each group. A node that has never answered counts as fast.
+    /// within each group. A node that has never answered counts as fast. Among the fast ones, an
+    /// owner takes those whose ids follow its own: its reads then share fewer and larger messages,
+    /// and each owner is still asked by as many others.
     ///
     /// Returns whether the read should ask one more than `quorum`: a slow node whose probe is due.
     pub(super) fn order(&self, view: &View, owners: &mut [NodeId], quorum: usize) -> bool {
@@ -59,7 +60,9 @@ impl Latencies {
             ((*node != view.me, !view.shares_zone(*node)), micros, *node)
         };
         let mut ranked: SmallVec<[_; 5]> = owners.iter().map(rank).collect();
-        ranked.sort_by_key(|(group, ..)| *group);
+        let is_owner = owners.contains(&view.me);
+        let turn = |node: &NodeId| is_owner.then(|| node.0.wrapping_sub(view.me.0));
+        ranked.sort_by_key(|(group, _, node)| (*group, turn(node)));
         for group in ranked.chunk_by_mut(|a, b| a.0 == b.0) {
             let fastest = group.iter().map(|(_, micros, _)| *micros).min();
             let usual = fastest.unwrap_or(0).saturating_mul(2) + NOISE_US;
@@ -124,15 +127,15 @@ mod tests {
         let (latencies, view) = (Latencies::default(), view(&["a", "b", "b", "a"]));
         assert_eq!(
             order(&latencies, &view, [3, 2, 4, 1]),
-            ([1, 4, 3, 2], false)
+            ([1, 4, 2, 3], false)
         );
-        for (node, ms) in [(4, 90), (3, 80), (2, 10)] {
+        for (node, ms) in [(4, 90), (3, 10), (2, 80)] {
             note(&latencies, node, ms);
         }
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(
             order(&latencies, &view, [3, 2, 4, 1]),
-            ([1, 4, 2, 3], false)
+            ([1, 4, 3, 2], false)
         );
     }
 
@@ -154,5 +157,6 @@ mod tests {
         note(&latencies, 2, 1);
         assert_eq!(asked(), ([1, 2, 3, 4], false));
         assert_eq!(order(&latencies, &view, [2]), ([2], false));
+        assert_eq!(order(&latencies, &view, [4, 2, 3]), ([4, 2, 3], false));
     }
 }
