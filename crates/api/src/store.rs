@@ -64,9 +64,11 @@ pub fn concurrently<'a, F>(
 where
     F: Future<Output = Outcome> + Send + 'a,
 {
-    // Boxed at once: such a future has kilobytes, and would be copied at each further step.
-    let mut start =
-        |(index, request)| Box::pin(serve(request)).map(move |outcome| (index, outcome));
+    // Made in its box: such a future has kilobytes, and would be copied at each step.
+    let mut start = |(index, request)| {
+        let served = Box::write(Box::new_uninit(), serve(request));
+        Box::into_pin(served).map(move |outcome| (index, outcome))
+    };
     match <[Request; 1]>::try_from(requests) {
         // A set of futures would cost two allocations more.
         Ok([request]) => stream::once(start((0, request))).boxed(),

@@ -39,7 +39,7 @@ pub(crate) struct ViewPublisher {
     /// The ring of a node that knows no cluster.
     empty_ring: Arc<PartitionRing>,
     inputs: Mutex<ViewInputs>,
-    reports: Mutex<ReportThrottle>,
+    reports: ReportThrottle,
     changes: Arc<ViewNotifier>,
     cleaned_up: watch::Sender<Option<u64>>,
     /// Whether this node is in [`quarantine`](crate::recovery::quarantine) and serves no requests.
@@ -112,7 +112,7 @@ impl ViewPublisher {
             view: ArcSwap::from_pointee(view),
             empty_ring,
             inputs: Mutex::new(inputs),
-            reports: Mutex::default(),
+            reports: ReportThrottle::default(),
             changes: Arc::default(),
             cleaned_up: watch::Sender::new(None),
             quarantined: AtomicBool::new(false),
@@ -359,7 +359,7 @@ impl Membership for ViewPublisher {
 
     fn report(&self, node: NodeId, reached: bool) {
         let now = Instant::now();
-        if !self.reports.lock().should_report(node, reached, now) {
+        if !self.reports.should_report(node, reached, now) {
             return;
         }
         let now = now.into_std();

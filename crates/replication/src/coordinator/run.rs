@@ -199,6 +199,9 @@ pub(super) async fn run_get<S: Hints, M: Membership, T: Transport<S::Key, S::Val
                         let _ = respond.send((verdict, refused_by));
                     }
                     drop(run.permit.take());
+                    if op.is_finished() {
+                        continue;
+                    }
                     background = Arc::clone(&shared.background).try_acquire_owned().ok();
                     if background.is_none() {
                         op.on_deadline();
