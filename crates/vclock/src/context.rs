@@ -321,7 +321,7 @@ impl<A: Actor> CausalContext<A> {
                     rule: "marks must belong to its dots",
                 });
             }
-            context.marks = Some(Box::new(marks));
+            context.marks = Some(marks);
         }
         Ok(context)
     }

@@ -49,7 +49,7 @@ impl<T: Clone, const N: usize> InlineVec<T, N> {
         match self {
             Self::Heap(items) if items.capacity() > 0 => items.insert(at, item),
             _ => {
-                self.grow(1, item.clone());
+                self.push(item.clone());
                 let items = &mut self[at..];
                 for to in (1..items.len()).rev() {
                     items[to] = items[to - 1].clone();
@@ -101,6 +101,20 @@ impl<T: Clone, const N: usize> InlineVec<T, N> {
         }
     }
 }
+
+impl<T, const N: usize> Default for InlineVec<T, N> {
+    fn default() -> Self {
+        Self::Heap(Vec::new())
+    }
+}
+
+impl<T: PartialEq, const N: usize> PartialEq for InlineVec<T, N> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl<T: Eq, const N: usize> Eq for InlineVec<T, N> {}
 
 impl<T, const N: usize> Deref for InlineVec<T, N> {
     type Target = [T];

@@ -3,9 +3,11 @@
 //! A dot can only name a write that has been seen. Marks also reach writes that have not: all before
 //! a time, or all attempts of one request. They merge like the dots, in any order.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use crate::inline::InlineVec;
 use crate::{Actor, ActorId, Dot, Error, HybridTime, varint, wire};
 
 /// What a write says of itself. See [`Siblings::marked_delta`](crate::Siblings::marked_delta).
@@ -89,10 +91,14 @@ pub(crate) struct Marks<A = ActorId> {
     /// The latest expiry; `None` if a write had none, or no mark.
     pub(crate) expires_by_ms: Option<u64>,
     /// The attempts whose values are not known to be replaced, ascending by dot.
-    pub(crate) standing: Vec<(Dot<A>, Attempt)>,
+    pub(crate) standing: InlineVec<(Dot<A>, Attempt), INLINE_STANDING>,
     /// The requests whose values were replaced, ascending by id. The oldest are forgotten.
-    replaced: Vec<Attempt>,
+    replaced: InlineVec<Attempt, INLINE_REPLACED>,
 }
+
+/// While an overwrite is joined, each list has one attempt more than before and after.
+const INLINE_STANDING: usize = 2;
+const INLINE_REPLACED: usize = Attempt::LATEST_MAX + 1;
 
 impl<A: Ord + Clone> Marks<A> {
     /// What is known of writes without marks.
@@ -100,15 +106,25 @@ impl<A: Ord + Clone> Marks<A> {
         Self {
             cut: None,
             expires_by_ms: None,
-            standing: Vec::new(),
-            replaced: Vec::new(),
+            standing: InlineVec::new(),
+            replaced: InlineVec::new(),
         }
+    }
+
+    /// Returns whether these are the marks of [`Self::new`].
+    pub(crate) fn is_empty(&self) -> bool {
+        self.standing.is_empty()
+            && self.replaced.is_empty()
+            && self.cut.is_none()
+            && self.expires_by_ms.is_none()
     }
 
     /// Returns the latest time of a write that is known.
     pub(crate) fn latest(&self) -> Option<HybridTime> {
         let standing = self.standing.iter().map(|(_, attempt)| attempt);
-        let attempts = standing.chain(&self.replaced).map(|attempt| attempt.time);
+        let attempts = standing
+            .chain(self.replaced.iter())
+            .map(|attempt| attempt.time);
         attempts.chain(self.cut.as_ref().map(|cut| cut.0)).max()
     }
 
@@ -124,17 +140,17 @@ impl<A: Ord + Clone> Marks<A> {
         self.expires_by_ms = later(self.expires_by_ms, mark.expires_ms);
         // An attempt may have read the value of another one. That must not replace the request.
         let is_own = |seen: &Attempt| mark.attempt.is_some_and(|own| own.is_same_request(seen));
-        let mut standing = core::mem::take(&mut self.standing);
         let mut own = mark.attempt;
-        for (_, seen) in standing.drain(..) {
+        for (_, seen) in core::mem::take(&mut self.standing).iter() {
             match &mut own {
-                Some(own) if is_own(&seen) => own.is_repeat = true,
-                _ => self.replace(&seen),
+                Some(own) if is_own(seen) => own.is_repeat = true,
+                _ => self.replace(seen),
             }
         }
         self.forget_oldest();
-        standing.extend(own.map(|own| (dot.clone(), own)));
-        self.standing = standing;
+        if let Some(own) = own {
+            self.standing.push((dot.clone(), own));
+        }
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
@@ -142,7 +158,7 @@ impl<A: Ord + Clone> Marks<A> {
             self.cut.clone_from(&other.cut);
         }
         self.expires_by_ms = later(self.expires_by_ms, other.expires_by_ms);
-        for (dot, attempt) in &other.standing {
+        for (dot, attempt) in other.standing.iter() {
             match self.standing.binary_search_by_key(&dot, |(at, _)| at) {
                 Ok(at) => self.standing[at].1.merge(attempt),
                 Err(at) => self.standing.insert(at, (dot.clone(), *attempt)),
@@ -155,7 +171,7 @@ impl<A: Ord + Clone> Marks<A> {
     /// Notes that the request with this id was repeated.
     pub(crate) fn note_repeat(&mut self, id: u64) {
         let standing = self.standing.iter_mut().map(|(_, attempt)| attempt);
-        for attempt in standing.chain(&mut self.replaced) {
+        for attempt in standing.chain(self.replaced.iter_mut()) {
             attempt.is_repeat |= attempt.id == id;
         }
     }
@@ -205,7 +221,7 @@ impl<A: Actor> Marks<A> {
         }
         varint::put(out, self.standing.len() as u64);
         let mut previous = None;
-        for (dot, attempt) in &self.standing {
+        for (dot, attempt) in self.standing.iter() {
             dot.encode_after(previous, out);
             attempt.encode(out);
             previous = Some(dot);
@@ -214,8 +230,10 @@ impl<A: Actor> Marks<A> {
         self.replaced.iter().for_each(|attempt| attempt.encode(out));
     }
 
-    pub(crate) fn decode(input: &mut &[u8]) -> Result<Self, Error> {
-        let (mut marks, flags) = (Self::new(), varint::take_byte(input, FIELD)?);
+    /// Decodes into a box, since the marks are too large to be moved cheaply.
+    pub(crate) fn decode(input: &mut &[u8]) -> Result<Box<Self>, Error> {
+        let flags = varint::take_byte(input, FIELD)?;
+        let mut marks = Box::new(Self::new());
         if flags & HAS_CUT != 0 {
             let time = HybridTime(take_u64(input)?);
             marks.cut = Some((time, Dot::decode_after(None, input)?));
@@ -238,7 +256,7 @@ impl<A: Actor> Marks<A> {
             || !marks.replaced.is_sorted_by(|a, b| a.id < b.id)
         {
             "attempts must ascend"
-        } else if marks == Self::new() {
+        } else if marks.is_empty() {
             "empty marks are left out"
         } else {
             return Ok(marks);

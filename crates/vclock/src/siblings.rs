@@ -116,7 +116,13 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         let mut incoming = other.values;
         let mut known = self.context.cover();
         incoming.retain(|(dot, _)| !known.covers(dot));
-        self.take_in(incoming, &other.context) || superseded
+        let kept = self.values.len();
+        if kept == 0 {
+            self.values = incoming;
+        } else {
+            self.values.extend(incoming);
+        }
+        self.take_in(kept, &other.context) || superseded
     }
 
     /// Does the same as [`Siblings::join`] by reference, and clones only the values that are new
@@ -128,8 +134,9 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         let superseded = self.drop_superseded(other);
         let mut known = self.context.cover();
         let incoming = other.values.iter().filter(|(dot, _)| !known.covers(dot));
-        let incoming = incoming.cloned().collect();
-        self.take_in(incoming, &other.context) || superseded
+        let kept = self.values.len();
+        self.values.extend(incoming.cloned());
+        self.take_in(kept, &other.context) || superseded
     }
 
     /// Returns the least that brings `replica` up to this state, for a repair. This state must
@@ -240,12 +247,9 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         self.values.len() < before
     }
 
-    /// Adds values that the own context does not cover, and their context.
-    fn take_in(&mut self, incoming: Vec<(Dot<A>, V)>, context: &CausalContext<A>) -> bool {
-        if self.values.is_empty() {
-            self.values = incoming;
-        } else if !incoming.is_empty() {
-            self.values.extend(incoming);
+    /// Puts the new values behind the first `kept` in order, and adds their context.
+    fn take_in(&mut self, kept: usize, context: &CausalContext<A>) -> bool {
+        if (1..self.values.len()).contains(&kept) {
             self.values.sort_by(|(a, _), (b, _)| a.cmp(b)); // two sorted runs: linear
         }
         self.context.merge(context) // news if a value was: its dot was not covered
@@ -278,7 +282,8 @@ impl<V, A: Actor> Siblings<V, A> {
     ) -> Result<Self, E> {
         let context = CausalContext::decode_as(Format::Siblings, input)?;
         let count = wire::take_count(input)?;
-        let mut values: Vec<(Dot<A>, V)> = Vec::new();
+        // The count is not trusted with more memory than the first push would take.
+        let mut values: Vec<(Dot<A>, V)> = Vec::with_capacity(count.min(4));
         let mut cover = context.cover();
         for _ in 0..count {
             let dot = Dot::decode_after(values.last().map(|(dot, _)| dot), input)?;

@@ -77,6 +77,13 @@ impl ContextToken {
 /// Hashes the keyspace and the key. The length separates `("ab", "c")` from `("a", "bc")`.
 fn scope(keyspace: &[u8], key: &[u8]) -> [u8; 8] {
     // One buffer, since setting up an incremental hasher takes longer than hashing.
+    let mut short = [0; SHORT_BYTES_MAX];
+    if let Some(whole) = short.get_mut(..1 + keyspace.len() + key.len()) {
+        whole[0] = keyspace.len() as u8;
+        whole[1..=keyspace.len()].copy_from_slice(keyspace);
+        whole[1 + keyspace.len()..].copy_from_slice(key);
+        return xxh3_64(whole).to_le_bytes();
+    }
     let mut whole = Vec::with_capacity(10 + keyspace.len() + key.len());
     varint::put(&mut whole, keyspace.len() as u64);
     whole.extend_from_slice(keyspace);
@@ -95,5 +102,23 @@ fn checksum(scope: &[u8], payload: &[u8]) -> [u8; 4] {
 const HEADER_BYTES: usize = 1 + 8 + 4;
 /// Space for the context of three actors, each up to 30 bytes.
 const USUAL_BYTES: usize = 96;
+/// Scopes up to this size need no allocation, and their varint has one byte.
+const SHORT_BYTES_MAX: usize = 128;
 /// Processes 16 bytes at a time.
 static CRC32C: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_and_long_scopes_hash_the_same_layout() {
+        for (keyspace, key) in (0..140).flat_map(|length| [(length, 0), (7, length)]) {
+            let (keyspace, key) = (alloc::vec![1; keyspace], alloc::vec![2; key]);
+            let mut whole = Vec::new();
+            varint::put(&mut whole, keyspace.len() as u64);
+            whole.extend(keyspace.iter().chain(&key));
+            assert_eq!(scope(&keyspace, &key), xxh3_64(&whole).to_le_bytes());
+        }
+    }
+}

@@ -46,13 +46,18 @@ pub fn take(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
 /// [`take`] for two bytes and more, usually eight at once.
 fn take_long(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
     let Some((word, rest)) = input.split_first_chunk::<WORD_BYTES>() else {
-        return take_bytes(input, field, 0, 0);
+        return take_bytes(input, field);
     };
     let word = u64::from_le_bytes(*word);
     let ends = !word & MORE;
     if ends == 0 {
+        // Ids and times are this long, so they take no loop either.
+        let (high, rest) = match rest {
+            [ninth @ 1..0x80, rest @ ..] | [ninth @ 0x80..=0xff, 1, rest @ ..] => (*ninth, rest),
+            _ => return take_bytes(input, field),
+        };
         *input = rest;
-        return take_bytes(input, field, gather(word), WORD_BITS);
+        return Ok(gather(word) | u64::from(high) << WORD_BITS);
     }
     let bits = ends.trailing_zeros() + 1;
     let word = word & (u64::MAX >> (u64::BITS - bits));
@@ -63,14 +68,11 @@ fn take_long(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
     Ok(gather(word))
 }
 
-/// Reads the rest of an integer byte by byte; `value` is the part read so far, up to bit `shift`.
-fn take_bytes(
-    input: &mut &[u8],
-    field: &'static str,
-    mut value: u64,
-    shift: u32,
-) -> Result<u64, Error> {
-    for shift in (shift..u64::BITS).step_by(7) {
+/// Reads an integer byte by byte.
+#[inline(never)]
+fn take_bytes(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
+    let mut value = 0;
+    for shift in (0..u64::BITS).step_by(7) {
         let byte = take_byte(input, field)?;
         if shift == LAST_SHIFT && byte > 1 {
             return Err(GREAT.with(field));

@@ -64,7 +64,7 @@ impl<A: Ord + Clone> CausalContext<A> {
     pub(crate) fn change_marks(&mut self, change: impl FnOnce(&mut Marks<A>)) {
         let marks = self.marks.get_or_insert_with(|| Box::new(Marks::new()));
         change(marks);
-        if **marks == Marks::new() {
+        if marks.is_empty() {
             self.marks = None;
         }
     }
