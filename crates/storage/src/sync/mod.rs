@@ -1,22 +1,22 @@
 //! Group commit: many writes share one fsync.
 
 mod batching_window;
+mod round;
 #[cfg(test)]
 mod tests;
 mod wait;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use futures_channel::oneshot;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 pub use wait::SyncWait;
 
 use batching_window::BatchingWindow;
+use round::Rounds;
 use wait::Wait;
 
 use crate::engine::{Batch, Engine};
@@ -228,8 +228,8 @@ impl Drop for GroupCommit {
             let _ = worker.join();
         }
         // The remaining waiters get `Error::Closed`.
-        let waiters = std::mem::take(&mut self.shared.queue.lock().waiters);
-        drop(waiters);
+        let rounds = self.shared.queue.lock().rounds.take_all();
+        drop(rounds);
     }
 }
 
@@ -255,7 +255,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    waiters: VecDeque<Waiter>,
+    rounds: Rounds,
     /// Wakes the thread when this many writes wait.
     expected_writers: usize,
     poison: Option<Poison>,
@@ -293,14 +293,9 @@ impl Poison {
     }
 }
 
-struct Waiter {
-    seq: u64,
-    reply: oneshot::Sender<Result<()>>,
-}
-
 impl Queue {
     fn is_due(&self, also: bool) -> bool {
-        self.poison.is_none() && (also || !self.waiters.is_empty())
+        self.poison.is_none() && (also || self.rounds.waiters() > 0)
     }
 
     fn is_disk_full(&self) -> bool {
@@ -318,14 +313,14 @@ impl Shared {
         while !queue.stopping {
             if queue.is_due(elapsed && self.has_unsynced()) {
                 self.wait_for_more_writers(&mut queue, &window);
-                let answered = queue.waiters.len();
+                let answered = queue.rounds.waiters();
                 drop(queue);
                 let begun = Instant::now();
                 // The waiters get the error, and the store is poisoned.
                 let _ = self.sync();
                 let took = begun.elapsed();
                 queue = self.queue.lock();
-                window = BatchingWindow::after(answered, queue.waiters.len(), took);
+                window = BatchingWindow::after(answered, queue.rounds.waiters(), took);
                 elapsed = false;
             } else if queue.is_disk_full() {
                 self.wake.wait_for(&mut queue, DISK_RECHECK_INTERVAL);
@@ -345,10 +340,10 @@ impl Shared {
     fn wait_for_more_writers(&self, queue: &mut MutexGuard<'_, Queue>, window: &BatchingWindow) {
         let deadline = window.deadline(Instant::now());
         queue.expected_writers = window.expected_writers();
-        while queue.waiters.len() < queue.expected_writers && !queue.stopping {
-            let seen = queue.waiters.len();
+        while queue.rounds.waiters() < queue.expected_writers && !queue.stopping {
+            let seen = queue.rounds.waiters();
             let next_check = window.next_check(Instant::now(), deadline);
-            let none_came = |queue: &Queue| queue.waiters.len() == seen;
+            let none_came = |queue: &Queue| queue.rounds.waiters() == seen;
             if self.wake.wait_until(queue, next_check).timed_out()
                 && (none_came(queue) || next_check == deadline)
             {
@@ -359,28 +354,27 @@ impl Shared {
     }
 
     fn sync(&self) -> Result<()> {
+        let mut queue = self.queue.lock();
+        // Read under the lock, so that it covers every waiter so far.
         let target = self.applied.load(Ordering::Acquire);
+        queue.rounds.begin(target);
+        drop(queue);
         let outcome = self.engine.sync();
         let mut queue = self.queue.lock();
         let (answered, answer) = match outcome {
             Ok(()) => {
                 self.synced.fetch_max(target, Ordering::AcqRel);
                 self.flushed.fetch_max(target, Ordering::AcqRel);
-                let (done, waiting) = std::mem::take(&mut queue.waiters)
-                    .into_iter()
-                    .partition(|w| w.seq <= target);
-                queue.waiters = waiting;
-                (done, Ok(()))
+                (queue.rounds.take_through(target), Ok(()))
             }
             Err(error) => {
                 let unknown = self.poison_with(&mut queue, &error);
-                (std::mem::take(&mut queue.waiters), Err(unknown))
+                (queue.rounds.take_all(), Err(unknown))
             }
         };
         drop(queue);
-        for waiter in answered {
-            // The waiter may have gone.
-            let _ = waiter.reply.send(answer.clone());
+        for round in answered {
+            round.answer(answer.clone());
         }
         answer
     }
@@ -438,12 +432,11 @@ impl Shared {
         if let Some(poison) = &queue.poison {
             return SyncWait(Wait::Over(Err(poison.unknown())));
         }
-        let (reply, answer) = oneshot::channel();
-        queue.waiters.push_back(Waiter { seq: seq.0, reply });
-        if queue.waiters.len() >= queue.expected_writers {
+        let ticket = queue.rounds.join(seq.0);
+        if queue.rounds.waiters() >= queue.expected_writers {
             self.wake.notify_one();
         }
-        SyncWait(Wait::For(answer))
+        SyncWait(Wait::For(ticket))
     }
 
     fn wait_for_flush(self: &Arc<Self>, seq: WriteSeq) -> SyncWait {

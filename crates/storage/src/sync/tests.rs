@@ -194,7 +194,7 @@ fn a_sync_waits_for_as_many_writers_as_the_last_one_had() {
     std::thread::spawn(move || {
         let mut queue = shared.queue.lock();
         shared.wait_for_more_writers(&mut queue, &BatchingWindow::new(2, LONG, LONG));
-        told.send(queue.waiters.len()).unwrap();
+        told.send(queue.rounds.waiters()).unwrap();
     });
     let deadline = Instant::now() + Duration::from_secs(20);
     while sync.shared.queue.lock().expected_writers != 2 {
@@ -220,7 +220,7 @@ fn a_sync_does_not_wait_long_for_missing_writers() {
         BatchingWindow::new(2, short, short),
     ] {
         sync.shared.wait_for_more_writers(&mut queue, &window);
-        assert_eq!(queue.waiters.len(), 1);
+        assert_eq!(queue.rounds.waiters(), 1);
     }
 }
 
@@ -237,6 +237,52 @@ fn a_write_during_a_sync_is_not_covered_by_it() {
     gate.sync_begins();
     gate.go.send(()).unwrap();
     block_on(second).unwrap();
+}
+
+#[test]
+fn a_sync_in_progress_answers_a_late_waiter_that_it_covers() {
+    let (gate, engine) = GatedEngine::new();
+    let sync = GroupCommit::new(Arc::new(engine), Durability::Sync, SyncMode::Manual).unwrap();
+    let seq = write(&sync).unwrap();
+    std::thread::scope(|scope| {
+        let syncing = scope.spawn(|| sync.sync_now());
+        gate.sync_begins();
+        let mut covered = sync.wait_fsync(seq);
+        let early = poll(&mut covered);
+        gate.go.send(()).unwrap();
+        syncing.join().unwrap().unwrap();
+        assert!(early.is_none() && matches!(poll(&mut covered), Some(Ok(()))));
+    });
+    assert!(!sync.run_pending());
+}
+
+#[test]
+fn a_sync_that_overtakes_another_answers_the_waiters_of_both() {
+    let mut rounds = Rounds::default();
+    let first = rounds.join(1);
+    rounds.begin(1);
+    let second = rounds.join(2);
+    rounds.begin(2);
+    let third = rounds.join(3);
+    for round in rounds.take_through(2) {
+        round.answer(Ok(()));
+    }
+    assert!(rounds.take_through(1).is_empty());
+    let polled = [first, second, third].map(|ticket| ticket.poll(Waker::noop()));
+    assert!(matches!(
+        polled,
+        [Poll::Ready(Ok(())), Poll::Ready(Ok(())), Poll::Pending]
+    ));
+    assert_eq!(rounds.waiters(), 1);
+}
+
+#[test]
+fn a_waiter_keeps_its_error_when_the_disk_has_space_again() {
+    let (engine, sync) = manual(Durability::Sync);
+    let mut wait = sync.wait_fsync(write(&sync).unwrap());
+    engine.fail(FaultPoint::SyncWithoutRoom, Failing::Next(1));
+    assert!(sync.run_pending() && sync.run_pending() && !sync.is_full());
+    assert!(matches!(poll(&mut wait), Some(Err(Error::Unsynced { .. }))));
 }
 
 #[test]

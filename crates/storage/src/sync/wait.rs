@@ -6,10 +6,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_channel::oneshot;
-
 use super::Shared;
-use crate::{Error, Result};
+use super::round::Ticket;
+use crate::Result;
 
 /// A future that completes when a write is as durable as requested. Works on any runtime.
 ///
@@ -18,6 +17,9 @@ use crate::{Error, Result};
 ///
 /// If the durability needs only a flush, the first poll makes it, for all writes so far. Let other
 /// tasks write before.
+///
+/// [`Error::Poisoned`]: crate::Error::Poisoned
+/// [`Error::Closed`]: crate::Error::Closed
 #[must_use = "the write may not be durable before this is ready"]
 pub struct SyncWait(pub(super) Wait);
 
@@ -32,19 +34,17 @@ impl SyncWait {
 
 pub(super) enum Wait {
     Over(Result<()>),
-    For(oneshot::Receiver<Result<()>>),
+    For(Ticket),
     ForFlush { shared: Arc<Shared>, seq: u64 },
 }
 
 impl Future for SyncWait {
     type Output = Result<()>;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match &self.0 {
             Wait::Over(outcome) => Poll::Ready(outcome.clone()),
-            Wait::For(answer) => Pin::new(answer)
-                .poll(context)
-                .map(|sent| sent.unwrap_or(Err(Error::Closed))),
+            Wait::For(ticket) => ticket.poll(context.waker()),
             Wait::ForFlush { shared, seq } => Poll::Ready(shared.flush(*seq)),
         }
     }
