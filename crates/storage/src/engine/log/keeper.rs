@@ -1,18 +1,25 @@
 //! Background work of the engine, and the thread that runs it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Core;
 use super::compact::Compaction;
 use crate::{Error, Result};
 
-/// Time without a write after which the log gets a mark.
-const QUIET: Duration = Duration::from_millis(20);
+/// Time without a write after which the log gets a mark, with a sync of its own. Until then the
+/// next write brings one for free, and only a power loss can put the file `SYNCED` behind.
+const QUIET: Duration = Duration::from_secs(1);
+
+/// Interval between two looks for work while writes go on.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Written bytes that end the wait for [`QUIET`]. Fewer are not worth a wake-up.
+const BURST_BYTES: u64 = 64 << 10;
 
 /// Wait between two steps of a compaction, unless compaction lags behind.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -90,17 +97,19 @@ pub(super) struct Keeper {
     thread: Option<JoinHandle<()>>,
 }
 
-#[derive(Default)]
 struct State {
     is_stopping: Mutex<bool>,
     changed: Condvar,
-    /// There is nothing to do until the next write.
-    is_asleep: AtomicBool,
+    /// The count of written bytes from which on a writer wakes the thread.
+    wake_at: AtomicU64,
 }
+
+/// The thread looks for work by itself.
+const AWAKE: u64 = u64::MAX;
 
 impl Keeper {
     pub(super) fn start(core: Arc<Core>) -> Result<Self> {
-        let state = Arc::new(State::default());
+        let state = State::new(AWAKE);
         let shared = Arc::clone(&state);
         let thread = std::thread::Builder::new().name("dynamokv-log".into());
         let thread = thread.spawn(move || shared.serve(&core));
@@ -115,8 +124,14 @@ impl Keeper {
 
     /// Wakes the thread, since it may have work.
     pub(super) fn wake(&self) {
-        if self.state.is_asleep.load(Ordering::SeqCst)
-            && self.state.is_asleep.swap(false, Ordering::SeqCst)
+        self.wake_for(AWAKE - 1);
+    }
+
+    /// Wakes the thread if it waits for this count of written bytes.
+    pub(super) fn wake_for(&self, written: u64) {
+        let wake_at = &self.state.wake_at;
+        if written >= wake_at.load(Ordering::SeqCst)
+            && wake_at.swap(AWAKE, Ordering::SeqCst) != AWAKE
         {
             let _held = self.state.is_stopping.lock();
             self.state.changed.notify_one();
@@ -135,15 +150,25 @@ impl Drop for Keeper {
 }
 
 impl State {
+    fn new(wake_at: u64) -> Arc<Self> {
+        Arc::new(Self {
+            is_stopping: Mutex::new(false),
+            changed: Condvar::new(),
+            wake_at: AtomicU64::new(wake_at),
+        })
+    }
+
     fn serve(&self, core: &Core) {
-        let mut seen = 0;
+        let (mut seen, mut seen_at) = (0, Instant::now());
         let mut is_stopping = self.is_stopping.lock();
         while !*is_stopping {
             drop(is_stopping);
             let written = core.counters.written.load(Ordering::Relaxed);
-            let is_quiet = written == seen;
-            let outcome = core.run_upkeep(is_quiet);
-            seen = written;
+            if written != seen {
+                (seen, seen_at) = (written, Instant::now());
+            }
+            let quiet = seen_at.elapsed();
+            let outcome = core.run_upkeep(quiet >= QUIET);
             let is_urgent = core.upkeep.lock().is_urgent();
             is_stopping = self.is_stopping.lock();
             if *is_stopping {
@@ -152,15 +177,9 @@ impl State {
             let pause = match outcome {
                 Ok(true) if is_urgent => continue,
                 Ok(true) => PAUSE,
-                Ok(false) if !is_quiet => QUIET,
+                Ok(false) if quiet < POLL => POLL,
                 Ok(false) => {
-                    self.is_asleep.store(true, Ordering::SeqCst);
-                    // From here on, every writer sees that it must wake this thread.
-                    let is_written = core.counters.written.load(Ordering::SeqCst) != seen;
-                    if !is_written && !core.head.lock().needs_upkeep() {
-                        self.changed.wait(&mut is_stopping);
-                    }
-                    self.is_asleep.store(false, Ordering::SeqCst);
+                    self.sleep(core, &mut is_stopping, seen, QUIET.saturating_sub(quiet));
                     continue;
                 }
                 Err(_) => {
@@ -170,5 +189,38 @@ impl State {
             };
             self.changed.wait_for(&mut is_stopping, pause);
         }
+    }
+
+    /// Waits until the mark is due or a burst begins; after the mark, for the next write or sync.
+    fn sleep(&self, core: &Core, lock: &mut MutexGuard<'_, bool>, seen: u64, until_mark: Duration) {
+        let is_marked = until_mark.is_zero();
+        let wake_at = if is_marked { seen } else { seen + BURST_BYTES };
+        self.wake_at.store(wake_at, Ordering::SeqCst);
+        // From here on, every writer sees that it must wake this thread.
+        let written = core.counters.written.load(Ordering::SeqCst);
+        if !is_marked && written < wake_at {
+            self.changed.wait_for(lock, until_mark);
+        } else if written == seen && !core.head.lock().needs_upkeep() {
+            self.changed.wait(lock);
+        }
+        self.wake_at.store(AWAKE, Ordering::SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_burst_or_a_request_ends_the_wait_for_the_mark() {
+        let is_woken_by = |act: fn(&Keeper)| {
+            let (state, thread) = (State::new(BURST_BYTES), None);
+            let keeper = Keeper { state, thread };
+            act(&keeper);
+            keeper.state.wake_at.load(Ordering::SeqCst) == AWAKE
+        };
+        assert!(!is_woken_by(|keeper| keeper.wake_for(BURST_BYTES - 1)));
+        assert!(is_woken_by(|keeper| keeper.wake_for(BURST_BYTES)));
+        assert!(is_woken_by(Keeper::wake));
     }
 }

@@ -203,9 +203,11 @@ impl Engine for LogEngine {
     }
 
     fn write(&self, batch: Batch) -> Result<()> {
-        let written = self.core.write(&batch);
-        self.wake_keeper();
-        written
+        self.core
+            .write(&batch)
+            .inspect_err(|_| self.wake_keeper())?;
+        self.report_progress();
+        Ok(())
     }
 
     fn flush(&self) -> Result<()> {
@@ -218,7 +220,7 @@ impl Engine for LogEngine {
 
     fn sync(&self) -> Result<()> {
         self.core.sync()?;
-        self.wake_keeper();
+        self.report_progress();
         Ok(())
     }
 
@@ -298,6 +300,13 @@ impl LogEngine {
     /// again. The engine needs about a dozen more descriptors for its writes.
     pub fn limit_open_files(&self, segments: usize) {
         self.core.descriptors.set_limit(segments);
+    }
+
+    /// Wakes the thread if enough was written for it.
+    fn report_progress(&self) {
+        if let Some(keeper) = &self.keeper {
+            keeper.wake_for(self.core.counters.written.load(Ordering::SeqCst));
+        }
     }
 
     fn wake_keeper(&self) {
