@@ -179,9 +179,9 @@ impl ObjectKey {
     /// byte][keyspace][key]`, with the keyspace and the key of its [name](Self::name).
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(self.encoded_len());
+        let mut out = Vec::with_capacity(self.encoded_len());
         self.encode_into(&mut out);
-        out.freeze()
+        out.into()
     }
 
     /// As [`encode`](Self::encode), for one look-up. Short keys need no heap allocation.

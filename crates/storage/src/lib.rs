@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod checksum;
 mod delta;
 mod deprecated;
 pub mod engine;

@@ -47,6 +47,13 @@ impl Batch {
         Self::default()
     }
 
+    pub(crate) fn with_capacity(operations: usize) -> Self {
+        Self {
+            ops: Vec::with_capacity(operations),
+            claim: Claim::default(),
+        }
+    }
+
     /// Adds a put.
     pub fn put(
         &mut self,

@@ -71,9 +71,7 @@ impl<V: Clone> CowMap<V> {
 
     /// Returns the previous value.
     pub(super) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
-        let old = edit(&mut self.root, &mut self.bytes, |root, bytes| {
-            root.insert(key, value, bytes)
-        });
+        let old = own(&mut self.root, &mut self.bytes).insert(key, value, &mut self.bytes);
         if self.root.is_full() {
             let Self { root, bytes } = std::mem::take(self);
             self.bytes += bytes;
@@ -117,16 +115,23 @@ impl<V: Clone> CowMap<V> {
     }
 }
 
+/// Returns the node, or its copy if it is shared, and keeps `bytes` true.
+fn own<'a, V: Clone>(node: &'a mut Arc<Node<V>>, bytes: &mut usize) -> &'a mut Node<V> {
+    // A copy has no spare capacity.
+    if Arc::strong_count(node) > 1 {
+        *bytes -= node.heap_bytes();
+        *bytes += Arc::make_mut(node).heap_bytes();
+    }
+    Arc::make_mut(node)
+}
+
 /// Changes a node, or its copy if it is shared, and keeps `bytes` true.
 fn edit<V: Clone, T>(
     node: &mut Arc<Node<V>>,
     bytes: &mut usize,
     change: impl FnOnce(&mut Node<V>, &mut usize) -> T,
 ) -> T {
-    *bytes -= node.heap_bytes();
-    let output = change(Arc::make_mut(node), bytes);
-    *bytes += node.heap_bytes();
-    output
+    own(node, bytes).resize(bytes, change)
 }
 
 impl<V> Node<V> {
@@ -147,6 +152,18 @@ impl<V> Node<V> {
         self.len() < 2 || self.len() < ENTRIES_MAX / 4 && is_short
     }
 
+    /// Makes a change that may change the size of this node, and keeps `bytes` true.
+    fn resize<T>(
+        &mut self,
+        bytes: &mut usize,
+        change: impl FnOnce(&mut Self, &mut usize) -> T,
+    ) -> T {
+        *bytes -= self.heap_bytes();
+        let output = change(self, bytes);
+        *bytes += self.heap_bytes();
+        output
+    }
+
     /// Without the nodes below.
     fn heap_bytes(&self) -> usize {
         let with_counts = snug::allocated(size_of::<(usize, usize, Self)>());
@@ -156,23 +173,22 @@ impl<V> Node<V> {
 }
 
 impl<V: Clone> Node<V> {
+    /// Counts only the nodes that grow, so that an overwrite counts none.
     fn insert(&mut self, key: &[u8], value: V, bytes: &mut usize) -> Option<V> {
         if self.is_leaf() {
             return match self.keys.search(key) {
                 Ok(at) => Some(std::mem::replace(&mut self.values[at], value)),
-                Err(at) => {
-                    self.keys.insert(at, key);
-                    snug::insert(&mut self.values, at, value);
+                Err(at) => self.resize(bytes, |leaf, _| {
+                    leaf.keys.insert(at, key);
+                    snug::insert(&mut leaf.values, at, value);
                     None
-                }
+                }),
             };
         }
         let at = self.keys.count_through(key);
-        let old = edit(&mut self.children[at], bytes, |child, bytes| {
-            child.insert(key, value, bytes)
-        });
+        let old = own(&mut self.children[at], bytes).insert(key, value, bytes);
         if self.children[at].is_full() {
-            self.split_child(at, bytes);
+            self.resize(bytes, |branch, bytes| branch.split_child(at, bytes));
         }
         old
     }

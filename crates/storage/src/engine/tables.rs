@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -10,7 +10,8 @@ use crate::{Error, Result};
 /// clone is a snapshot and costs O(families).
 #[derive(Clone)]
 pub(super) struct Tables<V = Bytes> {
-    families: BTreeMap<Family, CowMap<V>>,
+    /// Sorted. They are few, and a search for an equal name mostly compares only lengths.
+    families: Vec<(Family, CowMap<V>)>,
 }
 
 impl<V: Clone> Tables<V> {
@@ -25,13 +26,13 @@ impl<V: Clone> Tables<V> {
     }
 
     pub(super) fn names(&self) -> Vec<Family> {
-        self.families.keys().cloned().collect()
+        self.families.iter().map(|(name, _)| name.clone()).collect()
     }
 
     /// Heap of the keys and the trees, without what values point to. O(families).
     pub(super) fn memory_bytes(&self) -> u64 {
-        let tables = self.families.values();
-        tables.map(|table| table.memory_bytes() as u64).sum()
+        let tables = self.families.iter();
+        tables.map(|(_, table)| table.memory_bytes() as u64).sum()
     }
 
     /// Refuses a batch with an unknown family before any of it is applied.
@@ -42,33 +43,41 @@ impl<V: Clone> Tables<V> {
     }
 
     pub(super) fn table(&self, family: &Family) -> Result<&CowMap<V>> {
-        self.families
-            .get(family)
+        self.find(family.as_str())
+            .map(|(_, table)| table)
             .ok_or_else(|| Error::UnknownFamily {
                 family: family.clone(),
             })
     }
 
     pub(super) fn find(&self, family: &str) -> Option<(&Family, &CowMap<V>)> {
-        self.families.get_key_value(family)
+        let (family, table) = &self.families[self.position(family)?];
+        Some((family, table))
+    }
+
+    fn position(&self, family: &str) -> Option<usize> {
+        let mut names = self.families.iter().map(|(name, _)| name.as_str());
+        names.position(|name| name == family)
     }
 
     /// Returns the table, and creates it if there is none. Returns `None` if the family's name is
     /// invalid.
     pub(super) fn table_mut(&mut self, family: &str) -> Option<&mut CowMap<V>> {
-        if !self.families.contains_key(family) {
+        let at = self.position(family).or_else(|| {
             let family = Family::new(family).ok()?;
-            self.families.insert(family, CowMap::default());
-        }
-        self.families.get_mut(family)
+            let at = self.families.partition_point(|(name, _)| *name < family);
+            self.families.insert(at, (family, CowMap::default()));
+            Some(at)
+        })?;
+        Some(&mut self.families[at].1)
     }
 
     /// Removes empty tables that are not in `known`. Returns another one that is not empty, if
     /// there is one.
     pub(super) fn keep(&mut self, known: &[Family]) -> Option<Family> {
         self.families
-            .retain(|family, table| known.contains(family) || !table.is_empty());
-        let mut families = self.families.keys();
+            .retain(|(family, table)| known.contains(family) || !table.is_empty());
+        let mut families = self.families.iter().map(|(name, _)| name);
         families.find(|family| !known.contains(family)).cloned()
     }
 }
@@ -77,7 +86,7 @@ impl Tables {
     /// Applies a batch that passed [`check`](Self::check).
     pub(super) fn apply(&mut self, batch: Batch) {
         for op in batch.into_ops() {
-            let Some(table) = self.families.get_mut(op.family()) else {
+            let Some(table) = self.table_mut(op.family().as_str()) else {
                 continue;
             };
             match op {

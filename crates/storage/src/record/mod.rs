@@ -13,7 +13,6 @@ mod sums;
 mod tests;
 
 use bytes::{Buf, BufMut, Bytes};
-use crc_fast::CrcAlgorithm;
 use dynamokv_vclock::{Epoch, Position};
 
 use crate::delta::Incoming;
@@ -82,7 +81,7 @@ pub(crate) fn encode(
         out.put_u64_le(position.counter);
     }
     let state_at = out.len();
-    let (sum, hash) = if state_bytes_max < LONG_BYTES_MIN {
+    let (sum, hash) = if state_bytes_max < PIECE_BYTES {
         match bytes {
             Some(bytes) => out.extend_from_slice(bytes),
             None => append_state(state, &mut out),
@@ -143,7 +142,7 @@ pub(crate) fn decode_hashed(
     bytes: &Bytes,
 ) -> Result<(Record, StateHash), Damage> {
     let (sum, body) = open(bytes)?;
-    if body.len() < LONG_BYTES_MIN {
+    if body.len() < PIECE_BYTES {
         let (record, state) = decode(engine_key, bytes)?;
         return Ok((record, StateHash::of_encoded(key, state)));
     }
@@ -198,18 +197,6 @@ fn decode_body<'a>(bytes: &Bytes, mut body: &'a [u8]) -> Result<(Record, &'a [u8
     Ok((Record { position, state }, body))
 }
 
-/// CRC-32C by the implementation that is faster for the length.
 fn checksum(engine_key: &[u8], format: u8, body: &[u8]) -> u32 {
-    if body.len() < LONG_BYTES_MIN {
-        let sum = crc32c::crc32c_append(crc32c::crc32c(engine_key), &[format]);
-        return crc32c::crc32c_append(sum, body);
-    }
-    let mut digest = crc_fast::Digest::new(CrcAlgorithm::Crc32Iscsi);
-    digest.update(engine_key);
-    digest.update(&[format]);
-    digest.update(body);
-    digest.finalize() as u32
+    crate::checksum::of_parts(&[engine_key, &[format], body])
 }
-
-/// For longer inputs, carry-less multiplication is faster than the CPU's CRC instruction.
-const LONG_BYTES_MIN: usize = 2_048;

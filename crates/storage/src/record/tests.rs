@@ -90,7 +90,7 @@ proptest! {
 
 #[test]
 fn both_checksum_implementations_agree_at_every_length() {
-    for length in (0..2 * LONG_BYTES_MIN).step_by(61).chain([70_000]) {
+    for length in (0..4_096).step_by(61).chain([70_000]) {
         let body: Vec<u8> = (0..length).map(|at| (at * 7) as u8).collect();
         let whole = [b"key".as_slice(), &[RECORD_FORMAT], &body].concat();
         assert_eq!(
@@ -102,7 +102,7 @@ fn both_checksum_implementations_agree_at_every_length() {
 
 #[test]
 fn sums_in_pieces_equal_sums_of_the_whole_record() {
-    let lengths = [0, 1, LONG_BYTES_MIN, PIECE_BYTES, 2 * PIECE_BYTES + 7];
+    let lengths = [0, 1, 2_048, PIECE_BYTES, 2 * PIECE_BYTES + 7];
     for (number, length) in (1..).zip(lengths) {
         let body: Vec<u8> = (0..length).map(|at| (at * 7) as u8).collect();
         let mut state = golden_state();

@@ -22,7 +22,7 @@ pub(super) struct RecordCache(Option<Cache<EngineKey, Cached, Bulk>>);
 
 /// Keys of up to 40 bytes in the default keyspace need no heap allocation, which saves a cache miss
 /// for each comparison.
-type EngineKey = SmallVec<[u8; 56]>;
+pub(super) type EngineKey = SmallVec<[u8; 56]>;
 
 impl RecordCache {
     /// 0 bytes turn the cache off.

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::index::Indexed;
 use super::removal::Removal;
+use super::stripes::{PerKey, TOGETHER};
 use super::write::Staged;
 use super::{Change, ObjectStore};
 use crate::delta::{Incoming, is_all_of};
@@ -12,9 +13,6 @@ use crate::hash::StateHash;
 use crate::key::ObjectKey;
 use crate::sync::WriteSeq;
 use crate::{Error, Result, Usage, join_states};
-
-/// Greatest number of keys in a batch, whose locks are held meanwhile.
-const TOGETHER: usize = 16;
 
 /// Result of a join.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +86,7 @@ impl ObjectStore {
         entries: impl IntoIterator<Item = (&'a ObjectKey, I)>,
     ) -> Result<Option<WriteSeq>> {
         let entries = entries.into_iter().map(|(key, state)| (key, state.into()));
-        let entries: Vec<(&ObjectKey, Incoming<'_>)> = entries.collect();
+        let entries: PerKey<(&ObjectKey, Incoming<'_>)> = entries.collect();
         let (mut newest, mut rest) = (None, entries.as_slice());
         while !rest.is_empty() {
             // A batch cannot read its own writes, so each key is in it once.
@@ -123,11 +121,11 @@ impl ObjectStore {
         let tokens = entries.iter().map(|(key, _)| key.token());
         let _locks = self.stripes.lock_each(tokens);
         self.refuse_if_closed()?;
-        let mut batch = Batch::new();
-        let joins = entries
-            .iter()
-            .map(|(key, incoming)| self.stage_join(&mut batch, key, *incoming));
-        let mut joins = joins.collect::<Result<Vec<StagedJoin>>>()?;
+        let mut batch = Batch::with_capacity(entries.len());
+        let mut joins = Vec::with_capacity(entries.len());
+        for (key, incoming) in entries {
+            joins.push(self.stage_join(&mut batch, key, *incoming)?);
+        }
         let written = joins.iter().filter(|join| join.staged.is_some());
         batch.set_claim(written.map(|join| join.claim).min().unwrap_or_default());
         let staged = joins.iter_mut().filter_map(|join| join.staged.take());

@@ -1,5 +1,6 @@
 use dynamokv_ring::Token;
 use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
 
 use crate::waiting;
 
@@ -10,6 +11,12 @@ pub(super) struct Stripes {
 
 /// Far more than cores, so that writers seldom wait for each other.
 pub(super) const STRIPES: usize = 256;
+
+/// Greatest number of keys in a batch, whose locks are held meanwhile.
+pub(super) const TOGETHER: usize = 16;
+
+/// A list that needs no allocation for the keys of one batch.
+pub(super) type PerKey<T> = SmallVec<[T; TOGETHER]>;
 
 impl Stripes {
     pub(super) fn new() -> Self {
@@ -28,11 +35,14 @@ impl Stripes {
     }
 
     /// Locks several keys, in ascending order to prevent deadlocks.
-    pub(super) fn lock_each(&self, tokens: impl Iterator<Item = Token>) -> Vec<MutexGuard<'_, ()>> {
-        let mut stripes: Vec<usize> = tokens.map(stripe).collect();
+    pub(super) fn lock_each(
+        &self,
+        tokens: impl Iterator<Item = Token>,
+    ) -> PerKey<MutexGuard<'_, ()>> {
+        let mut stripes: PerKey<usize> = tokens.map(stripe).collect();
         stripes.sort_unstable();
         stripes.dedup();
-        let locks = stripes.into_iter().map(|at| acquire(&self.locks[at]));
+        let locks = stripes.iter().map(|at| acquire(&self.locks[*at]));
         locks.collect()
     }
 

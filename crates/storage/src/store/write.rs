@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use dynamokv_vclock::{CausalContext, Dot, Position, issue_dot};
 use parking_lot::MutexGuard;
 
-use super::cache::Cached;
+use super::cache::{Cached, EngineKey};
 use super::index::{Indexed, is_deleted};
 use super::removal::Removal;
 use super::{Change, ObjectStore, identity};
@@ -73,7 +73,8 @@ pub struct UpdateOutcome<R> {
 
 /// A record that was added to a batch.
 pub(super) struct Staged {
-    pub(super) engine_key: bytes::Bytes,
+    /// A copy, since sharing the key of the batch would cost an allocation.
+    engine_key: EngineKey,
     encoded: Encoded,
     pub(super) hash: StateHash,
     /// The key if it is an item, and whether that is deleted.
@@ -333,12 +334,13 @@ impl ObjectStore {
         if key.sort().is_some() {
             self.format.raise(identity::ITEMS_FORMAT, &self.sync)?;
         }
-        batch.put(&Family::OBJECTS, engine_key.clone(), encoded.bytes.clone());
+        let key_copy = EngineKey::from_slice(&engine_key);
+        batch.put(&Family::OBJECTS, engine_key, encoded.bytes.clone());
         if let Some(observer) = self.observer.as_ref().filter(|_| indexed.is_deleted) {
             observer.deleted(key, encoded.hash);
         }
         Ok(Staged {
-            engine_key,
+            engine_key: key_copy,
             hash: encoded.hash,
             encoded,
             item: key.sort().map(|_| (key.clone(), indexed.is_deleted)),
@@ -360,7 +362,7 @@ impl ObjectStore {
         } in staged
         {
             if let Some((item, is_deleted)) = item.filter(|_| written.is_ok()) {
-                self.note_item(&item, &engine_key, is_deleted);
+                self.note_item(&item, &item.encode(), is_deleted);
             }
             match written {
                 _ if !self.cache.is_on() => {}

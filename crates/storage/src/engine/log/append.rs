@@ -1,8 +1,8 @@
 //! Writes batches: they are collected in memory, written to the file together, and synced together.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::head::{Head, Leaving};
@@ -24,6 +24,7 @@ const STEP_BYTES_MAX: usize = 82;
 
 /// Bytes of zeros written ahead of the log, so that few syncs must also update the file size.
 const AHEAD_BYTES: u32 = 512 << 10;
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; AHEAD_BYTES as usize]);
 
 /// Syncs of more bytes than this gain less from the zeros than writing them costs.
 const SMALL_SYNC_BYTES: u64 = 64 << 10;
@@ -156,9 +157,8 @@ impl Core {
         drop(head);
         if has_small_syncs && goes_on && turn.ahead < (segment.number, end) {
             let to = (end + AHEAD_BYTES).min(self.segment_bytes()).max(end);
-            let zeros = vec![0; (to - end) as usize];
             // These zeros are optional: if the disk is full, the next records will fail.
-            let written = file.write_at(&zeros, end.into());
+            let written = file.write_at(&ZEROS[..(to - end) as usize], end.into());
             turn.ahead = (segment.number, written.map_or(end, |()| to));
         }
         Ok(())

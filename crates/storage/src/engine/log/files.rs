@@ -59,8 +59,15 @@ pub trait LogFile: Send + Sync {
 /// Reads `length` bytes from `offset` on, or fewer if the file ends before.
 pub(super) fn read(file: &dyn LogFile, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; length];
+    let filled = fill(file, offset, &mut bytes)?;
+    bytes.truncate(filled);
+    Ok(bytes)
+}
+
+/// As [`read`], into a buffer. Returns the number of bytes read.
+pub(super) fn fill(file: &dyn LogFile, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
-    while filled < length {
+    while filled < bytes.len() {
         match file.read_at(&mut bytes[filled..], offset + filled as u64) {
             Ok(0) => break,
             Ok(read) => filled += read,
@@ -68,8 +75,7 @@ pub(super) fn read(file: &dyn LogFile, offset: u64, length: usize) -> io::Result
             Err(error) => return Err(error),
         }
     }
-    bytes.truncate(filled);
-    Ok(bytes)
+    Ok(filled)
 }
 
 /// Reads the whole file.

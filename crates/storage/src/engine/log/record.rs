@@ -67,7 +67,7 @@ pub(super) fn write<'o, 's>(
 
 /// Includes the position, so that a copy of a record within a value is no valid record.
 fn checksum(bytes: &[u8], at: Position) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&u64::from(at).to_le_bytes()), bytes)
+    crate::checksum::of_parts(&[&u64::from(at).to_le_bytes(), bytes])
 }
 
 /// A record whose steps are undamaged.

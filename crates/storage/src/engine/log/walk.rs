@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::read::Fault;
 use super::scan::Scan;
@@ -24,6 +24,24 @@ pub(super) struct Entry {
 pub(super) struct Walk {
     pub(super) segment: u32,
     pub(super) entries: VecDeque<Entry>,
+    /// What the last step has read into.
+    buffer: Bytes,
+}
+
+impl Walk {
+    /// Reads a part of the file. Uses the last buffer again unless its values are still in use,
+    /// since a new one must be filled with zeros first.
+    fn read(&mut self, segment: &Arc<Segment>, from: u32, length: usize) -> Option<Bytes> {
+        let last = std::mem::take(&mut self.buffer);
+        let fitting = last.try_into_mut().ok().filter(|last| last.len() >= length);
+        // The steps of a walk differ a little in length.
+        let mut buffer =
+            fitting.unwrap_or_else(|| BytesMut::zeroed(length.next_multiple_of(16 << 10)));
+        let file = segment.file().ok()?;
+        let filled = files::fill(file.as_ref(), from.into(), &mut buffer[..length]).ok()?;
+        self.buffer = buffer.freeze();
+        Some(self.buffer.slice(..filled))
+    }
 }
 
 /// Entries with their values, and the bytes that were read for them.
@@ -49,6 +67,7 @@ impl Core {
         Ok(Walk {
             segment: number,
             entries,
+            buffer: Bytes::new(),
         })
     }
 
@@ -137,8 +156,7 @@ impl Core {
         }
         let read = span.and_then(|(from, to)| {
             let length = to.saturating_sub(from) as usize;
-            let bytes = files::read(segment.file().ok()?.as_ref(), from.into(), length).ok()?;
-            Some((from, Bytes::from(bytes)))
+            Some((from, walk.read(segment, from, length)?))
         });
         let (from, bytes) = read.unwrap_or_default();
         let was_unreadable = self.index.read().is_unreadable(segment.number);
