@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_proto::pb::{self, items_client::ItemsClient, kv_client::KvClient};
@@ -12,20 +13,32 @@ use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Response, Status};
 
+use crate::lone::{LoneCalls, LoneStream};
 use crate::mutex::Mutex;
 use crate::progress::{Progress, TrackedChannel};
 use crate::security::ClientSecurity;
+use crate::sharing::fits_a_stream;
 use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Transport};
 
 /// One connection to each node, made at its first use and again after a failure.
+///
+/// From 16 small gets and writes a second to one node on, they take turns on an open stream. The
+/// node counts that stream as one request in progress. It is closed after 1 s.
 #[derive(Debug)]
 pub struct Grpc {
     connect_timeout: Duration,
     message_bytes_max: usize,
     security: ClientSecurity,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    has_token: bool,
+    connections: Mutex<BTreeMap<String, Arc<Connection>>>,
     /// The addresses that have answered; `None` without TLS.
     handshaken: Option<Mutex<BTreeSet<String>>>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    channel: Channel,
+    lone: Mutex<LoneCalls>,
 }
 
 impl Grpc {
@@ -35,7 +48,8 @@ impl Grpc {
             connect_timeout,
             message_bytes_max,
             security: ClientSecurity::default(),
-            channels: Mutex::default(),
+            has_token: false,
+            connections: Mutex::default(),
             handshaken: None,
         }
     }
@@ -44,7 +58,10 @@ impl Grpc {
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn secured(self, security: ClientSecurity) -> Self {
+        let mut headers = tonic::metadata::MetadataMap::new();
+        security.identify(&mut headers);
         Self {
+            has_token: !headers.is_empty(),
             handshaken: security.credentials().map(|_| Mutex::default()),
             security,
             ..self
@@ -65,9 +82,13 @@ impl Grpc {
     /// # Errors
     /// The address is not `host:port`.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, AttemptError> {
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
+        Ok(self.connection(address)?.channel.clone())
+    }
+
+    fn connection(&self, address: &str) -> Result<Arc<Connection>, AttemptError> {
+        let mut connections = self.connections.lock();
+        if let Some(connection) = connections.get(address) {
+            return Ok(Arc::clone(connection));
         }
         let endpoint = endpoint(address)
             .map_err(|error| AttemptError::new(Cause::NotSent, error.to_string()))?;
@@ -82,9 +103,30 @@ impl Grpc {
             // Late responses to cancelled calls count against this limit, and the nodes are
             // trusted.
             .http2_max_local_error_reset_streams(None);
-        let channel = self.security.channel(&endpoint);
-        channels.insert(address.to_owned(), channel.clone());
-        Ok(channel)
+        let connection = Arc::new(Connection {
+            channel: self.security.channel(&endpoint),
+            lone: Mutex::new(LoneCalls::new()),
+        });
+        connections.insert(address.to_owned(), Arc::clone(&connection));
+        Ok(connection)
+    }
+
+    /// Sends a request over the open stream to a node. Returns `None` if it needs a call of its own.
+    async fn over_stream(
+        &self,
+        connection: &Connection,
+        request: &Request,
+        timeout: Duration,
+    ) -> Option<Result<Answered, AttemptError>> {
+        // A stream is cut when its token ends, which would leave the outcome of a write unknown.
+        if !fits_a_stream(request) || (self.has_token && !matches!(request, Request::Get(_))) {
+            return None;
+        }
+        let slot = connection.lone.lock().slot(|| {
+            let (channel, security) = (connection.channel.clone(), self.security.clone());
+            LoneStream::open(channel, security, self.message_bytes_max)
+        })?;
+        LoneStream::attempt(&slot, request, timeout).await
     }
 }
 
@@ -104,8 +146,12 @@ impl Transport for Grpc {
         request: Request,
         timeout: Duration,
     ) -> Result<Answered, AttemptError> {
+        let connection = self.connection(address)?;
+        if let Some(answer) = self.over_stream(&connection, &request, timeout).await {
+            return answer;
+        }
         let progress = Progress::new();
-        let channel = progress.watch(self.channel(address)?);
+        let channel = progress.watch(connection.channel.clone());
         let bytes_max = self.message_bytes_max;
         let kv = |channel| KvClient::new(channel).max_decoding_message_size(bytes_max);
         let items = |channel| ItemsClient::new(channel).max_decoding_message_size(bytes_max);
@@ -167,10 +213,7 @@ impl Transport for Grpc {
         {
             handshaken.lock().insert(address.to_owned());
         }
-        answer.unwrap_or_else(|| {
-            let message = format!("no answer within {timeout:?}");
-            Err(AttemptError::new(Cause::Lost, message))
-        })
+        answer.unwrap_or_else(|| Err(AttemptError::silent(timeout)))
     }
 
     fn pipeline(
@@ -198,11 +241,11 @@ impl Transport for Grpc {
     }
 
     fn keep_only(&self, addresses: &[&str]) {
-        let mut channels = self.channels.lock();
-        channels.retain(|address, _| addresses.contains(&address.as_str()));
+        let mut connections = self.connections.lock();
+        connections.retain(|address, _| addresses.contains(&address.as_str()));
         if let Some(handshaken) = &self.handshaken {
             let mut handshaken = handshaken.lock();
-            handshaken.retain(|address| channels.contains_key(address));
+            handshaken.retain(|address| connections.contains_key(address));
         }
     }
 
@@ -247,7 +290,7 @@ fn answered<M>(
 }
 
 /// Distinguishes errors that a node reported from those made on the way.
-fn failed(status: &Status) -> AttemptError {
+pub(crate) fn failed(status: &Status) -> AttemptError {
     let topology = topology_version(status.metadata());
     if let Some(failure) = failure_in(status) {
         return AttemptError::said(failure, topology);
@@ -318,7 +361,7 @@ mod tests {
             assert!(grpc.channel(address).is_ok());
         }
         grpc.keep_only(&["b:1", "c:1"]);
-        let left: Vec<String> = grpc.channels.lock().keys().cloned().collect();
+        let left: Vec<String> = grpc.connections.lock().keys().cloned().collect();
         assert_eq!(left, ["b:1"]);
     }
 

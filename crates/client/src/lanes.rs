@@ -53,10 +53,7 @@ impl Response {
         match timeout(self.timeout, self.answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(AttemptError::new(Cause::Lost, "the stream was closed")),
-            Err(_) => {
-                let message = format!("no answer within {:?}", self.timeout);
-                Err(AttemptError::new(Cause::Lost, message))
-            }
+            Err(_) => Err(AttemptError::silent(self.timeout)),
         }
     }
 }

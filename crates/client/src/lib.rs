@@ -16,6 +16,7 @@ mod keys;
 mod lanes;
 mod latency;
 mod lock;
+mod lone;
 mod mutex;
 mod options;
 mod pipeline;

@@ -51,7 +51,8 @@ impl Progress {
         }
     }
 
-    fn record(&self) {
+    /// Starts the time of silence anew.
+    pub(crate) fn record(&self) {
         *self.last.lock() = Instant::now();
     }
 }

@@ -35,17 +35,11 @@ impl Sharing {
 
     /// Returns whether a request should share a stream.
     ///
-    /// A call by itself is faster alone. Much data would delay the other operations, and its
-    /// progress cannot be observed there. A request id is sent only with a call of its own, and so
-    /// is the identity of a caller for whom a gateway sends the request.
+    /// A call by itself is faster on a stream that it [has alone](crate::lone). A large response
+    /// would delay the other operations, and its progress cannot be observed there.
     pub(crate) fn suits(&self, request: &Request) -> bool {
-        let is_small = match request {
-            Request::Get(_) => !self.reads_are_large.load(Relaxed),
-            Request::Put(_) | Request::Delete(_) => request.bytes() <= BYTES_MAX,
-            _ => false,
-        };
-        let is_own = RequestId::current().is_none() && !is_forwarded();
-        is_small && is_own && self.calls.load(Relaxed) >= CALLS_MIN
+        let is_large = matches!(request, Request::Get(_)) && self.reads_are_large.load(Relaxed);
+        self.calls.load(Relaxed) >= CALLS_MIN && !is_large && fits_a_stream(request)
     }
 
     /// Records the size of a response.
@@ -55,6 +49,17 @@ impl Sharing {
             self.reads_are_large.store(bytes > BYTES_MAX, Relaxed);
         }
     }
+}
+
+/// Returns whether a request is a small operation that needs no headers. A request id is sent only
+/// with a call of its own, and so is the identity of a caller for whom a gateway sends the request.
+pub(crate) fn fits_a_stream(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Get(_) | Request::Put(_) | Request::Delete(_)
+    ) && request.bytes() <= BYTES_MAX
+        && RequestId::current().is_none()
+        && !is_forwarded()
 }
 
 /// Calls in progress from which on they share streams.

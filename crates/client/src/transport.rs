@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Failure, Reason};
+use dynamokv_api::{Failure, Method, Reason};
 use dynamokv_proto::pb;
 use dynamokv_proto::pb::operation::Operation as Asked;
 use dynamokv_proto::pb::operation_result::Result as Told;
@@ -167,16 +167,18 @@ impl Request {
         }
     }
 
-    /// Sets the timeout of an operation that is sent without a call of its own.
+    /// Limits the timeout of an operation that is sent without a call of its own.
     pub(crate) fn within(mut self, timeout: Duration) -> Self {
+        // A node shortens a longer timeout of a call, but refuses that of an operation.
+        let timeout = timeout.min(Method::TIMEOUT_MAX);
         let millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let millis = Some(millis.max(1));
-        match &mut self {
-            Self::Get(get) => get.timeout_ms = millis,
-            Self::Put(put) => put.timeout_ms = millis,
-            Self::Delete(delete) => delete.timeout_ms = millis,
-            _ => {}
-        }
+        let own = match &mut self {
+            Self::Get(get) => &mut get.timeout_ms,
+            Self::Put(put) => &mut put.timeout_ms,
+            Self::Delete(delete) => &mut delete.timeout_ms,
+            _ => return self,
+        };
+        *own = Some(own.unwrap_or(u32::MAX).min(millis.max(1)));
         self
     }
 }
@@ -227,6 +229,11 @@ impl AttemptError {
             failure: Failure::new(cause.kind(), Reason::Other, message),
             topology: None,
         }
+    }
+
+    /// The error of an attempt that has timed out.
+    pub(crate) fn silent(timeout: Duration) -> Self {
+        Self::new(Cause::Lost, format!("no answer within {timeout:?}"))
     }
 
     pub(crate) fn at(mut self, node: &str) -> Self {

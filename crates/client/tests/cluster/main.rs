@@ -4,6 +4,7 @@
 mod late_answers;
 mod linearizable;
 mod lock;
+mod lone_calls;
 mod lossy;
 mod slow_line;
 

@@ -1,7 +1,8 @@
 //! Tokens: created on one node, in force on all, and revoked while in use.
 
 use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest};
-use dynamokv_client::{Context, Error, Operation, Token};
+use dynamokv_client::{Context, Error, Operation, Reason, Token};
+use tokio::time::timeout;
 use tonic::Code;
 
 use super::support::eventually;
@@ -71,6 +72,41 @@ async fn a_token_works_on_all_nodes_until_it_is_revoked() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_follow_each_other_are_denied_once_their_token_is_revoked() {
+    let certificates = Certificates::new();
+    let nodes = cluster(&certificates).await;
+    let mut admin = raw(&certificates.client("operator operate"), nodes[0].address()).admin();
+    let created = admin.create_token(request(&["write"])).await.unwrap();
+    let created = created.into_inner();
+    let shop = certificates
+        .nobody()
+        .with_token(created.token.parse().unwrap());
+    for node in &nodes {
+        let is_known = async || connect(&shop, node.address()).await.is_ok();
+        eventually("the token is known", is_known).await;
+    }
+    let client = connect(&shop, nodes[0].address()).await.unwrap();
+    let read_and_write = async || client.put("a", "tea").await;
+    // Enough to open streams.
+    for _ in 0..100 {
+        read_and_write().await.unwrap();
+    }
+    let refused = async {
+        loop {
+            if let Err(error) = read_and_write().await {
+                return error;
+            }
+        }
+    };
+    let revoked = admin.revoke_token(RevokeTokenRequest { id: created.id });
+    let (error, revoked) = tokio::join!(timeout(PATIENCE, refused), revoked);
+    revoked.unwrap();
+    let error = error.unwrap();
+    assert!(matches!(error, Error::Denied(_)), "{error}");
+    assert_eq!(error.details().unwrap().reason, Reason::Unauthenticated);
 }
 
 #[tokio::test(flavor = "multi_thread")]

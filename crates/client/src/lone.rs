@@ -1,0 +1,163 @@
+//! A stream for calls that follow each other: an open stream answers sooner than a new call.
+//!
+//! One call at a time takes the stream, and reads the response itself. So no task stands between
+//! the caller and the connection, no other operation can delay it, and dropping the call resets the
+//! stream, which cancels the operation as it cancels a call of its own.
+
+use std::future::pending;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dynamokv_proto::pb::{self, kv_client::KvClient};
+use futures_util::{FutureExt, stream};
+use tokio::sync::mpsc::{self, Sender};
+use tokio::time::{Instant, timeout};
+use tonic::Streaming;
+use tonic::transport::Channel;
+
+use crate::grpc::failed;
+use crate::mutex::Mutex;
+use crate::progress::Progress;
+use crate::security::ClientSecurity;
+use crate::transport::{Answered, AttemptError, Reply, Request};
+
+/// The stream to one node, and the count of calls that decides when it is opened.
+#[derive(Debug)]
+pub(crate) struct LoneCalls {
+    since: Instant,
+    calls: u32,
+    slot: Weak<Slot>,
+}
+
+/// Empty while the stream is being opened, while a call has it, and after it has failed.
+pub(crate) type Slot = Mutex<Option<LoneStream>>;
+
+/// An open stream without an operation in progress.
+pub(crate) struct LoneStream {
+    requests: Sender<pb::PipelineRequest>,
+    responses: Streaming<pb::PipelineResponse>,
+    progress: Progress,
+}
+
+impl LoneCalls {
+    pub(crate) fn new() -> Self {
+        Self {
+            since: Instant::now(),
+            calls: 0,
+            slot: Weak::new(),
+        }
+    }
+
+    /// Returns the slot of the stream. Without one, counts the call, and runs `open` in the
+    /// background once calls are frequent: no call waits for that, or fails with it.
+    pub(crate) fn slot<F>(&mut self, open: impl FnOnce() -> F) -> Option<Arc<Slot>>
+    where
+        F: Future<Output = Option<LoneStream>> + Send + 'static,
+    {
+        if let Some(slot) = self.slot.upgrade() {
+            return Some(slot);
+        }
+        if self.since.elapsed() >= LIFETIME {
+            *self = Self::new();
+        }
+        self.calls += 1;
+        if self.calls == CALLS_MIN {
+            let (slot, opened) = (Arc::<Slot>::default(), open());
+            self.slot = Arc::downgrade(&slot);
+            tokio::spawn(timeout(LIFETIME, async move {
+                let stream = opened.await;
+                *slot.lock() = stream;
+                pending::<()>().await;
+            }));
+        }
+        None
+    }
+}
+
+impl LoneStream {
+    /// Opens a stream. Returns `None` if the node refuses it or is not reached.
+    pub(crate) async fn open(
+        channel: Channel,
+        security: ClientSecurity,
+        message_bytes_max: usize,
+    ) -> Option<Self> {
+        let (requests, mut outgoing) = mpsc::channel(1);
+        let outgoing = stream::poll_fn(move |context| outgoing.poll_recv(context));
+        let mut call = tonic::Request::new(outgoing);
+        security.identify(call.metadata_mut());
+        let progress = Progress::new();
+        let kv = KvClient::new(progress.watch(channel));
+        let mut kv = kv.max_decoding_message_size(message_bytes_max);
+        Some(Self {
+            requests,
+            responses: kv.pipeline(call).await.ok()?.into_inner(),
+            progress,
+        })
+    }
+
+    /// Sends a request over the stream in `slot`. Returns `None` if there is none, or if it has
+    /// ended before the node read the request.
+    pub(crate) async fn attempt(
+        slot: &Slot,
+        request: &Request,
+        timeout: Duration,
+    ) -> Option<Result<Answered, AttemptError>> {
+        let mut stream = slot.lock().take()?;
+        // A write on a stream that broke while it was idle would have an unknown outcome.
+        if stream.responses.message().now_or_never().is_some() {
+            return None;
+        }
+        let operation = Some(request.clone().within(timeout).into());
+        let operations = vec![pb::NumberedOperation { id: 0, operation }];
+        let message = pb::PipelineRequest { operations };
+        stream.requests.try_send(message).ok()?;
+        stream.progress.record();
+        let response = stream.responses.message();
+        let mut response = match stream.progress.unless_silent(timeout, response).await {
+            // A node that stops ends the stream after it has answered all that it has read.
+            Some(Ok(response)) => response?,
+            Some(Err(status)) => return Some(Err(failed(&status))),
+            None => return Some(Err(AttemptError::silent(timeout))),
+        };
+        *slot.lock() = Some(stream);
+        let topology = Some(response.topology).filter(|version| *version != 0);
+        let result = response.results.pop().and_then(|numbered| numbered.result);
+        Some(match Reply::of(result.unwrap_or_default()) {
+            Ok(reply) => Ok(Answered { reply, topology }),
+            Err(error) => Err(AttemptError { topology, ..error }),
+        })
+    }
+}
+
+/// Calls to one node within [`LIFETIME`] that open a stream.
+const CALLS_MIN: u32 = 16;
+/// Time after which a stream is closed, however busy it is. A node counts it as a request and
+/// identifies its caller only once, and a node of the first release waits for it when it stops.
+const LIFETIME: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Returns how many streams are opened for these calls, none of them successfully.
+    async fn opened(calls: u32, pause: Duration) -> u32 {
+        let (mut lone, mut opened) = (LoneCalls::new(), 0);
+        for _ in 0..calls {
+            lone.slot(|| {
+                opened += 1;
+                async { None }
+            });
+            sleep(pause).await;
+        }
+        opened
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_frequent_calls_open_a_stream_and_at_most_one_a_second() {
+        assert_eq!(opened(CALLS_MIN - 1, Duration::ZERO).await, 0);
+        assert_eq!(opened(1_000, LIFETIME / 10).await, 0);
+        assert_eq!(opened(3_000, LIFETIME / 1_000).await, 3);
+    }
+}
