@@ -75,7 +75,7 @@ impl<T: Transport> Shared<T> {
         }
         let timeout = options.timeout.unwrap_or(self.config.timeout);
         let (seed, random) = (state.random.u64(..), state.random.u64(..));
-        // The writes of a key go to one owner, which saves a linearizable key a round trip.
+        // The writes of a key go to one owner of the zone, which saves a linearizable key a round trip.
         let random = if kind != Kind::Read {
             prepared.token.0
         } else {
@@ -207,10 +207,10 @@ impl<T: Transport> Shared<T> {
     ) -> Option<(NodeId, String)> {
         let again = attempt.node.filter(|node| topology.is_reachable(*node));
         let node = again.or_else(|| {
-            let health = &self.state.lock().health;
-            let avoided = |node| health.is_avoided(node);
-            let tried = started.operation.tried();
-            let next = route::next(topology, token, tried, avoided, started.random)?;
+            let state = self.state.lock();
+            let avoided = |node| state.health.is_avoided(node);
+            let (zone, tried) = (state.zone.as_ref(), started.operation.tried());
+            let next = route::next(topology, token, zone, tried, avoided, started.random)?;
             // A silent node would leave a write unknown, so those that answer are asked again.
             let has_better = || tried.iter().any(|node| !avoided(*node));
             (started.kind == Kind::Read || !avoided(next) || !has_better()).then_some(next)

@@ -122,6 +122,25 @@ impl<T: Transport> Client<T> {
         })
     }
 
+    /// Names the zone in which the client runs, for all its handles. Requests go to the replicas
+    /// in that zone, and to the others only if these fail or a read is hedged.
+    ///
+    /// A zone that no member [has](Topology::has_zone) changes nothing, and is logged as a warning.
+    /// It is no error, because the nodes of a zone may join later or be removed.
+    ///
+    /// ```no_run
+    /// # async fn shop() -> dynamokv_client::Result<()> {
+    /// let client = dynamokv_client::Client::connect(["n1:7070"]).await?.with_zone("east");
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_zone(self, zone: &str) -> Self {
+        self.shared.state.lock().zone = Some(zone.into());
+        self.shared.check_zone();
+        self
+    }
+
     /// Returns a handle for another keyspace. Its name has 1 to 64 characters of a-z, 0-9, `_` and
     /// `-`; requests with an invalid name fail.
     #[must_use]

@@ -145,6 +145,7 @@ impl<T: Transport> Shared<T> {
         state.health.keep(|node| topology.node(node).is_some());
         drop(state);
         *self.topology.lock() = Arc::new(topology);
+        self.check_zone();
     }
 }
 

@@ -1,43 +1,57 @@
 //! Selects the node for the next attempt.
 
-use dynamokv_ring::{NodeId, Placement, Token};
+use dynamokv_ring::{NodeId, Placement, Token, Zone};
 
 use crate::Topology;
 
 /// Returns the next node that was not `tried`: first replicas of the token, then the other members
-/// in their order as stand-ins, then nodes that are `avoided`. `random` spreads requests over the
-/// replicas. `None` if all were tried or no node is known.
+/// in their order as stand-ins, then nodes that are `avoided`. In each of these classes, nodes of
+/// `zone` come first. `random` spreads requests over the replicas. `None` if all were tried or no
+/// node is known.
 ///
-/// O(N) without allocation while a replica is left; otherwise O(members * log members).
+/// O(N * log members) without allocation while a replica is left; otherwise O(members * log members).
 pub(crate) fn next(
     topology: &Topology,
     token: Token,
+    zone: Option<&Zone>,
     tried: &[NodeId],
     avoided: impl Fn(NodeId) -> bool,
     random: u64,
 ) -> Option<NodeId> {
     let open = |node: &NodeId| !tried.contains(node) && topology.is_reachable(*node);
+    let is_healthy = |node: &NodeId| !avoided(*node);
+    let is_near = |node: &NodeId| {
+        zone.is_some_and(|zone| topology.node(*node).is_some_and(|node| node.zone == *zone))
+    };
+    let best = |nodes: &[NodeId], random| {
+        let mut nodes = near_first(nodes, is_near, random).filter(open);
+        nodes.clone().find(is_healthy).or_else(|| nodes.next())
+    };
     let Some(ring) = topology.ring() else {
         let nodes: Vec<NodeId> = topology.nodes().iter().map(|node| node.id).collect();
-        let mut rotated = rotated(&nodes, random).filter(open);
-        return rotated
-            .clone()
-            .find(|node| !avoided(*node))
-            .or_else(|| rotated.next());
+        return best(&nodes, random);
     };
-    let owners = ring.owners(token);
-    let healthy = rotated(owners, random).find(|node| open(node) && !avoided(*node));
-    healthy.or_else(|| {
-        let others: Vec<NodeId> = ring.ranking(token).into_iter().filter(open).collect();
-        let healthy = others.iter().copied().find(|node| !avoided(*node));
-        healthy.or_else(|| others.first().copied())
-    })
+    let owner = best(ring.owners(token), random).filter(is_healthy);
+    owner.or_else(|| best(&ring.ranking(token), 0))
 }
 
-fn rotated(nodes: &[NodeId], random: u64) -> impl Iterator<Item = NodeId> + Clone + '_ {
-    let start = random.checked_rem(nodes.len() as u64).unwrap_or(0) as usize;
-    let (before, from) = nodes.split_at(start);
-    from.iter().chain(before).copied()
+/// Returns the near nodes and then the others. Each group is rotated by itself, so that each of its
+/// nodes is the first equally often.
+fn near_first(
+    nodes: &[NodeId],
+    is_near: impl Fn(&NodeId) -> bool + Copy,
+    random: u64,
+) -> impl Iterator<Item = NodeId> + Clone {
+    let rotated = move |near: bool| {
+        let group = nodes
+            .iter()
+            .copied()
+            .filter(move |node| is_near(node) == near);
+        let count = group.clone().count();
+        let start = random.checked_rem(count as u64).unwrap_or(0) as usize;
+        group.cycle().skip(start).take(count)
+    };
+    rotated(true).chain(rotated(false))
 }
 
 #[cfg(test)]
@@ -47,7 +61,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::testing::topology;
+    use crate::testing::{topology, topology_in_zones};
 
     proptest! {
         /// Compares with a plain sort of all members by their role for the key.
@@ -59,21 +73,26 @@ mod tests {
             tried in prop::collection::btree_set(1..14_u64, 0..8),
             avoided in prop::collection::btree_set(1..14_u64, 0..8),
             knows_the_ring in any::<bool>(),
+            zone in prop::option::of(0..4_u64),
         ) {
-            let topology = topology(members, knows_the_ring);
+            let mut message = topology_in_zones(members, 3, 3);
+            message.fingerprint ^= u64::from(!knows_the_ring);
+            let topology = Topology::new(1, message);
+            let named = zone.map(|zone| Zone::from(zone.to_string()));
             let token = Token(token);
             let tried: Vec<NodeId> = tried.into_iter().map(NodeId).collect();
             let avoided: BTreeSet<NodeId> = avoided.into_iter().map(NodeId).collect();
             let class = |node: &NodeId| {
                 let owner = topology.ring().is_some_and(|ring| ring.owners(token).contains(node));
-                match (owner, avoided.contains(node)) {
+                let role = match (owner, avoided.contains(node)) {
                     (true, false) => 0,
                     (false, false) => 1,
                     (_, true) => 2,
-                }
+                };
+                (role, zone != Some(node.0 % 3))
             };
             let left: Vec<NodeId> = (1..=members).map(NodeId).filter(|node| !tried.contains(node)).collect();
-            let next = next(&topology, token, &tried, |node| avoided.contains(&node), random);
+            let next = next(&topology, token, named.as_ref(), &tried, |node| avoided.contains(&node), random);
             prop_assert_eq!(next.is_some(), !left.is_empty());
             if let Some(node) = next {
                 prop_assert!(left.contains(&node));
@@ -84,12 +103,17 @@ mod tests {
 
     #[test]
     fn requests_are_spread_over_the_replicas() {
-        let topology = topology(5, true);
-        let mut counts = BTreeMap::new();
-        for random in 0..300 {
-            let node = next(&topology, Token(7), &[], |_| false, random).unwrap();
-            *counts.entry(node).or_insert(0) += 1;
-        }
-        assert_eq!(counts.into_values().collect::<Vec<u32>>(), [100, 100, 100]);
+        let counts = |topology: &Topology, zone: Option<&str>| {
+            let (zone, mut counts) = (zone.map(Zone::from), BTreeMap::new());
+            for random in 0..300 {
+                let node = next(topology, Token(7), zone.as_ref(), &[], |_| false, random);
+                *counts.entry(node.unwrap()).or_insert(0) += 1;
+            }
+            counts.into_values().collect::<Vec<u32>>()
+        };
+        assert_eq!(counts(&topology(5, true), None), [100; 3]);
+        let sites = Topology::new(1, topology_in_zones(6, 2, 4));
+        assert_eq!(counts(&sites, Some("1")), [150; 2]);
+        assert_eq!(counts(&sites, Some("unknown")), [75; 4]);
     }
 }

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 
 use dynamokv_api::Slots;
-use dynamokv_ring::NodeId;
+use dynamokv_ring::{NodeId, Zone};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
@@ -40,6 +40,8 @@ pub(crate) struct State {
     pub(crate) random: fastrand::Rng,
     /// The node that reported a new topology.
     pub(crate) reporter: Option<NodeId>,
+    /// The zone whose nodes are asked first.
+    pub(crate) zone: Option<Zone>,
 }
 
 impl<T: Transport> Shared<T> {
@@ -56,6 +58,7 @@ impl<T: Transport> Shared<T> {
             latency: Percentile::new(config.hedge_after_min, config.hedge_after_max),
             random: fastrand::Rng::with_seed(random()),
             reporter: None,
+            zone: None,
         };
         Self {
             transport,
@@ -77,6 +80,18 @@ impl<T: Transport> Shared<T> {
 
     pub(crate) fn set_refresher(&self, refresher: AbortHandle) {
         *self.refresher.lock() = Some(refresher);
+    }
+
+    /// Warns if the client has a zone that no node has: its requests succeed, only more slowly.
+    pub(crate) fn check_zone(&self) {
+        let Some(zone) = self.state.lock().zone.clone() else {
+            return;
+        };
+        let (topology, zone) = (self.topology(), zone.as_str());
+        if !topology.has_zone(zone) {
+            let help = "name a zone that `dynamokv ring` lists; gateways as seeds have none";
+            tracing::warn!(zone, help, "no node in the zone");
+        }
     }
 
     /// Records the topology version that a node reported.

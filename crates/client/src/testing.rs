@@ -18,12 +18,20 @@ use crate::transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Tr
 use crate::{Client, ClientConfig, Topology};
 
 pub(crate) fn topology_message(members: u64) -> pb::Topology {
+    topology_in_zones(members, 1, 3)
+}
+
+/// The zone of a node is the remainder of its id by `zones`.
+pub(crate) fn topology_in_zones(members: u64, zones: u64, replicas: u32) -> pb::Topology {
     let ids = (1..=members).map(NodeId);
-    let ring = PartitionRing::new(16, 3, ids.clone().map(Member::new)).expect("a ring");
+    let zone = |id: NodeId| (id.0 % zones).to_string();
+    let members = ids.clone().map(|id| Member::new(id).with_zone(zone(id)));
+    let ring = PartitionRing::new(16, replicas as usize, members).expect("a ring");
     let nodes = ids.map(|id| pb::TopologyNode {
         id: id.0,
         name: format!("n{}", id.0),
         address: address(id),
+        zone: zone(id),
         weight: 100,
         ..Default::default()
     });
@@ -31,7 +39,7 @@ pub(crate) fn topology_message(members: u64) -> pb::Topology {
         cluster_id: 1,
         change: 1,
         partitions: 16,
-        replicas: 3,
+        replicas,
         fingerprint: ring.fingerprint(),
         nodes: nodes.collect(),
         front: false,

@@ -122,6 +122,11 @@ impl Topology {
         self.nodes.get(at)
     }
 
+    /// Returns whether a member is in this zone. Behind a gateway, no zones are known. O(members).
+    pub fn has_zone(&self, zone: &str) -> bool {
+        self.nodes.iter().any(|node| node.zone.as_str() == zone)
+    }
+
     /// The names of the members, for messages.
     pub fn names(&self) -> &NodeNames {
         &self.names

@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 pub struct GatewayConfig {
     /// Addresses of cluster nodes, each `host:port`. One that answers is enough to find the others.
     pub seeds: Vec<String>,
+    /// Zone in which the gateway runs. Requests go to the replicas in that zone first. By default
+    /// they go to all replicas alike.
+    pub zone: Option<String>,
     /// Address of the HTTP port, `host:port`; port 0 selects a free one. It also serves `/livez`
     /// and `/readyz`.
     pub http_listen: String,
@@ -77,6 +80,7 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             seeds: Vec::new(),
+            zone: None,
             http_listen: "127.0.0.1:8080".to_owned(),
             grpc_listen: None,
             admin_listen: None,

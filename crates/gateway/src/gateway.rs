@@ -93,7 +93,7 @@ impl Gateway {
             tracing::warn!(help, "tokens may travel in plain text");
         }
         let guard = Arc::new(guard);
-        let (upstream, connecting) = Upstream::new(config.client(), security, config.seeds.clone());
+        let (upstream, connecting) = Upstream::new(&config, security);
         let pauses = Arc::new(PauseDetector::default());
         pauses.set_clock(machine_clock());
         let grpc = match &config.grpc_listen {

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{Caller, ErrorKind, Failure, Outcomes, Reason, Request, Store, concurrently};
-use dynamokv_client::{Client, ClientConfig, ClientSecurity, Stats};
+use dynamokv_client::{Client, ClientSecurity, Stats};
 use dynamokv_http::MethodRequests;
 use dynamokv_rpc::Topology;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::GatewayConfig;
 
 /// Cheap to clone; all clones share one client.
 #[derive(Clone)]
@@ -28,17 +30,20 @@ impl Upstream {
     /// Returns an unconnected upstream, and the future that connects it. The caller must run the
     /// future.
     pub(crate) fn new(
-        config: ClientConfig,
+        config: &GatewayConfig,
         security: ClientSecurity,
-        seeds: Vec<String>,
-    ) -> (Self, impl Future<Output = ()> + Send) {
+    ) -> (Self, impl Future<Output = ()> + Send + use<>) {
+        let (seeds, zone, config) = (config.seeds.clone(), config.zone.clone(), config.client());
         let (sender, client) = watch::channel(None);
         let connecting = async move {
             loop {
                 let (security, config) = (security.clone(), config.clone());
                 match Client::connect_secured(security, config, seeds.iter().cloned()).await {
-                    Ok(client) => {
+                    Ok(mut client) => {
                         tracing::info!("connected to the cluster");
+                        if let Some(zone) = &zone {
+                            client = client.with_zone(zone);
+                        }
                         let topology = Arc::new(Topology::of_proxy(client.topology().cluster_id()));
                         sender.send_replace(Some(Arc::new(Connected { client, topology })));
                         break;

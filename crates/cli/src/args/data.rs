@@ -25,7 +25,7 @@ pub(crate) struct Keyspace {
     pub(crate) name: String,
 }
 
-/// Keyspace and quorum options.
+/// The keyspace, and which replicas are asked.
 #[derive(Debug, Args)]
 pub(crate) struct Quorum {
     #[command(flatten)]
@@ -42,6 +42,9 @@ pub(crate) struct Quorum {
     /// Count only the owners of the key, not stand-ins
     #[arg(long)]
     pub(crate) strict: bool,
+    /// Zone in which the command runs: replicas there are asked first
+    #[arg(long, env = "DYNAMOKV_ZONE")]
+    pub(crate) zone: Option<String>,
 }
 
 /// The key of a value.

@@ -293,7 +293,16 @@ pub(super) async fn client(connect: &Connect, quorum: &Quorum) -> Result<Client>
 }
 
 fn with_quorum(client: &Client, quorum: &Quorum) -> Client {
-    let client = client.in_keyspace(&quorum.keyspace.name);
+    let mut client = client.in_keyspace(&quorum.keyspace.name);
+    if let Some(zone) = &quorum.zone {
+        if !client.topology().has_zone(zone) {
+            let advice = "name one that `dynamokv ring` lists";
+            note(&format!(
+                "warning: no known node is in the zone {zone:?}; {advice}"
+            ));
+        }
+        client = client.with_zone(zone);
+    }
     client.with(options(quorum))
 }
 

@@ -18,5 +18,6 @@ mod program;
 mod scripts;
 mod security;
 mod users;
+mod zones;
 
 use dynamokv_testkit as support;
