@@ -6,3 +6,4 @@ mod catalog;
 mod network;
 mod registers;
 mod scans;
+mod sites;

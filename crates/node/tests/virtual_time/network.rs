@@ -34,6 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 #[derive(Clone, Default)]
 pub(crate) struct Network {
     sender: Option<NodeId>,
+    has_sites: bool,
     /// Nodes that reach only each other.
     pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
     services: Arc<Mutex<BTreeMap<NodeId, Arc<Service<Network>>>>>,
@@ -45,7 +46,28 @@ pub(crate) struct Network {
     pub(crate) actions: Arc<Mutex<Vec<Action>>>,
 }
 
+/// The round trip between two sites.
+pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(80);
+
+pub(crate) fn site_of(node: NodeId) -> &'static str {
+    ["east", "west"][node.0 as usize % 2]
+}
+
 impl Network {
+    /// Each node is in the zone of its site. Reads and writes of the other site take a round trip.
+    pub(crate) fn of_two_sites() -> Self {
+        Self {
+            has_sites: true,
+            ..Self::default()
+        }
+    }
+
+    async fn travel(&self, to: NodeId) {
+        if self.has_sites && self.sender.map(site_of) != Some(site_of(to)) {
+            sleep(ROUND_TRIP).await;
+        }
+    }
+
     fn on_this_side(&self, to: NodeId) -> Option<Arc<Service<Self>>> {
         let apart = self.apart.lock();
         let is_together = apart.contains(&self.sender?) == apart.contains(&to);
@@ -91,6 +113,7 @@ impl ReplicaTransport for Network {
         request: ReplicaWrite,
         _: Duration,
     ) -> Result<(), ReplicaError> {
+        self.travel(to).await;
         self.reach(to)?.internal_put(request).await
     }
 
@@ -100,6 +123,7 @@ impl ReplicaTransport for Network {
         request: ReplicaRead,
         _: Duration,
     ) -> Result<ReplicaAnswer, ReplicaError> {
+        self.travel(to).await;
         self.reach(to)?.internal_get(request).await
     }
 
@@ -109,6 +133,7 @@ impl ReplicaTransport for Network {
         request: Forwarded,
         _: Duration,
     ) -> Result<Result<PutReply, Error>, ReplicaError> {
+        self.travel(to).await;
         Ok(self.reach(to)?.forward_put(request).await)
     }
 
@@ -119,6 +144,7 @@ impl ReplicaTransport for Network {
         terms: Terms,
         _: Duration,
     ) -> Result<Result<PutReply, Error>, ReplicaError> {
+        self.travel(to).await;
         Ok(self.reach(to)?.forward_write(request, terms).await)
     }
 
@@ -225,6 +251,9 @@ fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
     let mut config = NodeConfig::default();
     config.id = Some(NodeId(id).to_string());
     config.engine = EngineKind::Memory;
+    if network.has_sites {
+        config.zone = site_of(NodeId(id)).to_owned();
+    }
     config.partitions = 8;
     config.replicas = replicas;
     (config.read_quorum, config.write_quorum) = (1, 1);
