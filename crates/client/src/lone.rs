@@ -37,6 +37,7 @@ pub(crate) struct LoneStream {
     requests: Sender<pb::PipelineRequest>,
     responses: Streaming<pb::PipelineResponse>,
     progress: Progress,
+    opened: Instant,
 }
 
 impl LoneCalls {
@@ -92,6 +93,7 @@ impl LoneStream {
             requests,
             responses: kv.pipeline(call).await.ok()?.into_inner(),
             progress,
+            opened: Instant::now(),
         })
     }
 
@@ -103,8 +105,11 @@ impl LoneStream {
         timeout: Duration,
     ) -> Option<Result<Answered, AttemptError>> {
         let mut stream = slot.lock().take()?;
-        // A write on a stream that broke while it was idle would have an unknown outcome.
-        if stream.responses.message().now_or_never().is_some() {
+        // A write on a stream that broke while it was idle would have an unknown outcome. An old one
+        // is left over from a runtime that stood still, and so has not noticed anything.
+        if stream.opened.elapsed() >= LIFETIME
+            || stream.responses.message().now_or_never().is_some()
+        {
             return None;
         }
         let operation = Some(request.clone().within(timeout).into());

@@ -109,6 +109,15 @@ impl<S: PeerService, I> Replication<S, I> {
         self.ready.push(result);
     }
 
+    fn continue_reads(&mut self, context: &mut Context<'_>) {
+        while self.ready_bytes < MESSAGE_BYTES
+            && !self.reads.is_empty()
+            && let Poll::Ready(Some(read)) = self.reads.poll_next_unpin(context)
+        {
+            self.add_read(read);
+        }
+    }
+
     /// Returns the results that are ready; reads up to the size of a message.
     fn finished(&mut self, context: &mut Context<'_>) -> Vec<pb::ReplicaResult> {
         while !self.writes.is_empty()
@@ -116,12 +125,7 @@ impl<S: PeerService, I> Replication<S, I> {
         {
             self.ready.extend(written);
         }
-        while self.ready_bytes < MESSAGE_BYTES
-            && !self.reads.is_empty()
-            && let Poll::Ready(Some(read)) = self.reads.poll_next_unpin(context)
-        {
-            self.add_read(read);
-        }
+        self.continue_reads(context);
         self.ready_bytes = 0;
         std::mem::take(&mut self.ready)
     }
@@ -135,6 +139,8 @@ where
     type Item = Result<pb::ReplicateResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // Earlier reads come first, or large values of new messages could keep them waiting for ever.
+        self.continue_reads(context);
         // One message, then the results: a busy sender must not delay them.
         let mut has_read = false;
         if let Some(requests) = &mut self.requests {

@@ -300,6 +300,10 @@ impl PeerService for FakePeer {
         self.get.clone()
     }
 
+    fn internal_get_now(&self, read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
+        (read.key == key("cached")).then(|| self.get.clone())
+    }
+
     async fn forward_put(&self, forwarded: Forwarded) -> Result<PutReply, Error> {
         self.begin(Received::Forward(forwarded)).await;
         self.forward.clone()

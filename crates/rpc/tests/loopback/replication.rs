@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dynamokv_coordinator::{
     ReplicaAnswer, ReplicaError, ReplicaState, ReplicaTransport, ReplicaWrite,
 };
+use dynamokv_rpc::pb::{self, dynamo_rpc_client::DynamoRpcClient};
 use dynamokv_rpc::{PeersConfig, ServerBuilder, ServerConfig};
 use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
@@ -82,6 +83,35 @@ async fn large_copies_are_sent_in_separate_messages() {
     for answer in in_time(join_all(asked)).await {
         assert_eq!(answer, Ok(ReplicaAnswer::Copy(copy.clone())));
     }
+}
+
+#[tokio::test]
+async fn large_copies_from_the_cache_do_not_hold_back_an_earlier_read() {
+    let copy = ReplicaState {
+        state: state(&"v".repeat(70_000)),
+        marked: false,
+    };
+    let (_, _, server) = start(FakePeer {
+        get: Ok(ReplicaAnswer::Copy(copy)),
+        ..FakePeer::default()
+    })
+    .await;
+    let message = |reads: &[(u64, &str)]| pb::ReplicateRequest {
+        fence: Some(read("r").fence.into()),
+        requests: Vec::from_iter(reads.iter().map(|&(id, name)| pb::ReplicaRequest {
+            id,
+            ..(&read(name)).into()
+        })),
+    };
+    let mut messages = vec![message(&[(0, "cached"), (1, "on disk")])];
+    messages.extend((2..20).map(|id| message(&[(id, "cached")])));
+    let mut client = DynamoRpcClient::new(server.channel());
+    let answers = client.replicate(futures_util::stream::iter(messages));
+    let (mut answers, mut ids) = (in_time(answers).await.unwrap().into_inner(), Vec::new());
+    while let Some(answer) = in_time(answers.message()).await.unwrap() {
+        ids.extend(answer.results.iter().map(|result| result.id));
+    }
+    assert_eq!(ids, Vec::from_iter(0..20));
 }
 
 #[tokio::test]
