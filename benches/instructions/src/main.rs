@@ -1,9 +1,15 @@
-//! The instructions that the hot paths take, counted by callgrind, beside those that were accepted. benches/instructions.sh runs it.
+//! The instructions and allocations of the hot paths, counted by callgrind, beside those that were
+//! accepted. benches/instructions.sh runs it.
 //!
-//! `instructions check FILE` fails if a path takes 5 % more or less than the file says, is new, or is gone; `instructions accept FILE`
-//! writes what is counted; `instructions run PATH` only does what is counted.
+//! | command | what it does |
+//! |---|---|
+//! | `check FILE` | fails if a path takes 5 % more or less than the file says, is new, or is gone |
+//! | `accept FILE` | writes what is counted |
+//! | `profile PATH FILE` | counts one path, and keeps the output of callgrind in the file |
+//! | `run PATH` | only does what is counted |
 
 mod paths;
+mod pipelined;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,106 +17,178 @@ use std::fs;
 use std::process::{Command, ExitCode};
 
 use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
 
-use crate::paths::PATHS;
+use crate::paths::Path;
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The functions of that allocator whose calls count as allocations.
+const ALLOCATING: [&str; 3] = [
+    "mi_malloc_aligned",
+    "mi_zalloc_aligned",
+    "mi_realloc_aligned",
+];
+
+/// Keeps `memcpy` and `memset` from `rep`, which callgrind counts as an instruction for each byte.
+const NO_REP: &str =
+    "glibc.cpu.x86_rep_movsb_threshold=0x10000000:glibc.cpu.x86_rep_stosb_threshold=0x10000000";
 
 type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
-/// Instructions by path.
+/// Instructions or allocations of 100 rounds, by path.
 type Counts = BTreeMap<String, u64>;
 
 fn main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
-        ["run", path] => run(path)?,
-        ["accept", file] => fs::write(file, text(&Accepted::new(counts()?))?)?,
+        ["run", name] => {
+            let ((_, path), _) = find(name)?;
+            path()?;
+        }
+        ["profile", name, file] => {
+            let (_, rounds) = find(name)?;
+            let (instructions, allocations) = count(name, rounds, file)?;
+            println!("100 rounds: {instructions} instructions, {allocations} allocations");
+            println!("the profile of {rounds} rounds: callgrind_annotate {file}");
+        }
+        ["accept", file] => fs::write(file, text(&count_all()?)?)?,
         ["check", file] => {
             let accepted = toml::from_str(&fs::read_to_string(file)?)?;
-            return Ok(check(&accepted, &counts()?));
+            return Ok(check(&accepted, &count_all()?));
         }
-        _ => return Err("usage: instructions check|accept FILE".into()),
+        _ => return Err("usage: instructions check FILE | accept FILE | profile PATH FILE".into()),
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn run(name: &str) -> Result {
-    let path = PATHS.iter().find(|(known, _)| *known == name);
-    let (_, path) = path.ok_or_else(|| format!("{name:?} is no path"))?;
-    path()
+/// Every path with its number of rounds. No test calls this, so that tests compile no node here.
+fn all() -> impl Iterator<Item = (Path, usize)> {
+    let parts = paths::PATHS.map(|path| (path, paths::ROUNDS));
+    let requests = pipelined::PATHS.map(|path| (path, pipelined::ROUNDS));
+    parts.into_iter().chain(requests)
+}
+
+fn find(name: &str) -> Result<(Path, usize)> {
+    let found = all().find(|((known, _), _)| *known == name);
+    let names: Vec<&str> = all().map(|((name, _), _)| name).collect();
+    Ok(found.ok_or_else(|| format!("{name:?} is no path; the paths are {names:?}"))?)
 }
 
 // -- Counting
 
-fn counts() -> Result<Counts> {
-    let each = PATHS.iter();
-    each.map(|(name, _)| Ok(((*name).to_owned(), count(name)?)))
-        .collect()
+fn count_all() -> Result<Counted> {
+    let mut counted = Counted {
+        processor: std::env::consts::ARCH.to_owned(),
+        instructions: Counts::new(),
+        allocations: Counts::new(),
+    };
+    for ((name, _), rounds) in all() {
+        let (instructions, allocations) = count(name, rounds, NamedTempFile::new()?)?;
+        counted.instructions.insert(name.to_owned(), instructions);
+        counted.allocations.insert(name.to_owned(), allocations);
+    }
+    Ok(counted)
 }
 
-/// Runs one path, in a process of its own, under the profiler.
-fn count(name: &str) -> Result<u64> {
+/// Runs one path, in a process of its own, under the profiler, which writes to `file`. Returns the
+/// instructions and the allocations of 100 rounds.
+fn count(name: &str, rounds: usize, file: impl AsRef<std::path::Path>) -> Result<(u64, u64)> {
+    if !cfg!(feature = "mimalloc") {
+        return Err("counting needs the feature `mimalloc`: run benches/instructions.sh".into());
+    }
     let output = Command::new("valgrind")
-        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
+        .env("GLIBC_TUNABLES", NO_REP)
+        .args(["--tool=callgrind", "--quiet", "--dump-instr=yes"])
+        .args(["--compress-strings=no", "--compress-pos=no"])
+        .arg(format!("--callgrind-out-file={}", file.as_ref().display()))
         .args(["--collect-atstart=no", "--toggle-collect=*counted_path*"])
         .arg(std::env::current_exe()?)
         .args(["run", name])
         .output()
         .map_err(|error| format!("valgrind: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    match collected(&said) {
-        Some(count) if output.status.success() && count > 0 => Ok(count),
-        _ => Err(format!("{name}: nothing was counted: {said}").into()),
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{name} has failed: {said}").into());
     }
+    let profile = fs::read_to_string(&file)?;
+    let instructions = instructions(&profile).filter(|count| *count > 0);
+    let instructions = instructions.ok_or_else(|| format!("{name}: nothing was counted"))?;
+    let of_100 = |count| count * 100 / rounds as u64;
+    Ok((of_100(instructions), of_100(allocations(&profile))))
 }
 
-/// The sum that the profiler tells at its end.
-fn collected(said: &str) -> Option<u64> {
-    let (_, rest) = said.split_once("Collected : ")?;
-    rest.split_whitespace().next()?.parse().ok()
+fn instructions(profile: &str) -> Option<u64> {
+    let mut lines = profile.lines();
+    lines.find_map(|line| line.strip_prefix("totals: ")?.parse().ok())
+}
+
+/// Returns how often the first instruction of an allocating function was counted. The numbers of
+/// calls in a profile would not do: they include those outside of the counted path.
+fn allocations(profile: &str) -> u64 {
+    let of_function = |name| {
+        let blocks = profile.split("\nfn=").map(str::lines);
+        let own = blocks.filter_map(|mut lines| (lines.next() == Some(name)).then_some(lines));
+        let (_, count) = own.flatten().filter_map(address_and_count).min()?;
+        Some(count)
+    };
+    ALLOCATING.into_iter().filter_map(of_function).sum()
+}
+
+/// Parses the line of an instruction: `0xADDRESS LINE COUNT`.
+fn address_and_count(line: &str) -> Option<(u64, u64)> {
+    let mut fields = line.strip_prefix("0x")?.split(' ');
+    let address = u64::from_str_radix(fields.next()?, 16).ok()?;
+    Some((address, fields.nth(1)?.parse().ok()?))
 }
 
 // -- Comparing
 
-/// What was accepted, as the file has it.
+/// The counts of all paths, as the file has them.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Accepted {
+struct Counted {
     /// Counts of other processors cannot be compared.
     processor: String,
     instructions: Counts,
+    allocations: Counts,
 }
 
-impl Accepted {
-    fn new(instructions: Counts) -> Self {
-        Self {
-            processor: std::env::consts::ARCH.to_owned(),
-            instructions,
+fn text(counted: &Counted) -> Result<String> {
+    Ok(HEAD.to_owned() + &toml::to_string(counted)?)
+}
+
+fn check(accepted: &Counted, counted: &Counted) -> ExitCode {
+    let mut lines = Vec::new();
+    for (unit, accepted, counted) in [
+        (
+            "instructions",
+            &accepted.instructions,
+            &counted.instructions,
+        ),
+        ("allocations", &accepted.allocations, &counted.allocations),
+    ] {
+        println!("{unit} of 100 rounds");
+        for (path, count) in counted {
+            let before = accepted.get(path).filter(|before| **before > 0);
+            let change = before.map_or(String::new(), |before| {
+                format!("{:+.2} %", (*count as f64 / *before as f64 - 1.0) * 100.0)
+            });
+            println!("  {path:16} {count:>12} {change:>12}");
         }
+        lines.extend(differences(unit, accepted, counted));
     }
-}
-
-fn text(accepted: &Accepted) -> Result<String> {
-    Ok(HEAD.to_owned() + &toml::to_string(accepted)?)
-}
-
-fn check(accepted: &Accepted, counted: &Counts) -> ExitCode {
-    for (path, count) in counted {
-        let before = accepted.instructions.get(path);
-        let change = before.map_or(String::new(), |before| {
-            format!("{:+.2} %", (*count as f64 / *before as f64 - 1.0) * 100.0)
-        });
-        println!("{path:16} {count:>12} {change:>12}");
-    }
-    if accepted.processor != std::env::consts::ARCH {
+    if accepted.processor != counted.processor {
         let processor = &accepted.processor;
         println!("the accepted counts are those of {processor}: nothing to compare with here");
         return ExitCode::SUCCESS;
     }
-    let differences = differences(&accepted.instructions, counted);
-    if differences.is_empty() {
+    if lines.is_empty() {
         return ExitCode::SUCCESS;
     }
-    for line in differences {
+    for line in lines {
         eprintln!("{line}");
     }
     eprintln!(
@@ -120,15 +198,13 @@ fn check(accepted: &Accepted, counted: &Counts) -> ExitCode {
 }
 
 /// What must be acknowledged.
-fn differences(accepted: &Counts, counted: &Counts) -> Vec<String> {
+fn differences(unit: &str, accepted: &Counts, counted: &Counts) -> Vec<String> {
     let mut lines = Vec::new();
     for (path, count) in counted {
         match accepted.get(path) {
-            None => lines.push(format!("{path}: is new, with {count} instructions")),
+            None => lines.push(format!("{path}: is new, with {count} {unit}")),
             Some(before) if count.abs_diff(*before) * 100 > before * TOLERANCE_PERCENT => {
-                lines.push(format!(
-                    "{path}: {count} instructions, {before} were accepted"
-                ));
+                lines.push(format!("{path}: {count} {unit}, {before} were accepted"));
             }
             Some(_) => {}
         }
@@ -140,7 +216,7 @@ fn differences(accepted: &Counts, counted: &Counts) -> Vec<String> {
 
 const TOLERANCE_PERCENT: u64 = 5;
 const HEAD: &str =
-    "# Instructions of 100 rounds of each hot path, written by `benches/instructions.sh accept`.\n";
+    "# The counts of 100 rounds of each hot path, written by `benches/instructions.sh accept`.\n";
 
 #[cfg(test)]
 mod tests {
@@ -156,11 +232,11 @@ mod tests {
     fn up_to_a_twentieth_more_or_less_is_no_difference() {
         let accepted = of(&[("join", 10_000)]);
         for count in [9_500, 10_000, 10_500] {
-            let lines = differences(&accepted, &of(&[("join", count)]));
+            let lines = differences("instructions", &accepted, &of(&[("join", count)]));
             assert_eq!(lines, [""; 0], "{count}");
         }
         for count in [0, 9_499, 10_501, 20_000] {
-            let lines = differences(&accepted, &of(&[("join", count)]));
+            let lines = differences("instructions", &accepted, &of(&[("join", count)]));
             assert_eq!(
                 lines,
                 [format!("join: {count} instructions, 10000 were accepted")]
@@ -170,7 +246,7 @@ mod tests {
 
     #[test]
     fn paths_that_come_or_go_are_differences() {
-        let lines = differences(&of(&[("a", 1)]), &of(&[("b", 2)]));
+        let lines = differences("instructions", &of(&[("a", 1)]), &of(&[("b", 2)]));
         assert_eq!(
             lines,
             [
@@ -182,24 +258,32 @@ mod tests {
 
     #[test]
     fn what_was_accepted_is_read_back() {
-        let accepted = Accepted::new(of(&[("a", 1), ("b b", u64::from(u32::MAX) + 1)]));
-        let read: Accepted = toml::from_str(&text(&accepted).unwrap()).unwrap();
+        let accepted = Counted {
+            processor: "x86_64".to_owned(),
+            instructions: of(&[("a", 1), ("b b", u64::from(u32::MAX) + 1)]),
+            allocations: of(&[("a", 0), ("b b", 2)]),
+        };
+        let read: Counted = toml::from_str(&text(&accepted).unwrap()).unwrap();
         assert_eq!(read, accepted);
     }
 
     #[test]
-    fn the_sum_is_found_in_what_the_profiler_says() {
-        let said = "==7== Events    : Ir\n==7== Collected : 6125\n==7== \n";
-        assert_eq!(collected(said), Some(6_125));
-        assert_eq!(collected("==7== Collected :"), None);
-        assert_eq!(collected(""), None);
+    fn the_sums_are_found_in_a_profile() {
+        let profile = "events: Ir\nfn=put\n0x10 7 20\n\
+            cfn=mi_malloc_aligned\ncalls=8 0xa0 0 \n0x14 8 90\n\
+            fn=mi_free\n0x90 0 5\n\
+            fn=mi_malloc_aligned\n0xa4 0 2\n0xa0 0 3\n\
+            fn=mi_realloc_aligned\n0xb0 0 10\ncfn=other\ncalls=12 0xc0 0 \n0xb0 0 500\n\
+            totals: 6125\n";
+        assert_eq!(instructions(profile), Some(6_125));
+        assert_eq!(allocations(profile), 13);
+        assert_eq!((instructions(""), allocations("")), (None, 0));
     }
 
     #[test]
-    fn every_path_can_be_taken() {
-        for (name, _) in PATHS {
-            run(name).unwrap();
+    fn every_path_without_nodes_can_be_taken() {
+        for (_, path) in paths::PATHS {
+            path().unwrap();
         }
-        assert!(run("no such path").is_err());
     }
 }

@@ -18,9 +18,9 @@ use prost::Message;
 
 use crate::Result;
 
-type Path = (&'static str, fn() -> Result);
+pub(crate) type Path = (&'static str, fn() -> Result);
 
-/// Every path by its name.
+/// These paths by their names.
 pub(crate) const PATHS: [Path; 11] = [
     ("context encode", context_encode),
     ("context decode", context_decode),
@@ -37,7 +37,7 @@ pub(crate) const PATHS: [Path; 11] = [
 
 /// What is counted: the profiler knows it by its name.
 #[inline(never)]
-fn counted_path(path: impl FnOnce() -> Result) -> Result {
+pub(crate) fn counted_path(path: impl FnOnce() -> Result) -> Result {
     path()
 }
 
@@ -51,7 +51,7 @@ fn rounds<R>(mut path: impl FnMut() -> Result<R>) -> Result {
     })
 }
 
-const ROUNDS: usize = 100;
+pub(crate) const ROUNDS: usize = 100;
 
 // -- Clocks: three actors
 

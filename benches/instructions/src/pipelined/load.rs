@@ -1,0 +1,153 @@
+//! A client with one `Kv/Pipeline` to each node, which runs only when it is called.
+
+use bytes::Bytes;
+use dynamokv_rpc::api::{Slots, Ticket};
+use dynamokv_rpc::channel_over;
+use dynamokv_rpc::pb::kv_client::KvClient;
+use dynamokv_rpc::pb::operation::Operation;
+use dynamokv_rpc::pb::operation_result::Result as Outcome;
+use dynamokv_rpc::pb::{self, PipelineRequest, PipelineResponse};
+use futures_util::stream::poll_fn;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
+
+use super::pipes::Pipes;
+use super::{ADDRESSES, BATCH, KEYS, Kind, idle, paused_runtime};
+use crate::Result;
+
+static VALUE: [u8; 1_024] = [0x5a; 1_024];
+/// These two are what the client sends by default.
+const KEYSPACE: &str = "default";
+const TIMEOUT_MS: u32 = 1_000;
+
+pub(super) struct Load {
+    runtime: Runtime,
+    streams: Vec<UnboundedSender<PipelineRequest>>,
+    responses: UnboundedReceiver<Result<PipelineResponse, Status>>,
+    /// By key, what its last put has returned.
+    contexts: Vec<Bytes>,
+    slots: Slots,
+    /// The idempotency keys of the puts in flight.
+    tickets: Vec<Ticket>,
+    sent: usize,
+    answered: usize,
+}
+
+impl Load {
+    pub(super) fn connect(pipes: &Pipes) -> Result<Self> {
+        let runtime = paused_runtime()?;
+        let (respond, responses) = unbounded_channel();
+        let mut streams = Vec::new();
+        for address in ADDRESSES {
+            let _inside = runtime.enter();
+            let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+            let channel = channel_over(&endpoint, pipes.clone());
+            let ((stream, requests), respond) = (unbounded_channel(), respond.clone());
+            runtime.spawn(async move {
+                let ended = pipeline(channel, requests, &respond).await;
+                let _ = respond.send(ended.and(Err(Status::aborted("the stream has ended"))));
+            });
+            streams.push(stream);
+        }
+        Ok(Self {
+            runtime,
+            streams,
+            responses,
+            contexts: vec![Bytes::new(); KEYS],
+            slots: Slots::new(1 << 63),
+            tickets: Vec::new(),
+            sent: 0,
+            answered: 0,
+        })
+    }
+
+    /// Sends the next batch, as one message to each node.
+    pub(super) fn send(&mut self, kind: Kind) -> Result {
+        for ticket in self.tickets.drain(..) {
+            self.slots.give_back(ticket);
+        }
+        let mut messages = ADDRESSES.map(|_| PipelineRequest::default());
+        for id in self.sent..self.sent + BATCH {
+            let (pass, key) = (id / KEYS, id % KEYS);
+            let operation = Some(self.operation(kind, key));
+            // Each pass takes a key to another coordinator, as the client's random choice does.
+            let message = &mut messages[(key + pass) % ADDRESSES.len()];
+            message.operations.push(pb::NumberedOperation {
+                id: id as u64,
+                operation: Some(pb::Operation { operation }),
+            });
+        }
+        self.sent += BATCH;
+        for (stream, message) in self.streams.iter().zip(messages) {
+            stream.send(message)?;
+        }
+        self.runtime.block_on(idle());
+        Ok(())
+    }
+
+    fn operation(&mut self, kind: Kind, key: usize) -> Operation {
+        let context = &self.contexts[key];
+        let (keyspace, key) = (KEYSPACE.to_owned(), format!("user{key:016}").into());
+        let (mode, timeout_ms) = (pb::QuorumMode::Sloppy.into(), Some(TIMEOUT_MS));
+        match kind {
+            Kind::Get => Operation::Get(pb::GetRequest {
+                keyspace,
+                key,
+                mode,
+                timeout_ms,
+                ..pb::GetRequest::default()
+            }),
+            Kind::Put => {
+                let ticket = self.slots.take();
+                let idempotency_key = ticket.key();
+                self.tickets.push(ticket);
+                Operation::Put(pb::PutRequest {
+                    keyspace,
+                    key,
+                    value: Bytes::from_static(&VALUE),
+                    context: context.clone(),
+                    mode,
+                    timeout_ms,
+                    idempotency_key,
+                    ..pb::PutRequest::default()
+                })
+            }
+        }
+    }
+
+    /// Takes the results that have arrived. Returns whether the batch is complete, and an error if
+    /// a request has failed or a get has found anything but the one value.
+    pub(super) fn receive(&mut self) -> Result<bool> {
+        self.runtime.block_on(idle());
+        while let Ok(response) = self.responses.try_recv() {
+            for pb::NumberedResult { id, result } in response?.results {
+                match result.and_then(|result| result.result) {
+                    Some(Outcome::Put(put)) => self.contexts[id as usize % KEYS] = put.context,
+                    Some(Outcome::Get(get)) if has_the_value(&get) => {}
+                    other => return Err(format!("request {id} has failed: {other:?}").into()),
+                }
+                self.answered += 1;
+            }
+        }
+        Ok(self.answered == self.sent)
+    }
+}
+
+fn has_the_value(get: &pb::GetResponse) -> bool {
+    matches!(&get.values[..], [only] if only.value == VALUE[..])
+}
+
+async fn pipeline(
+    channel: Channel,
+    mut requests: UnboundedReceiver<PipelineRequest>,
+    respond: &UnboundedSender<Result<PipelineResponse, Status>>,
+) -> Result<(), Status> {
+    let requests = poll_fn(move |context| requests.poll_recv(context));
+    let mut responses = KvClient::new(channel).pipeline(requests).await?;
+    while let Some(response) = responses.get_mut().message().await? {
+        let _ = respond.send(Ok(response));
+    }
+    Ok(())
+}
