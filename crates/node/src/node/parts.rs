@@ -68,6 +68,11 @@ impl dynamokv_rpc::AddressBook for Addresses {
         });
         Some(envelope)
     }
+
+    /// Spares each request the lock of gossip, which takes far longer to learn of a new address.
+    fn cache_time(&self) -> Duration {
+        Duration::from_millis(50)
+    }
 }
 
 /// The parts of one node, wired together over a transport. A [`Node`](crate::Node) puts them behind

@@ -48,6 +48,12 @@ pub trait AddressBook: Send + Sync + 'static {
     fn envelope(&self, _to: Option<NodeId>) -> Option<Envelope> {
         None
     }
+
+    /// Returns for how long reads and writes may use an open stream to a node without asking for
+    /// its address again. By default each of them asks.
+    fn cache_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Settings of the connections to other nodes.
@@ -146,11 +152,11 @@ impl Peers {
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
+                handles: Handles::new(book.cache_time()),
                 book,
                 gossip_timeout: config.gossip_timeout,
                 part_bytes_max: config.part_bytes_max(),
                 pool: ConnectionPool::new(config, connect),
-                handles: Handles::default(),
             }),
         }
     }
