@@ -3,6 +3,8 @@
 // `KvService` takes and returns the states that these tests look at.
 #![allow(deprecated, clippy::unwrap_used)]
 
+// Its sites are for other tests.
+#[expect(dead_code)]
 #[path = "virtual_time/network.rs"]
 mod network;
 
