@@ -311,3 +311,10 @@ fn a_lease_that_another_owner_granted_ends_a_ttl_after_it_was_seen() {
     let report = elsewhere(Plan::new(1756229464496510, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// The missing file had the ring but not the mark of a member, so the node took itself for removed.
+#[test]
+fn a_member_that_has_lost_its_ring_with_a_file_starts() {
+    let report = elsewhere(Plan::new(1756252476070558, 500), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

@@ -62,8 +62,11 @@ pub(crate) fn load_membership(
     me: NodeId,
     bootstrap: &Bootstrap,
 ) -> Result<SavedMembership, Error> {
-    let old = saved_state::load(store)?;
+    let mut old = saved_state::load(store)?;
     let in_a_ring = old.facts.as_ref().is_some_and(|facts| facts.in_a_ring(me));
+    // The disk may have lost the ring and kept the mark of a member. That proves no removal, and the
+    // node learns the ring from the others, as one with an empty disk does.
+    old.member &= in_a_ring || old.leaving || !store.engine().lost_synced_writes();
     let removed = saved_state::load_removed(store)?.is_some();
     if removed || (old.member && !in_a_ring && !old.leaving) {
         return Err(Error::Removed);
