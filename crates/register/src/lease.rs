@@ -36,9 +36,10 @@ impl Now {
             .checked_sub(self.kept_ms())
     }
 
-    /// For how long an answer really stays: a repeat seems younger by the time of its way.
-    fn kept_ms(&self) -> u64 {
-        self.window_ms.saturating_add(self.window_ms / 16)
+    /// For how long an answer really stays: a repeat seems younger by the time of its way, which
+    /// may take another window.
+    pub(crate) fn kept_ms(&self) -> u64 {
+        self.window_ms.saturating_mul(2)
     }
 }
 

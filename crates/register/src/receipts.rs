@@ -48,13 +48,13 @@ impl Receipts {
         }
     }
 
-    /// Returns whether the receipts began a window ago, or have filled all slots since.
-    pub(crate) fn is_older_than_window(&self, now: &Now) -> bool {
-        let end_ms = self.forgotten_ms.saturating_add(now.window_ms);
+    /// Returns whether the receipts began two windows ago, or have filled all slots since.
+    pub(crate) fn has_outlasted_repeats(&self, now: &Now) -> bool {
+        let end_ms = self.forgotten_ms.saturating_add(now.kept_ms());
         Some(end_ms) < now.confirmed_ms || self.kept.len() >= SLOTS_MAX
     }
 
-    /// Forgets what is older than the window, and dates back what lies in the future.
+    /// Forgets what is older than two windows, and dates back what lies in the future.
     pub(crate) fn age(&mut self, now: &Now) {
         let (Some(confirmed_ms), Some((_, latest_ms))) = (now.confirmed_ms, now.bounds_ms) else {
             return;

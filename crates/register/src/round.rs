@@ -43,8 +43,8 @@ impl Round {
         }
         if let Some(receipts) = &mut content.receipts {
             receipts.age(&now);
-            // The writes from before the first receipt are known for a window too.
-            if receipts.is_older_than_window(&now) {
+            // The writes from before the first receipt are known for as long.
+            if receipts.has_outlasted_repeats(&now) {
                 register.recent.clear();
             }
         }
@@ -128,7 +128,7 @@ impl Round {
         }
         let register = &mut self.content.register;
         if register.body.is_none() && self.content.receipts.is_some() {
-            // It is forgotten a window after this time, and its receipts with it.
+            // It is forgotten two windows after this time, and its receipts with it.
             register.time_ms = self.now.ms;
         }
         self.content.pack()
@@ -203,7 +203,7 @@ impl Round {
 fn forgotten_before(register: &Register, now: &Now) -> u64 {
     match (register.version, register.horizon) {
         (0, 0) => 0,
-        // Registers of its partition were forgotten, each a window after its last answer.
+        // Registers of its partition were forgotten, each over a window after its last answer.
         (0, _) => now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| {
             latest_ms.saturating_sub(now.window_ms)
         }),

@@ -137,14 +137,31 @@ fn a_repeat_is_unknown_only_if_something_as_young_was_forgotten() {
     assert_eq!(key.one(at(5), write(add(1), 9_999, 0, 5)), Verdict::Applied);
     assert_eq!(key.number(), 3_000 + 1 + 1_030 + 1);
 
-    assert_eq!(key.one(at(WINDOW_MS + 9_000), lost(9)), Verdict::Unknown);
     assert_eq!(
-        key.one(at(WINDOW_MS + 9_000), lost(9_001)),
+        key.one(at(2 * WINDOW_MS + 9_000), lost(9)),
+        Verdict::Unknown
+    );
+    assert_eq!(
+        key.one(at(2 * WINDOW_MS + 9_000), lost(WINDOW_MS + 9_001)),
         Verdict::Applied
     );
     let late = write(add(1), 5_000, 0, 4);
-    assert_eq!(key.one(at(WINDOW_MS + 9_000), late), Verdict::Unknown);
+    assert_eq!(key.one(at(2 * WINDOW_MS + 9_000), late), Verdict::Unknown);
     assert!(key.register.body.unwrap().len() < 100);
+}
+
+proptest! {
+    /// A node cannot see the time on the way, so the first attempt seems that much younger.
+    #[test]
+    fn a_repeat_is_not_applied_again_however_it_is_delayed_within_a_window(
+        sent in 0..=WINDOW_MS,
+        way in 0..=WINDOW_MS,
+    ) {
+        let mut key = Key::default();
+        key.one(at(0), write(add(1), 1, 0, 0));
+        key.one(at(sent + way), repeat(write(add(1), 1, 0, way)));
+        prop_assert_eq!(key.number(), 1);
+    }
 }
 
 #[test]
