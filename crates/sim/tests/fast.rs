@@ -318,3 +318,18 @@ fn a_member_that_has_lost_its_ring_with_a_file_starts() {
     let report = elsewhere(Plan::new(1756252476070558, 500), false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }
+
+/// A repeat was on its way for longer than its receipt outlasted the window.
+#[test]
+fn a_slow_repeat_of_an_increment_is_applied_once() {
+    let report = elsewhere(Plan::new(1756252476072924, 409), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}
+
+/// Two nodes went on avoiding an owner after a partition, and chose a proposer that had not granted
+/// the lease.
+#[test]
+fn an_owner_that_is_back_ends_its_leases_for_all_nodes() {
+    let report = elsewhere(Plan::new(1756252476072037, 500), false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+}

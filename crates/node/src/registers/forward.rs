@@ -4,15 +4,17 @@
 //! next one as a repeat.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Answer, Error, Membership, ReplicaError};
 use dynamokv_register::Command;
-use dynamokv_ring::NodeId;
+use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_rpc::{less_response_time, pb};
 use dynamokv_storage::ObjectKey;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -37,6 +39,12 @@ impl Silent {
     pub(super) fn has(&self, node: NodeId) -> bool {
         let since = self.0.lock().get(&node).copied();
         since.is_some_and(|since| since.elapsed() < AVOIDED_FOR)
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        let mut silent = self.0.lock();
+        silent.retain(|_, since| since.elapsed() < AVOIDED_FOR);
+        silent.keys().copied().collect()
     }
 }
 
@@ -151,12 +159,30 @@ async fn fall_silent<T: Transport>(peers: &Peers<'_, T>, node: NodeId) -> Replic
     let (registers, slow) = (peers.registers, peers.registers.slow());
     loop {
         sleep(slow).await;
-        let probe = Subject::Compare(Compare::default());
-        let answered = peers.question::<Digests>(node, probe, Instant::now() + slow * 2);
-        if let Err(error @ (ReplicaError::Lost(_) | ReplicaError::Unreachable(_))) = answered.await
-        {
+        let answered = probe(peers, node).await;
+        if let Err(error @ (ReplicaError::Lost(_) | ReplicaError::Unreachable(_))) = answered {
             registers.silent.0.lock().insert(node, Instant::now());
             return ReplicaError::Lost(error.to_string());
+        }
+    }
+}
+
+async fn probe<T: Transport>(peers: &Peers<'_, T>, node: NodeId) -> Result<Digests, ReplicaError> {
+    let deadline = Instant::now() + peers.registers.slow() * 2;
+    let nothing = Subject::Compare(Compare::default());
+    peers.question(node, nothing, deadline).await
+}
+
+/// Probes the silent owners, since no command would show that one is back. Until then its keys
+/// have two proposers, and the one that has not granted a lease ends it late.
+pub(super) async fn probe_silent<T: Transport>(registers: &Registers<T>) -> Infallible {
+    loop {
+        sleep(registers.config.gossip_interval()).await;
+        let silent = registers.silent.nodes();
+        if !silent.is_empty() {
+            let peers = Peers::new(registers, registers.cluster.view(), PartitionId(0));
+            let live = silent.iter().filter(|node| peers.view.live.contains(node));
+            join_all(live.map(|node| probe(&peers, *node))).await;
         }
     }
 }

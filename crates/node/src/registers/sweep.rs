@@ -32,6 +32,14 @@ const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 const FRESH_MS: u64 = 1_000;
 
 pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Worker) -> Ended {
+    tokio::select! {
+        biased;
+        ended = sweep_in_turns(registers, worker) => ended,
+        never = forward::probe_silent(registers) => match never {},
+    }
+}
+
+async fn sweep_in_turns<T: Transport>(registers: &Arc<Registers<T>>, worker: &Worker) -> Ended {
     loop {
         worker
             .rest(registers.config.gossip_interval() * EVERY)
@@ -166,7 +174,7 @@ fn is_fresh<T>(peers: &Peers<'_, T>, key: &Bytes) -> bool {
     })
 }
 
-/// Of registers that all owners have alike, has those forgotten that were deleted a window ago, and
+/// Of registers that all owners have alike, has those forgotten that were deleted long ago, and
 /// returns their number. An owner that misses this differs in the next sweep.
 async fn forget<T: Transport>(peers: &Peers<'_, T>, mut registers: Vec<Listed>) -> usize {
     // A repeat must find its receipt, and a write between its phases its promise.
