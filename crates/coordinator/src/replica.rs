@@ -169,10 +169,18 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         let applied = self
             .store()
             .put_ordered(key, value, context, order, markers)?;
-        if applied.replaced_damaged {
+        if applied.replaced_damaged && !self.complete_only_copy(key) {
             self.objects().damage_replaced.notify_one();
         }
         Ok(applied)
+    }
+
+    /// Marks a key as complete if no other node owns it, so that the read after the write finds it.
+    /// Returns whether that was done.
+    fn complete_only_copy(&self, key: &ObjectKey) -> bool {
+        let view = self.view();
+        let owners = view.write_sets(key.token()).concat();
+        owners.iter().all(|owner| *owner == view.me) && self.store().mark_complete(key).is_ok()
     }
 
     /// Joins the delta once more because the role of this node's copy changed. If it now holds the

@@ -209,6 +209,21 @@ async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record(
     assert!(!store.may_lack_writes(everywhere));
 }
 
+#[tokio::test]
+async fn the_only_copy_is_read_at_once_after_a_write_has_replaced_its_damaged_record() {
+    let disk = FaultEngine::new(Family::CLUSTER);
+    let engine = |_| -> Arc<dyn Engine> { Arc::new(disk.clone()) };
+    let cluster = Cluster::on(engine, 1, &Config::default(), SyncMode::Thread);
+    let through = cluster.coordinator(NodeId(1));
+    let (mut write, mut read) = (put("k", "v", &nothing_seen()), get("k"));
+    (write.options.quorum, read.options.quorum) = (Some(1), Some(1));
+    through.put(write.clone()).await.unwrap();
+    disk.damage(&Family::OBJECTS, key("k").encode());
+
+    through.put(write).await.unwrap();
+    assert_eq!(texts(&through.get(read).await.unwrap().state), ["v"]);
+}
+
 /// What befalls an owner that is asked to coordinate.
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
