@@ -27,6 +27,10 @@ fn main() -> ExitCode {
             restart_with_frugal_allocator();
         }
         fit_threads(&mut runtime, memory.limit_mib);
+        if memory.counts_reserved {
+            // Each new thread maps memory of its own, and little of that is ever unmapped.
+            runtime.thread_keep_alive(Duration::from_secs(86_400));
+        }
     }
     match runtime.enable_all().build() {
         Ok(runtime) => runtime.block_on(dynamokv_cli::run(env::args_os())),

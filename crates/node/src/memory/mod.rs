@@ -41,8 +41,9 @@ const KEYS_ON_DISK: Thresholds = &[(Level::Low, 85), (Level::Full, 95)];
 const HYSTERESIS: u64 = 2;
 /// Percent from which on freed memory does not count as free, since its reuse is not certain.
 const BRINK: u64 = 96;
-/// Bytes of `RLIMIT_DATA` that keys must leave, up to a quarter. The allocator unmaps little, and
-/// one thread cannot use what another has freed, so even a clear maps some 50 MiB more.
+/// Most bytes of `RLIMIT_DATA` that keys must leave: as many as their index has, up to a quarter.
+/// The allocator unmaps little, and one thread cannot use what another has freed, so even a clear
+/// maps some 50 MiB more.
 const MAPPED_RESERVE: u64 = 64 << 20;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
@@ -133,45 +134,43 @@ impl MemoryLimit {
         let Some(mut peak) = self.peak.try_lock() else {
             return;
         };
-        let readings = self.system.read().into_iter();
-        let reading = readings.max_by_key(|reading| self.percent(*reading));
+        let readings = self.system.read();
+        let has_index = self.thresholds == KEYS_IN_MEMORY && !readings.is_empty();
+        let statistics = has_index.then(|| self.engine.statistics().ok().flatten());
+        let engine_bytes = statistics.flatten().map(|of| of.memory_bytes);
+        let reserve = has_index.then(|| engine_bytes.unwrap_or(MAPPED_RESERVE));
+        let percent = |reading| percent(reading, reserve.unwrap_or(0));
+        let reading = readings.into_iter().max_by_key(|reading| percent(*reading));
         let before = self.state.lock().level;
-        let level = reading.map_or(Level::Enough, |reading| match self.level(reading, before) {
-            Level::Enough => {
-                *peak = Peak::default();
-                Level::Enough
+        let level_of = |reading| self.level(percent(reading), before);
+        let level = reading.map_or(Level::Enough, |reading| {
+            match (level_of(reading), engine_bytes) {
+                (Level::Enough, _) => {
+                    *peak = Peak::default();
+                    Level::Enough
+                }
+                (_, Some(bytes)) if reading.percent() < BRINK => {
+                    level_of(self.without_freed(reading, bytes, &mut peak))
+                }
+                (level, _) => level,
             }
-            level if reading.percent() >= BRINK => level,
-            _ => self.level(self.without_freed(reading, &mut peak), before),
         });
         *self.state.lock() = State { level, reading };
         let allowance = reading.map_or(UNLIMITED_ALLOWANCE, |reading| reading.limit / 100);
         self.allowance.store(allowance as i64, Ordering::Relaxed);
     }
 
-    /// Returns the share in use of what the keys may fill.
-    fn percent(&self, mut reading: Reading) -> u64 {
-        if reading.counts_reserved() && self.thresholds == KEYS_IN_MEMORY {
-            reading.limit -= MAPPED_RESERVE.min(reading.limit / 4);
-        }
-        reading.percent()
-    }
-
-    fn level(&self, reading: Reading, before: Level) -> Level {
-        let reached = self.thresholds.iter().rfind(|(level, percent)| {
-            self.percent(reading) + if *level <= before { HYSTERESIS } else { 0 } >= *percent
+    fn level(&self, percent: u64, before: Level) -> Level {
+        let reached = self.thresholds.iter().rfind(|(level, threshold)| {
+            percent + if *level <= before { HYSTERESIS } else { 0 } >= *threshold
         });
         reached.map_or(Level::Enough, |(level, _)| *level)
     }
 
     /// Takes off what the index has freed since its peak. The allocator mostly keeps those bytes,
     /// and uses them for the next keys.
-    fn without_freed(&self, reading: Reading, peak: &mut Peak) -> Reading {
-        let statistics = (self.thresholds == KEYS_IN_MEMORY).then(|| self.engine.statistics());
-        let Some(Ok(Some(statistics))) = statistics else {
-            return reading;
-        };
-        let (engine_bytes, used) = (statistics.memory_bytes, reading.used);
+    fn without_freed(&self, reading: Reading, engine_bytes: u64, peak: &mut Peak) -> Reading {
+        let used = reading.used;
         // Mapped pages that are not resident were freed as well.
         let resident = reading.counts_reserved().then(|| self.resident_bytes());
         let resident = resident.flatten().unwrap_or(used);
@@ -187,6 +186,14 @@ impl MemoryLimit {
         let used = used.min((peak.used + grown).saturating_sub(freed));
         Reading { used, ..reading }
     }
+}
+
+/// Returns the share in use of what the keys may fill.
+fn percent(mut reading: Reading, index_bytes: u64) -> u64 {
+    if reading.counts_reserved() {
+        reading.limit -= index_bytes.min(MAPPED_RESERVE).min(reading.limit / 4);
+    }
+    reading.percent()
 }
 
 /// Without a limit, the measurements only look for a new one.

@@ -68,14 +68,20 @@ fn the_limit_of_data_counts_what_is_mapped() {
 fn keys_leave_a_part_of_the_limit_of_data_to_the_allocator() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path();
-    for (limit_mib, full_mib) in [(128, 72), (256, 144), (1_024, 720)] {
+    let cases = [
+        (128, 50, 72),
+        (256, 100, 144),
+        (256, 16, 180),
+        (256, 0, 192),
+    ];
+    for (limit_mib, index_mib, full_mib) in cases.into_iter().chain([(1_024, 500, 720)]) {
         let limits = format!("Max data size   {}  unlimited  bytes\n", limit_mib * MIB);
         write(at, "limits", &limits);
-        let limit = MemoryLimit::on(System::at(at, None), Arc::new(MemoryEngine::new([])));
         for mib in [full_mib - 1, full_mib] {
             write(at, "status", &format!("VmData:\t {} kB\n", mib << 10));
-            limit.measure();
-            assert_eq!(limit.refuses_new_keys(), mib == full_mib);
+            let reading = System::at(at, None).read()[0];
+            let is_full = percent(reading, index_mib * MIB) >= 75;
+            assert_eq!(is_full, mib == full_mib);
         }
     }
 }
