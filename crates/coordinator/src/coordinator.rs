@@ -1,11 +1,12 @@
 //! The coordinator of versioned objects.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dynamokv_replication::batch;
 use dynamokv_ring::{NodeId, TokenRange};
-use dynamokv_vclock::HybridClock;
-use parking_lot::Mutex;
+use futures_util::{Stream, StreamExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -31,7 +32,8 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) general: replication::Coordinator<Objects<H>, M, ObjectTransport<T>>,
     pub(crate) membership: Arc<M>,
     pub(crate) replica: Arc<Replica<M, H>>,
-    pub(crate) clock: Mutex<HybridClock>,
+    /// The hybrid time of the last write.
+    pub(crate) last_time: AtomicU64,
     pub(crate) ttl_clock: OnceLock<WallClock>,
     pub(crate) wall_clock: WallClock,
     pub(crate) idempotency_window: Duration,
@@ -80,7 +82,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 membership,
                 replica,
                 ttl_clock: OnceLock::new(),
-                clock: Mutex::default(),
+                last_time: AtomicU64::new(0),
                 wall_clock,
                 idempotency_window: config.idempotency_window,
                 pauses,
@@ -100,12 +102,23 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// # Errors
     /// [`Error::Unreadable`] has the answers of the nodes.
     pub async fn get(&self, request: GetRequest) -> Result<GetReply, Error> {
-        let options = (&request.options).into();
-        let reply = self.shared.general.get_with(request.key, options).await?;
-        Ok(GetReply {
-            state: reply.value.map(Object::into_state).unwrap_or_default(),
-            answers: reply.answers,
-            coordinator: reply.coordinator,
+        batch::only(self.get_all([request].into_iter())).await
+    }
+
+    /// Carries out several [`get`](Self::get)s as one batch, in which each node gets one list of
+    /// requests. Returns the results as they come, each with the index of its request.
+    pub fn get_all(
+        &self,
+        requests: impl ExactSizeIterator<Item = GetRequest>,
+    ) -> impl Stream<Item = (usize, Result<GetReply, Error>)> + Send + Unpin {
+        let reads = requests.map(|request| (request.key, (&request.options).into()));
+        self.shared.general.get_all(reads).map(|(index, reply)| {
+            let reply = reply.map(|reply| GetReply {
+                state: reply.value.map(Object::into_state).unwrap_or_default(),
+                answers: reply.answers,
+                coordinator: reply.coordinator,
+            });
+            (index, reply.map_err(Error::from))
         })
     }
 

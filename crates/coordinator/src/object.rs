@@ -8,7 +8,7 @@ use dynamokv_ring::NodeId;
 #[cfg(feature = "planted-bugs")]
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Delta, Incoming, ObjectKey, State, StateHash};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, Stream, StreamExt};
 
 use crate::{ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite};
 
@@ -95,20 +95,7 @@ impl<T: ReplicaTransport> Transport<ObjectKey, Object> for ObjectTransport<T> {
         request: Write<ObjectKey, Object>,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send {
-        let hint_for = request.hint_for;
-        // Only repairs send a state. The replica must know them for its planted bug.
-        #[cfg(feature = "planted-bugs")]
-        let hint_for = match request.value {
-            Object::State(_) if planted::is(Bug::RepairOverwrites) => Some(to),
-            _ => hint_for,
-        };
-        let request = ReplicaWrite {
-            fence: request.fence,
-            key: request.key,
-            delta: request.value.into_delta(),
-            hint_for,
-        };
-        self.0.write(to, request, timeout)
+        self.0.write(to, object_write(request), timeout)
     }
 
     fn read(
@@ -117,13 +104,51 @@ impl<T: ReplicaTransport> Transport<ObjectKey, Object> for ObjectTransport<T> {
         request: Read<ObjectKey>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Found<Object>, ReplicaError>> + Send {
-        let request = ReplicaRead {
-            fence: request.fence,
-            key: request.key,
-            as_fallback: request.as_fallback,
-            known: request.known.map(StateHash),
-        };
-        let answer = self.0.read(to, request, timeout);
+        let answer = self.0.read(to, object_read(request), timeout);
         answer.map(|answer| answer.map(Found::from))
+    }
+
+    fn write_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (Write<ObjectKey, Object>, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send {
+        let requests = requests.map(|(request, timeout)| (object_write(request), timeout));
+        self.0.write_all(to, requests)
+    }
+
+    fn read_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (Read<ObjectKey>, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<Found<Object>, ReplicaError>)> + Send {
+        let requests = requests.map(|(request, timeout)| (object_read(request), timeout));
+        let answers = self.0.read_all(to, requests);
+        answers.map(|(index, answer)| (index, answer.map(Found::from)))
+    }
+}
+
+fn object_write(request: Write<ObjectKey, Object>) -> ReplicaWrite {
+    let hint_for = request.hint_for;
+    // Only repairs send a state. The replica must know them for its planted bug.
+    #[cfg(feature = "planted-bugs")]
+    let hint_for = match request.value {
+        Object::State(_) if planted::is(Bug::RepairOverwrites) => request.to,
+        _ => hint_for,
+    };
+    ReplicaWrite {
+        fence: request.fence,
+        key: request.key,
+        delta: request.value.into_delta(),
+        hint_for,
+    }
+}
+
+fn object_read(request: Read<ObjectKey>) -> ReplicaRead {
+    ReplicaRead {
+        fence: request.fence,
+        key: request.key,
+        as_fallback: request.as_fallback,
+        known: request.known.map(StateHash),
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_replication::batch::{Stream, each};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Batch, ObjectKey};
 
@@ -31,6 +32,25 @@ pub trait ReplicaTransport: Send + Sync + 'static {
         request: ReplicaRead,
         timeout: Duration,
     ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send;
+
+    /// Carries out a [`write`](Self::write) for each request, with its timeout. Returns the results
+    /// as they come, each with the index of its request.
+    fn write_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (ReplicaWrite, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send {
+        each(requests.map(move |(request, timeout)| self.write(to, request, timeout)))
+    }
+
+    /// As [`write_all`](Self::write_all), for [`read`](Self::read).
+    fn read_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (ReplicaRead, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<ReplicaAnswer, ReplicaError>)> + Send {
+        each(requests.map(move |(request, timeout)| self.read(to, request, timeout)))
+    }
 
     /// Asks `to`, a replica of the key, to coordinate a client's write. The inner result is that
     /// node's answer.

@@ -1,17 +1,15 @@
 //! Writes: forwards them to an owner, or issues their dot here.
 
 mod apply;
+mod own;
 
-use std::time::Duration;
-
+use dynamokv_replication::batch::{self, Progress};
 use dynamokv_ring::{NodeId, Token};
-use dynamokv_storage::{Error as StorageError, Part};
-use dynamokv_vclock::CausalContext;
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::{Stream, StreamExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::object::Object;
+use self::own::OwnWrites;
 use crate::{
     Answer, AnswerKind, Coordinator, Error, ErrorKind, Fence, Forwarded, HintSink, Membership,
     PutReply, PutRequest, Refusal, ReplicaError, ReplicaTransport, Retry, RunPeriod, Terms, View,
@@ -50,27 +48,31 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// # Errors
     /// As those of [`put`](Self::put).
     pub async fn write(&self, request: PutRequest, terms: Terms) -> Result<PutReply, Error> {
-        let view = self.shared.membership.view();
-        if !view.has_member(view.me) {
-            return Err(Error::NotMember);
-        }
-        let mut admitted = self.admit_write(&view, &request, terms)?;
-        let token = request.key.token();
-        if view.takes_writes(view.me, token) {
-            let time = admitted.time;
-            match self.coordinate(&request, admitted).await {
-                // Nothing was done, and the other owners may have room.
-                Err(Error::Storage(
-                    StorageError::DiskFull { .. } | StorageError::MemoryFull { .. },
-                )) => {}
-                verdict => return verdict,
+        batch::only(self.write_all([(request, terms)].into_iter())).await
+    }
+
+    /// Carries out several [`write`](Self::write)s as one batch. Those that this node coordinates
+    /// are applied here at the call and in order, and share one sync and one list of requests for
+    /// each other node. Returns the results as they come, each with the index of its request.
+    pub fn write_all(
+        &self,
+        writes: impl ExactSizeIterator<Item = (PutRequest, Terms)>,
+    ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin {
+        let mut own = OwnWrites::begin(self, writes.len());
+        let mut others = Vec::new();
+        for (index, (request, terms)) in writes.enumerate() {
+            match own.apply_if_owner(index, &request, terms) {
+                Ok(None) => {}
+                Ok(Some(admitted)) => {
+                    let owners = other_live_owners(own.view(), request.key.token());
+                    let fence = own.view().fence;
+                    let forwarded = self.forward_to_owners(request, admitted, owners, fence);
+                    others.push(Progress::alone(index, forwarded));
+                }
+                Err(error) => others.push(Progress::Done((index, Err(error)))),
             }
-            admitted = self.admit_write(&view, &request, terms)?;
-            admitted.time = time;
         }
-        let owners = other_live_owners(&view, token);
-        // Rare work is boxed, so that the future of a normal write stays small.
-        Box::pin(self.forward_to_owners(&request, admitted, &owners, view.fence)).await
+        batch::complete(others, own.run().map(Progress::Done))
     }
 
     /// Forwards the write to an owner that coordinates it. If an owner did nothing, the next one is
@@ -78,14 +80,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// only with an idempotency key.
     async fn forward_to_owners(
         &self,
-        request: &PutRequest,
+        request: PutRequest,
         mut admitted: AdmittedWrite,
-        owners: &[NodeId],
+        owners: Vec<NodeId>,
         fence: Fence,
     ) -> Result<PutReply, Error> {
         let mut uncertain = None;
         for owner in owners {
-            let error = match self.forward(*owner, fence, request, &admitted).await {
+            let error = match self.forward(owner, fence, &request, &admitted).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
@@ -98,7 +100,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 Retry::IfIdempotent | Retry::Never => return Err(uncertain.unwrap_or(error)),
             }
         }
-        let verdict = self.coordinate(request, admitted).await;
+        let verdict = OwnWrites::begin(self, 1).run_one(&request, admitted).await;
         verdict.map_err(|error| uncertain.unwrap_or(error))
     }
 
@@ -176,85 +178,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         terms: Terms,
     ) -> Result<PutReply, Error> {
         // This check comes first: a node with a stale view cannot judge a request.
-        let view = self.shared.membership.view();
+        let own = OwnWrites::begin(self, 1);
+        let view = own.view();
         view.fence.admit(&request.fence, view.required)?;
-        let token = request.put.key.token();
-        if !view.takes_writes(view.me, token) {
+        if !view.takes_writes(view.me, request.put.key.token()) {
             return Err(Refusal::NotOwner.into());
         }
-        let admitted = self.admit_write(&view, &request.put, terms)?;
-        self.coordinate(&request.put, admitted).await
-    }
-
-    async fn coordinate(
-        &self,
-        request: &PutRequest,
-        admitted: AdmittedWrite,
-    ) -> Result<PutReply, Error> {
-        let AdmittedWrite {
-            permit,
-            time,
-            terms,
-        } = admitted;
-        let (key, replica) = (&request.key, &self.shared.replica);
-        let mut context = CausalContext::new();
-        let apply = |role| {
-            let applied = self.apply_idempotently(request, terms, role, &time)?;
-            let (delta, seq) = (applied.delta, applied.seq);
-            context = applied.seen;
-            #[cfg(feature = "planted-bugs")]
-            let delta = dynamokv_storage::planted::sent(delta);
-            let durable = replica.objects().durable(Ok(seq), role).err_into();
-            Ok::<_, Error>((Object::Delta(delta), durable.boxed()))
-        };
-        let (options, reserved) = ((&request.options).into(), (time.deadline, permit));
-        let reply = self
-            .shared
-            .general
-            .apply(key, options, reserved, apply)
-            .await?;
-        // The write is applied, even if reading all values fails.
-        let state = if request.return_values && self.own_copy_counts(key.token()) {
-            let state = replica.store().get(key).ok().flatten();
-            // Larger states are read in parts.
-            state.filter(|state| Part::fits(state, Part::BYTES_MAX))
-        } else {
-            None
-        };
-        Ok(PutReply {
-            context: state
-                .as_ref()
-                .map_or(context, |state| state.context().clone()),
-            state,
-            answers: reply.answers,
-            coordinator: reply.coordinator,
-        })
-    }
-
-    /// Checks a write, and admits it if the limit allows it.
-    fn admit_write(
-        &self,
-        view: &View,
-        request: &PutRequest,
-        terms: Terms,
-    ) -> Result<AdmittedWrite, Error> {
-        if request.value.is_none() && request.context.is_empty() && !terms.last_writer {
-            return Err(Error::ContextRequired);
-        }
-        self.check_write_quorum(view, &request.options)?;
-        let (deadline, permit) = self.reserve(request.options.timeout)?;
-        let pauses = self.shared.pauses.as_ref();
-        let waited = pauses.map_or(Duration::ZERO, |pauses| pauses.lag());
-        let time = TimeLimits {
-            deadline,
-            begin_before: deadline.checked_sub(waited).unwrap_or(deadline),
-            period: pauses.map(|pauses| pauses.period()),
-        };
-        Ok(AdmittedWrite {
-            permit,
-            time,
-            terms,
-        })
+        let admitted = own.admit(&request.put, terms)?;
+        own.run_one(&request.put, admitted).await
     }
 
     /// Returns whether the client still waits for its write, as far as this node can know.
@@ -262,14 +193,6 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let pauses = self.shared.pauses.as_ref().zip(time.period);
         Instant::now() < time.begin_before
             && pauses.is_none_or(|(pauses, period)| pauses.is_current(period))
-    }
-
-    /// Returns whether this node's copy counts in reads. The copy of a fallback or of an incomplete
-    /// new owner may lack acknowledged writes.
-    fn own_copy_counts(&self, token: Token) -> bool {
-        let view = self.shared.membership.view();
-        let owners = view.read_ring().owners(token);
-        owners.contains(&view.me) && self.shared.replica.is_complete(&view, token)
     }
 }
 

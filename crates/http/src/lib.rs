@@ -7,6 +7,7 @@ mod api;
 mod backend;
 mod batch;
 mod body;
+mod buckets;
 mod codec;
 mod condition;
 mod context;
@@ -34,6 +35,7 @@ mod unsupported;
 
 pub use admin::{AdminTarget, operators, probes};
 pub use api::{Limits, key_routes, openapi};
+pub use buckets::Buckets;
 pub use context::CONTEXT_HEADER;
 pub use deprecated::*;
 pub use hosts::AllowedHosts;

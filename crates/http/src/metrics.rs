@@ -14,6 +14,8 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
+use crate::buckets::{Buckets, Shown};
+
 /// The name, type and description of a metric.
 #[derive(Debug, Clone, Copy)]
 pub struct Metric {
@@ -116,6 +118,14 @@ impl Page<'_> {
         self.metric(of, histogram)
     }
 
+    /// As [`histogram`](Self::histogram), for one without a lock.
+    ///
+    /// # Errors
+    /// Fails if the format cannot express it.
+    pub fn buckets(&mut self, of: &Metric, buckets: &Buckets) -> fmt::Result {
+        self.metric(of, &Shown(buckets))
+    }
+
     /// Writes a histogram for each set of labels.
     ///
     /// # Errors
@@ -134,7 +144,7 @@ impl Page<'_> {
         metric.encode(encoder)
     }
 
-    fn family<'v, const N: usize, M: EncodeMetric>(
+    pub(crate) fn family<'v, const N: usize, M: EncodeMetric>(
         &mut self,
         of: &Metric,
         values: impl Iterator<Item = ([Label<'v>; N], M)>,

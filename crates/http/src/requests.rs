@@ -6,8 +6,8 @@ use std::time::Duration;
 use dynamokv_api::{Method, Outcome};
 use dynamokv_proto::pb::ErrorKind;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
+use crate::buckets::{Buckets, Shown};
 use crate::metrics::{Metric, Page};
 
 /// Counters and latencies of requests by operation. Recording a request costs a few atomic
@@ -22,7 +22,7 @@ pub struct Requests<const N: usize> {
 struct Row {
     name: &'static str,
     outcomes: [Counter; OUTCOMES.len()],
-    seconds: Histogram,
+    micros: Buckets,
 }
 
 impl<const N: usize> Requests<N> {
@@ -31,7 +31,7 @@ impl<const N: usize> Requests<N> {
         let row = |name| Row {
             name,
             outcomes: Default::default(),
-            seconds: Histogram::new(exponential_buckets(SECONDS_MIN, 2.0, SECONDS_BUCKETS)),
+            micros: Buckets::new((0..BUCKETS).map(|nth| MICROS_MIN << nth), 1e6),
         };
         Self {
             rows: operations.map(row),
@@ -43,7 +43,8 @@ impl<const N: usize> Requests<N> {
         let Some(row) = self.rows.get(operation) else {
             return;
         };
-        row.seconds.observe(took.as_secs_f64());
+        row.micros
+            .observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         if let Some(counter) = row.outcomes.get(outcome_index(failed)) {
             counter.inc();
         }
@@ -63,9 +64,9 @@ impl<const N: usize> Requests<N> {
         });
         page.counters(counts, cells)?;
         let rows = self.rows.iter();
-        page.histograms(
+        page.family(
             seconds,
-            rows.map(|row| ([("operation", row.name)], &row.seconds)),
+            rows.map(|row| ([("operation", row.name)], Shown(&row.micros))),
         )
     }
 }
@@ -126,8 +127,8 @@ const OUTCOMES: [&str; 9] = [
 ];
 
 /// 19 buckets from 100 µs to 26 s; each is twice as wide as the last.
-const SECONDS_MIN: f64 = 0.000_1;
-const SECONDS_BUCKETS: u16 = 19;
+const MICROS_MIN: u64 = 100;
+const BUCKETS: u32 = 19;
 
 #[cfg(test)]
 mod tests {

@@ -4,14 +4,15 @@
 mod attempts;
 mod calls;
 mod delivery;
-mod detach;
+mod driver;
 mod latencies;
 mod quorums;
 mod read;
 mod repairs;
-mod run;
 mod scan;
+mod verdicts;
 mod write;
+mod writing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 use self::latencies::Latencies;
 use self::repairs::Repairs;
 pub use self::scan::Scan;
-pub use self::write::Durable;
+pub use self::write::Writes;
 use crate::config::Config;
 use crate::{
     Answer, AnswerKind, Drain, DrainGuard, Fence, Hints, Membership, QuorumError, Replica,
@@ -79,7 +80,11 @@ impl<S, M, T> Clone for Coordinator<S, M, T> {
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     fn begin(&self) -> (DrainGuard, Arc<View>) {
-        self.drain.enter(|| {
+        self.begin_all(1)
+    }
+
+    fn begin_all(&self, operations: usize) -> (DrainGuard, Arc<View>) {
+        self.drain.enter_all(operations, || {
             let view = self.membership.view();
             (view.phase, view)
         })
@@ -184,9 +189,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         &self,
         timeout: Option<Duration>,
     ) -> Result<(Instant, OwnedSemaphorePermit), QuorumError> {
-        self.member_view()?;
-        self.check_timeout(timeout)?;
-        Ok((self.deadline(timeout), self.admit()?))
+        check_member(&self.shared.membership.view())?;
+        self.admit(Instant::now(), timeout)
     }
 
     /// Gossips with a peer that has a newer view. Returns whether the view changed before the
@@ -205,35 +209,29 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         failed.any(|node| node != view.me && view.live.contains(&node) && view.stores(node, token))
     }
 
-    fn member_view(&self) -> Result<Arc<View>, QuorumError> {
-        let view = self.shared.membership.view();
-        if view.has_member(view.me) {
-            Ok(view)
-        } else {
-            Err(QuorumError::NotMember)
+    /// Returns the deadline of a request, and its permit.
+    fn admit(
+        &self,
+        now: Instant,
+        timeout: Option<Duration>,
+    ) -> Result<(Instant, OwnedSemaphorePermit), QuorumError> {
+        let config = &self.shared.config;
+        let limit = config.timeout_max;
+        if let Some(value) = timeout.filter(|value| value.is_zero() || *value > limit) {
+            return Err(QuorumError::Timeout { value, limit });
         }
+        let permit = Arc::clone(&self.shared.foreground).try_acquire_owned();
+        let permit = permit.map_err(|_| QuorumError::Overloaded {
+            limit: config.in_flight_max.get(),
+        })?;
+        Ok((now + timeout.unwrap_or(config.timeout), permit))
     }
+}
 
-    fn admit(&self) -> Result<OwnedSemaphorePermit, QuorumError> {
-        Arc::clone(&self.shared.foreground)
-            .try_acquire_owned()
-            .map_err(|_| QuorumError::Overloaded {
-                limit: self.shared.config.in_flight_max.get(),
-            })
-    }
-
-    fn check_timeout(&self, timeout: Option<Duration>) -> Result<(), QuorumError> {
-        let limit = self.shared.config.timeout_max;
-        match timeout {
-            Some(value) if value.is_zero() || value > limit => {
-                Err(QuorumError::Timeout { value, limit })
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn deadline(&self, timeout: Option<Duration>) -> Instant {
-        Instant::now() + timeout.unwrap_or(self.shared.config.timeout)
+fn check_member(view: &View) -> Result<(), QuorumError> {
+    match view.has_member(view.me) {
+        true => Ok(()),
+        false => Err(QuorumError::NotMember),
     }
 }
 

@@ -21,6 +21,7 @@ pub struct Drain {
 pub struct DrainGuard {
     drain: Arc<Drain>,
     phase: u64,
+    operations: usize,
 }
 
 impl Drain {
@@ -29,12 +30,24 @@ impl Drain {
     /// The operation is counted before the phase is read again, so that none can begin under an old
     /// phase after [`ended_before`](Self::ended_before) has checked.
     pub fn enter<V>(self: &Arc<Self>, view: impl Fn() -> (u64, V)) -> (DrainGuard, V) {
+        self.enter_all(1, view)
+    }
+
+    /// Begins several operations that end together.
+    pub(crate) fn enter_all<V>(
+        self: &Arc<Self>,
+        operations: usize,
+        view: impl Fn() -> (u64, V),
+    ) -> (DrainGuard, V) {
+        // A phase ends when its count falls to zero.
+        let operations = operations.max(1);
         loop {
             let (phase, _) = view();
-            *self.under_way.lock().entry(phase).or_default() += 1;
+            *self.under_way.lock().entry(phase).or_default() += operations;
             let guard = DrainGuard {
                 drain: Arc::clone(self),
                 phase,
+                operations,
             };
             let (now, value) = view();
             if now == phase {
@@ -71,7 +84,7 @@ impl Drop for DrainGuard {
     fn drop(&mut self) {
         let mut under_way = self.drain.under_way.lock();
         if let Some(count) = under_way.get_mut(&self.phase) {
-            *count -= 1;
+            *count -= self.operations;
             if *count == 0 {
                 under_way.remove(&self.phase);
                 drop(under_way);

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod batch;
 mod config;
 mod coordinator;
 mod drain;
@@ -16,7 +17,7 @@ pub mod testing;
 mod transport;
 
 pub use config::{Config, Options};
-pub use coordinator::{Coordinator, Durable, Reply, Scan};
+pub use coordinator::{Coordinator, Reply, Scan, Writes};
 pub use drain::{Drain, DrainGuard};
 pub use error::SetupError;
 pub use fixed_membership::FixedMembership;

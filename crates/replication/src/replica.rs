@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use futures_util::future::{Either, join_all};
+use futures_util::future::{Either, OptionFuture, join_all};
 
 use crate::{
     Fence, Found, Hints, Key, Membership, NodeId, Read, Refusal, ReplicaError, StoreError, View,
@@ -62,25 +62,34 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         &self,
         writes: impl IntoIterator<Item = Write<S::Key, S::Value>>,
     ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
-        let (view, writes) = (self.view(), writes.into_iter());
-        let (count, _) = writes.size_hint();
+        let view = self.view();
+        let check = move |write| Ok((check_write(&view, &write)?, write.key, write.value));
+        self.keep_all(writes.into_iter().map(check))
+    }
+
+    /// Carries out a [`keep`](Self::keep) for each copy that was not refused, with one merge.
+    pub(crate) fn keep_all(
+        &self,
+        copies: impl Iterator<Item = Result<(Option<NodeId>, S::Key, S::Value), ReplicaError>>,
+    ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
+        let (count, _) = copies.size_hint();
         let mut results = Vec::with_capacity(count);
         let mut own = Vec::with_capacity(count);
         let (mut held, mut held_at) = (Vec::new(), Vec::new());
-        for (at, write) in writes.enumerate() {
-            results.push(check_write(&view, &write).map(|target| {
+        for (at, copy) in copies.enumerate() {
+            results.push(copy.map(|(target, key, value)| {
                 if target.is_some() {
-                    held.push(self.keep(target, write.key, write.value));
+                    held.push(self.keep(target, key, value));
                     held_at.push(at);
                 } else {
-                    own.push((write.key, write.value));
+                    own.push((key, value));
                 }
             }));
         }
-        let merged = self.store.merge(own);
+        let merged = OptionFuture::from((!own.is_empty()).then(|| self.store.merge(own)));
         async move {
             let (merged, held) = tokio::join!(merged, join_all(held));
-            if let Err(error) = merged.map_err(failed) {
+            if let Some(error) = merged.and_then(Result::err).map(failed) {
                 let admitted = results.iter_mut().filter(|result| result.is_ok());
                 admitted.for_each(|result| *result = Err(error.clone()));
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::batch::{Stream, each};
 use crate::{Fence, Found, NodeId, ReplicaError};
 
 /// Calls to other nodes, which pass each request to their [`Replica`](crate::Replica) and return
@@ -23,6 +24,35 @@ pub trait Transport<K, V>: Send + Sync + 'static {
         request: Read<K>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Found<V>, ReplicaError>> + Send;
+
+    /// Carries out a [`write`](Self::write) for each request, with its timeout. Returns the results
+    /// as they come, each with the index of its request. Implement it to send them as one message
+    /// to [`Replica::write_all`](crate::Replica::write_all).
+    fn write_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (Write<K, V>, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send
+    where
+        K: 'static,
+        V: 'static,
+    {
+        each(requests.map(move |(request, timeout)| self.write(to, request, timeout)))
+    }
+
+    /// As [`write_all`](Self::write_all), for [`read`](Self::read) and
+    /// [`Replica::read_all`](crate::Replica::read_all).
+    fn read_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (Read<K>, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<Found<V>, ReplicaError>)> + Send
+    where
+        K: 'static,
+        V: Send + 'static,
+    {
+        each(requests.map(move |(request, timeout)| self.read(to, request, timeout)))
+    }
 }
 
 /// A copy sent to a replica.

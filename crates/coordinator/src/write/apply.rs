@@ -1,9 +1,10 @@
 //! The coordinator's own copy of a write: a new one, or that of an earlier attempt.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use dynamokv_storage::{Delta, Error as StorageError, Part, State, Value, WriteOrder, WriteSeq};
-use dynamokv_vclock::{Attempt, CausalContext, HybridClock, HybridTime};
+use dynamokv_vclock::{Attempt, CausalContext, HybridTime};
 use tokio::time::Instant;
 
 use super::TimeLimits;
@@ -106,7 +107,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let from_ms = || self.shared.ttl_clock.get().map_or(now_ms, |clock| clock());
         let expires_ms = ttl.map(|ttl| from_ms().saturating_add(milliseconds(ttl)));
         let value = Value {
-            time: timestamp(&mut self.shared.clock.lock(), now_ms),
+            time: timestamp(&self.shared.last_time, now_ms),
             body: request.value.clone(),
             content_type: request.content_type.clone(),
             expires_ms: request.value.as_ref().and(terms.expires_ms.or(expires_ms)),
@@ -139,13 +140,20 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
 /// Returns the time of a write. After the wall clock was set far back, times begin anew from there:
 /// otherwise this node would remain the last writer until its restart.
-fn timestamp(clock: &mut HybridClock, now_ms: u64) -> HybridTime {
-    let time = clock.now(now_ms);
-    if time.millis() <= now_ms.saturating_add(SET_BACK_MAX_MS) {
-        return time;
-    }
-    *clock = HybridClock::new();
-    clock.now(now_ms)
+fn timestamp(last: &AtomicU64, now_ms: u64) -> HybridTime {
+    let after = |last: u64| {
+        let (now, next) = (
+            HybridTime::new(now_ms, 0),
+            HybridTime(last.saturating_add(1)),
+        );
+        match next.millis() <= now_ms.saturating_add(SET_BACK_MAX_MS) {
+            true => now.max(next),
+            false => now,
+        }
+    };
+    let (Ok(before) | Err(before)) =
+        last.fetch_update(Relaxed, Relaxed, |last| Some(after(last).0));
+    after(before)
 }
 
 /// Times go on rising over a smaller step back of the wall clock.
@@ -161,9 +169,9 @@ mod tests {
 
     #[test]
     fn times_rise_unless_the_clock_was_set_far_back() {
-        let mut clock = HybridClock::new();
-        let first = timestamp(&mut clock, 100_000);
-        assert!(timestamp(&mut clock, 99_000) > first);
-        assert_eq!(timestamp(&mut clock, 50_000).millis(), 50_000);
+        let clock = AtomicU64::new(0);
+        let first = timestamp(&clock, 100_000);
+        assert!(timestamp(&clock, 99_000) > first);
+        assert_eq!(timestamp(&clock, 50_000).millis(), 50_000);
     }
 }

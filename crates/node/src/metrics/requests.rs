@@ -4,9 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use dynamokv_api::{AnswerKind, Failure, Method, Outcome, Reason, Response};
-use dynamokv_http::{MethodRequests, Page};
+use dynamokv_http::{Buckets, MethodRequests, Page};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::histogram::Histogram;
 
 use super::catalogue as metric;
 
@@ -16,7 +15,7 @@ pub(crate) struct Requests {
     all: MethodRequests,
     failures: [[Counter; REASONS.len()]; Method::ALL.len()],
     missing: [Counter; MISSING.len()],
-    siblings: Histogram,
+    siblings: Buckets,
 }
 
 impl Default for Requests {
@@ -25,7 +24,7 @@ impl Default for Requests {
             all: MethodRequests::default(),
             failures: Default::default(),
             missing: Default::default(),
-            siblings: Histogram::new(SIBLINGS),
+            siblings: Buckets::new(SIBLINGS, 1.0),
         }
     }
 }
@@ -67,7 +66,7 @@ impl Requests {
         page.counters(&metric::QUORUM_FAILURES, failures)?;
         let missing = self.missing().map(|(why, count)| ([("why", why)], count));
         page.counters(&metric::QUORUM_MISSING, missing)?;
-        page.histogram(&metric::READ_SIBLINGS, &self.siblings)
+        page.buckets(&metric::READ_SIBLINGS, &self.siblings)
     }
 
     /// Returns operation, reason and number of the failures.
@@ -126,7 +125,7 @@ const REASONS: [&str; 5] = [
 ];
 const MISSING: [&str; 3] = ["down", "silent", "failed"];
 
-const SIBLINGS: [f64; 9] = [0.0, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0];
+const SIBLINGS: [u64; 9] = [0, 1, 2, 4, 8, 16, 32, 64, 256];
 
 #[cfg(test)]
 mod tests {

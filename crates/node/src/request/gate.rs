@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{
-    Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms, View,
+    Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode, Terms, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::objects::{Amendment, Call, Reply};
@@ -28,27 +28,22 @@ pub(super) struct Admitted<'a, T> {
 }
 
 impl<T: Transport> Gate<T> {
-    /// Applies the rules from start to quota.
+    /// Applies the rules from membership to the rate of requests.
     ///
     /// # Errors
     /// That of the first rule that the request breaks; nothing was done.
-    pub(super) async fn admit(&self, mut call: Call) -> Result<Admitted<'_, T>, Error> {
+    pub(super) fn admit(&self, view: &View, mut call: Call) -> Result<Admitted<'_, T>, Error> {
         let core = self.core.as_ref();
-        self.await_start().await?;
         let asked_quorum = call.options().quorum;
-        let keyspace = {
-            let view = core.cluster.view();
-            if !view.has_member(core.me) {
-                return Err(Error::NotMember);
-            }
-            let (keyspace, later) = core.keyspaces.admit(call.keyspace())?;
-            if let Some(incarnation) = later {
-                call = call.moved_to(incarnation);
-            }
-            self.keyspace(&keyspace, &mut call)?;
-            self.quorum(&view, &keyspace, &mut call)?;
-            keyspace
-        };
+        if !view.has_member(core.me) {
+            return Err(Error::NotMember);
+        }
+        let (keyspace, later) = core.keyspaces.admit(call.keyspace())?;
+        if let Some(incarnation) = later {
+            call = call.moved_to(incarnation);
+        }
+        self.keyspace(&keyspace, &mut call)?;
+        self.quorum(view, &keyspace, &mut call)?;
         call.options().timeout = call.method().timeout(call.options().timeout)?;
         if let Call::Put(write, _, amendment, _) = &mut call
             && *amendment != Some(Amendment::Settle)
@@ -63,15 +58,6 @@ impl<T: Transport> Gate<T> {
         // Pages follow each other without a pause, so a long listing would never end.
         if !matches!(&call, Call::List(listing) if listing.after.is_some()) {
             core.features.quotas.admit(&keyspace, call.keyspace())?;
-        }
-        if let Call::Put(write, _, amendment, _) = &mut call
-            && !matches!(amendment, Some(Amendment::Touch | Amendment::Settle))
-            && keyspace.keys_max.or(keyspace.bytes_max).is_some()
-        {
-            let read = |read| self::read(core, &keyspace, read);
-            let replaces_all = amendment.is_some_and(Amendment::replaces);
-            // Rare work is boxed, so that the future of an ordinary request stays small.
-            Box::pin(room::check(core, &keyspace, write, replaces_all, read)).await?;
         }
         Ok(Admitted {
             core,
@@ -167,11 +153,45 @@ impl<T: Transport> Gate<T> {
     }
 }
 
-impl<T: Transport> Admitted<'_, T> {
+/// How an admitted request is served.
+pub(super) enum Way<'a, T> {
+    /// In a batch of the coordinator, whose reply [`visible_after_read`] completes.
+    Get(GetRequest, KeyspaceSettings),
+    /// Likewise, with [`visible_after_write`].
+    Put(PutRequest, Terms, KeyspaceSettings),
+    /// In steps of its own.
+    Alone(Admitted<'a, T>),
+}
+
+impl<'a, T: Transport> Admitted<'a, T> {
+    /// Tells the requests that need the coordinator and nothing else from the others.
+    pub(super) fn way(self) -> Way<'a, T> {
+        let (core, keyspace) = (self.core, self.keyspace);
+        match self.call {
+            _ if keyspace.linearizable => Way::Alone(self),
+            Call::Get(request) if core.blocking.prefetches() == 0 => Way::Get(request, keyspace),
+            Call::Put(request, condition, None, _) if !room::is_limited(&keyspace) => Way::Put(
+                request,
+                terms(core, &keyspace, condition.repeated),
+                keyspace,
+            ),
+            _ => Way::Alone(self),
+        }
+    }
+
     /// Reads or writes in the way of the keyspace. Each way begins with a permit of the
     /// coordinator.
-    pub(super) async fn run(self) -> Result<Reply, Error> {
+    pub(super) async fn run(mut self) -> Result<Reply, Error> {
         let (core, keyspace) = (self.core, &self.keyspace);
+        if let Call::Put(write, _, amendment, _) = &mut self.call
+            && !matches!(amendment, Some(Amendment::Touch | Amendment::Settle))
+            && room::is_limited(keyspace)
+        {
+            let read = |read| self::read(core, keyspace, read);
+            let replaces_all = amendment.is_some_and(Amendment::replaces);
+            // Rare work is boxed, so that the future of an ordinary request stays small.
+            Box::pin(room::check(core, keyspace, write, replaces_all, read)).await?;
+        }
         Ok(match self.call {
             Call::Get(request) => Reply::Get(read_visible(core, keyspace, request).await?),
             Call::Put(mut request, condition, amendment, age) => {
@@ -193,14 +213,7 @@ impl<T: Transport> Admitted<'_, T> {
                 } else {
                     core.coordinator.write(request, terms).await?
                 };
-                let state = reply.state.map(|state| match keyspace.linearizable {
-                    true => state,
-                    false => expiry::visible_after_write(
-                        &core.clock,
-                        keyspaces::resolve(keyspace, state),
-                    ),
-                });
-                Reply::Put(PutReply { state, ..reply })
+                Reply::Put(visible_after_write(core, keyspace, reply))
             }
             Call::Range(request) => {
                 Reply::Range(Box::pin(items::range(core, request, keyspace)).await?)
@@ -233,13 +246,34 @@ pub(super) async fn read_visible<T: Transport>(
     keyspace: &KeyspaceSettings,
     request: GetRequest,
 ) -> Result<GetReply, Error> {
-    let mut reply = read(core, keyspace, request).await?;
+    visible_after_read(core, keyspace, read(core, keyspace, request).await?)
+}
+
+/// Hides the values that have expired, or that a resolver hides.
+pub(super) fn visible_after_read<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut reply: GetReply,
+) -> Result<GetReply, Error> {
     if !keyspace.linearizable {
         // The last value may have expired: an older one does not come back.
         let state = keyspaces::resolve(keyspace, reply.state);
         reply.state = expiry::visible(&core.clock, state)?;
     }
     Ok(reply)
+}
+
+/// As [`visible_after_read`], for the values that a write returns.
+pub(super) fn visible_after_write<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut reply: PutReply,
+) -> PutReply {
+    if !keyspace.linearizable {
+        let resolved = reply.state.map(|state| keyspaces::resolve(keyspace, state));
+        reply.state = resolved.map(|state| expiry::visible_after_write(&core.clock, state));
+    }
+    reply
 }
 
 /// Returns the stored state, with values that have expired or that a resolver hides.

@@ -6,7 +6,7 @@
 //! | rule | refuses | place |
 //! |---|---|---|
 //! | role | a caller that may not use the key | [`Caller::authorize`] |
-//! | form | a malformed field, or one beyond a fixed limit | [`translate`] |
+//! | form | a malformed field, or one beyond a fixed limit | [`parse`] |
 //! | start | all, while the node is in quarantine, no member, or without a catalog | [`gate`] |
 //! | keyspace | what its state, its kind or the cluster's features do not allow | [`gate`] |
 //! | quorum | R or W above N | [`gate`] |
@@ -17,8 +17,11 @@
 //! | metrics | nothing; counts each outcome | this file |
 //!
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes data.
+//!
+//! [`parse`]: dynamokv_rpc::objects::parse
 
 mod amend;
+mod batch;
 mod delete_range;
 mod gate;
 pub(crate) mod items;
@@ -28,9 +31,9 @@ mod time_left;
 
 use std::sync::Arc;
 
-use dynamokv_api::{Caller, ErrorKind, Operation, Outcome, Outcomes, Request, Store, concurrently};
-use dynamokv_coordinator::Error;
-use dynamokv_rpc::objects::{Call, Reply, translate};
+use dynamokv_api::{Caller, ErrorKind, Method, Operation, Outcome, Outcomes, Request, Store};
+use dynamokv_coordinator::{Error, Membership};
+use dynamokv_rpc::objects::{Call, Reply};
 use tokio::time::Instant;
 
 use crate::data_path::DataPath;
@@ -53,20 +56,15 @@ impl<T: Transport> Gate<T> {
         }
     }
 
-    async fn serve(&self, caller: &dyn Caller, request: Request) -> Outcome {
-        let (method, began) = (request.method(), Instant::now());
-        let value_bytes_max = self.core.config.value_bytes_max;
-        let is_repeat = matches!(&request.operation, Operation::Write(write) if write.age.is_some() || write.settle);
-        let mut outcome = match caller.authorize(&request) {
-            Ok(()) => translate(request, value_bytes_max, |call| self.run(call)).await,
-            Err(denied) => Err(denied),
-        };
+    /// Counts the outcome of a request, and words a failure for its client.
+    fn conclude(&self, arrival: Arrival, mut outcome: Outcome) -> Outcome {
         if let Err(failure) = &mut outcome {
             failure.message = self.core.cluster.with_names(&failure.message);
         }
-        self.requests.note(method, &outcome, began.elapsed());
+        self.requests
+            .note(arrival.method, &outcome, arrival.at.elapsed());
         if let Err(failure) = &mut outcome
-            && is_repeat
+            && arrival.is_repeat
             && matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded)
         {
             // The reason stays: it tells a client to try another node.
@@ -80,12 +78,33 @@ impl<T: Transport> Gate<T> {
 
     /// Serves a call of the program that holds the node, or one whose caller was authorized.
     pub(crate) async fn run(&self, call: Call) -> Result<Reply, Error> {
-        self.admit(call).await?.run().await
+        self.await_start().await?;
+        let admitted = self.admit(&self.core.cluster.view(), call)?;
+        admitted.run().await
     }
 }
 
 impl<T: Transport> Store for Gate<T> {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
-        concurrently(requests, |request| self.serve(caller, request))
+        batch::serve(self, caller, requests)
+    }
+}
+
+/// What metrics and failures tell of a request.
+#[derive(Clone, Copy)]
+struct Arrival {
+    method: Method,
+    at: Instant,
+    is_repeat: bool,
+}
+
+impl Arrival {
+    fn of(request: &Request, at: Instant) -> Self {
+        let is_repeat = matches!(&request.operation, Operation::Write(write) if write.age.is_some() || write.settle);
+        Self {
+            method: request.method(),
+            at,
+            is_repeat,
+        }
     }
 }

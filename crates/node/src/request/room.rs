@@ -7,6 +7,11 @@ use dynamokv_storage::{Usage, Value};
 use super::time_left::TimeLeft;
 use crate::data_path::DataPath;
 
+/// Returns whether a keyspace has a quota of keys or bytes.
+pub(super) fn is_limited(keyspace: &KeyspaceSettings) -> bool {
+    keyspace.keys_max.or(keyspace.bytes_max).is_some()
+}
+
 /// Only if the write would not fit as a new key, the key is `read` to see what the write replaces.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! The calls that one operation has in progress.
+//! The calls that one scan has in progress.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 /// tracking which one is ready.
 pub(super) struct Calls<'a, R>(SmallVec<[(NodeId, BoxFuture<'a, R>); INLINE_CAPACITY]>);
 
-/// A put makes three calls: its own sync and two copies.
+/// The usual N.
 const INLINE_CAPACITY: usize = 3;
 
 impl<'a, R> Calls<'a, R> {
@@ -25,10 +25,6 @@ impl<'a, R> Calls<'a, R> {
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-
-    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.0.iter().map(|(to, _)| *to)
     }
 
     /// The node and the result of the next call that ends; `None` if there is none. Cancel-safe.

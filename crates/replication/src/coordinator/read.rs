@@ -1,16 +1,23 @@
 //! Reads: asks replicas until R have answered.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use dynamokv_quorum::ReadPlan;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use dynamokv_quorum::{ReadAction, ReadOp, ReadPlan};
+use futures_util::{Stream, StreamExt};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::attempts::Attempts;
-use super::detach::until_answered;
-use super::run::{GetRun, run_get};
-use super::{Coordinator, Reply};
-use crate::{Hints, Key, Membership, Options, QuorumError, Transport};
+use super::attempts::{Attempts, Miss, note_refusal};
+use super::driver::{Answers, Batch, Operation, Turn};
+use super::{Coordinator, Reply, Shared, check_member};
+use crate::batch::{self, Progress};
+use crate::{
+    Found, Hints, Key, Membership, NodeId, Options, QuorumError, Read, ReplicaError, Transport,
+    View,
+};
+
+type Outcome<V> = Result<Reply<Option<V>>, QuorumError>;
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Reads a key: the merge of R replicas, or `None` if none of them knows it. Repairs stale
@@ -31,51 +38,204 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         key: impl Into<S::Key>,
         options: Options,
     ) -> Result<Reply<Option<S::Value>>, QuorumError> {
-        let key = key.into();
-        let token = key.token();
-        let (deadline, permit) = self.admit_read(&options)?;
-        let mut permit = Some(permit);
-        let mut attempts = Attempts::new(token, deadline);
-        loop {
-            let (guard, view) = self.shared.begin();
-            let quorum = self.attempt_quorum(&view, &options);
-            let mut plan = ReadPlan::new(&view, token, quorum, options.mode);
-            plan.fallbacks.include_coordinator();
-            let probes = self.shared.latencies.order(&view, &mut plan.first, quorum);
-            let (respond, response) = oneshot::channel();
-            let shared = Arc::clone(&self.shared);
-            let run = GetRun {
-                key: key.clone(),
-                fence: view.fence,
-                probes,
-                permit: permit.take(),
-            };
-            let running = Box::pin(run_get(guard, shared, run, plan, deadline, respond));
-            let answered = until_answered(running, response).await;
-            let (verdict, refused_by) = answered.map_err(|_| QuorumError::Unreadable {
-                needed: quorum,
-                answers: Vec::new(),
-            })?;
-            let answers = verdict.answers;
-            if verdict.reached {
-                return Ok(Reply {
-                    value: verdict.value,
-                    answers,
-                    coordinator: view.me,
-                });
+        batch::only(self.get_all([(key.into(), options)].into_iter())).await
+    }
+
+    /// Carries out several [`get_with`](Self::get_with)s as one batch, in which each node gets one
+    /// list of requests. Returns the results as they come, each with the index of its read.
+    pub fn get_all(
+        &self,
+        reads: impl ExactSizeIterator<Item = (S::Key, Options)>,
+    ) -> impl Stream<Item = (usize, Result<Reply<Option<S::Value>>, QuorumError>)> + Send + Unpin
+    {
+        let mut batch = Batch::begin(&self.shared, reads.len());
+        let mut refused = Vec::new();
+        for (index, (key, options)) in reads.enumerate() {
+            match self.admit_read(&batch.view, batch.began, &options) {
+                Ok((deadline, permit)) => {
+                    let get = Get {
+                        index,
+                        key,
+                        options,
+                        deadline,
+                    };
+                    batch.push(self.start_read(&batch.view, get), Some(permit));
+                }
+                Err(error) => refused.push(Progress::Done((index, Err(error)))),
             }
-            // Rare work is boxed, so that the future of a normal read stays small.
-            Box::pin(attempts.failed(self, &view, quorum, answers, refused_by)).await?;
         }
+        let progress = batch.run(None).map(|verdict| match verdict {
+            Ok((index, reply)) => Progress::Done((index, Ok(reply))),
+            Err(missed) => Progress::alone(missed.0.index, self.repeat_read(missed)),
+        });
+        batch::complete(refused, progress)
     }
 
     /// Checks a read. Returns its deadline, and a guard to hold until it is answered.
     pub(super) fn admit_read(
         &self,
+        view: &View,
+        now: Instant,
         options: &Options,
     ) -> Result<(Instant, OwnedSemaphorePermit), QuorumError> {
-        self.check_read_quorum(&*self.member_view()?, options)?;
-        self.check_timeout(options.timeout)?;
-        Ok((self.deadline(options.timeout), self.admit()?))
+        check_member(view)?;
+        self.check_read_quorum(view, options)?;
+        self.admit(now, options.timeout)
+    }
+
+    fn start_read(&self, view: &Arc<View>, get: Get<S::Key>) -> Reading<S::Key, S::Value> {
+        let needed = self.attempt_quorum(view, &get.options);
+        let mut plan = ReadPlan::new(view, get.key.token(), needed, get.options.mode);
+        plan.fallbacks.include_coordinator();
+        let probes = self.shared.latencies.order(view, &mut plan.first, needed);
+        let mut op = ReadOp::new(plan);
+        op.start();
+        if probes {
+            op.on_slow();
+        }
+        Reading {
+            get,
+            op,
+            needed,
+            known: None,
+            refused_by: None,
+        }
+    }
+
+    /// Repeats a read that has found no quorum, as long as that may help.
+    async fn repeat_read(&self, missed: Missed<S::Key>) -> Outcome<S::Value> {
+        let (mut get, mut miss) = *missed;
+        let mut attempts = Attempts::new(get.key.token(), get.deadline);
+        loop {
+            attempts.failed(self, miss).await?;
+            let mut batch = Batch::begin(&self.shared, 1);
+            batch.push(self.start_read(&batch.view, get), None);
+            (get, miss) = match batch::only(batch.run(None).enumerate()).await {
+                Ok((_, reply)) => return Ok(reply),
+                Err(missed) => *missed,
+            };
+        }
+    }
+}
+
+/// A read that was admitted.
+#[derive(Clone)]
+struct Get<K> {
+    index: usize,
+    key: K,
+    options: Options,
+    deadline: Instant,
+}
+
+/// Boxed, so that the usual verdict stays small.
+type Missed<K> = Box<(Get<K>, Miss)>;
+
+/// One attempt of a read, including its repairs.
+struct Reading<K, V> {
+    get: Get<K>,
+    op: ReadOp<V>,
+    needed: usize,
+    /// The hash of this node's copy.
+    known: Option<u128>,
+    refused_by: Option<NodeId>,
+}
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
+    for Reading<S::Key, S::Value>
+{
+    type Request = Read<S::Key>;
+    type Answer = Found<S::Value>;
+    type Verdict = Result<(usize, Reply<Option<S::Value>>), Missed<S::Key>>;
+    const IS_TIMED: bool = true;
+
+    fn send<'a>(
+        shared: &'a Shared<S, M, T>,
+        _: &View,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (Self::Request, Duration)> + 'a,
+    ) -> Answers<'a, Self::Answer> {
+        shared.transport.read_all(to, requests).boxed()
+    }
+
+    fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict> {
+        let (shared, me, fence) = (turn.shared, turn.view.me, turn.view.fence);
+        let mut repairs = Vec::new();
+        let mut verdict = None;
+        while let Some(action) = self.op.poll_action() {
+            match action {
+                // This node comes first if it is an owner, so that the others can compare with its
+                // hash.
+                ReadAction::Ask { node, as_fallback } if node == me => {
+                    let found = shared.replica.read(Read {
+                        as_fallback,
+                        ..Read::new(fence, &self.get.key)
+                    });
+                    if let Ok(Found::Copy { hash, .. }) = &found {
+                        self.known = *hash;
+                    }
+                    self.on_answer(shared, me, found);
+                }
+                ReadAction::Ask { node, as_fallback } => {
+                    let request = Read {
+                        fence,
+                        to: Some(node),
+                        key: self.get.key.clone(),
+                        as_fallback,
+                        known: self.known,
+                    };
+                    turn.ask(slot, node, request, self.get.deadline);
+                }
+                ReadAction::Respond(read) if read.reached => {
+                    let reply = Reply {
+                        value: read.value,
+                        answers: read.answers,
+                        coordinator: me,
+                    };
+                    verdict = Some(Ok((self.get.index, reply)));
+                }
+                ReadAction::Respond(read) => {
+                    let miss = Miss {
+                        needed: self.needed,
+                        answers: read.answers,
+                        refused_by: self.refused_by,
+                        fence,
+                    };
+                    verdict = Some(Err(Box::new((self.get.clone(), miss))));
+                }
+                ReadAction::Repair { to, delta } => repairs.push((to, delta)),
+            }
+        }
+        if !repairs.is_empty() {
+            turn.add_chore(shared.repair(fence, self.get.key.clone(), repairs));
+        }
+        verdict
+    }
+
+    fn on_answer(
+        &mut self,
+        shared: &Shared<S, M, T>,
+        node: NodeId,
+        answer: Result<Self::Answer, ReplicaError>,
+    ) {
+        note_refusal(node, &answer, &mut self.refused_by);
+        let answer = answer.map_err(|error| shared.reason(node, &error));
+        self.op.on_reply(node, answer);
+    }
+
+    fn on_slow(&mut self) -> bool {
+        self.op.on_slow();
+        true
+    }
+
+    fn on_deadline(&mut self) {
+        self.op.on_deadline();
+    }
+
+    fn deadline(&self) -> Instant {
+        self.get.deadline
+    }
+
+    fn is_finished(&self) -> bool {
+        self.op.is_finished()
     }
 }

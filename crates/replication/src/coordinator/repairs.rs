@@ -1,8 +1,30 @@
+//! Read repair: best effort with bounded concurrency. What is not repaired now, a later read finds.
+
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use dynamokv_ring::NodeId;
 use parking_lot::Mutex;
+
+use super::Shared;
+use crate::{Fence, Hints, Membership, Transport, Write};
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
+    /// Sends replicas what they lack. If many reads of a key find the same difference, one of them
+    /// repairs it.
+    pub(super) async fn repair(&self, fence: Fence, key: S::Key, lacking: Vec<(NodeId, S::Value)>) {
+        for (to, delta) in lacking {
+            let Ok(_permit) = self.background.try_acquire() else {
+                return;
+            };
+            let Some(_turn) = self.repairs.begin(to, &key) else {
+                continue;
+            };
+            let result = self.send(to, Write::new(fence, key.clone(), delta)).await;
+            tracing::debug!(%to, ok = result.is_ok(), "read repair");
+        }
+    }
+}
 
 /// The read repairs in progress: at most one for each replica and hash of a key.
 #[derive(Default)]

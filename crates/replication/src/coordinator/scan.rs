@@ -11,9 +11,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::Coordinator;
-use super::attempts::Attempts;
+use super::attempts::{Attempts, Miss, note_refusal};
 use super::calls::Calls;
-use super::run::note;
 use crate::{
     Answer, Hints, Membership, Options, QuorumError, ReplicaError, ScanAsk, Scanned, Transport,
     View,
@@ -50,7 +49,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         options: &Options,
         scan: &Q,
     ) -> Result<Scanned<Q::Answer>, QuorumError> {
-        let (deadline, _permit) = self.admit_read(options)?;
+        let (deadline, _permit) =
+            self.admit_read(&self.shared.membership.view(), Instant::now(), options)?;
         let mut attempts = Attempts::new(tokens.first, deadline);
         loop {
             let (guard, view) = self.shared.begin();
@@ -62,9 +62,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             match scanned {
                 Ok(scanned) => return Ok(scanned),
                 Err(answers) => {
-                    attempts
-                        .failed(self, &view, quorum, answers, refused_by)
-                        .await?
+                    let miss = Miss {
+                        needed: quorum,
+                        answers,
+                        refused_by,
+                        fence: view.fence,
+                    };
+                    attempts.failed(self, miss).await?;
                 }
             }
         }
@@ -113,7 +117,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             }
             match timeout_at(slow.min(deadline), calls.next()).await {
                 Ok(Some((node, (number, answer)))) => {
-                    note(&self.shared, view.me, node, &answer, &mut refused_by);
+                    note_refusal(node, &answer, &mut refused_by);
+                    if node != view.me {
+                        self.report(node, &answer);
+                    }
                     op.on_reply(
                         number,
                         answer.map_err(|error| self.shared.reason(node, &error)),

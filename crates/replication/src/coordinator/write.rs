@@ -3,30 +3,19 @@
 use std::sync::Arc;
 
 use dynamokv_quorum::WritePlan;
-use futures_util::future::BoxFuture;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use futures_util::future::ready;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use smallvec::SmallVec;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::detach::until_answered;
-use super::run::{PutRun, run_put};
-use super::{Coordinator, RETRY_WAITS_MS, Reply, sleep_before_retry};
+use super::driver::{Batch, Slots};
+use super::writing::{Missed, Put, Writing};
+use super::{Coordinator, RETRY_WAITS_MS, Reply, check_member, sleep_before_retry};
+use crate::batch::{self, Progress};
 use crate::{
-    Hints, Key, LocalRole, Membership, Options, QuorumError, ReplicaError, Transport, View,
+    Hints, Key, LocalRole, Membership, Options, QuorumError, ReplicaError, Token, Transport, View,
 };
-
-/// Completes when the copy of this node is durable.
-pub type Durable = BoxFuture<'static, Result<(), ReplicaError>>;
-
-/// Where the value of a write comes from.
-enum Source<V, F> {
-    /// The caller has it, so only the owners of the key need to store it.
-    Given(V),
-    /// The function makes it by writing to the store of this node.
-    Applied(F),
-}
-
-/// The function of a write that has none.
-type Unused<V> = fn(LocalRole) -> Result<(V, Durable), QuorumError>;
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Merges `value` into the value of a key. Answers when W replicas have a durable copy, and
@@ -49,99 +38,177 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         value: S::Value,
         options: Options,
     ) -> Result<Reply<()>, QuorumError> {
-        self.check_write_quorum(&*self.member_view()?, &options)?;
-        let reserved = self.reserve(options.timeout)?;
-        let source = Source::<_, Unused<_>>::Given(value);
-        self.write(&key.into(), options, reserved, source).await
+        batch::only(self.put_all([(key.into(), value, options)].into_iter())).await
     }
 
-    /// Carries out a write whose value depends on the copy of this node, as one that issues a dot
-    /// does. `reserved` is from [`reserve`](Self::reserve).
-    ///
-    /// `apply` is called once, and only if W nodes can take part. It writes to the store, as a hint
-    /// if the role says so, and returns the value for the other replicas.
-    ///
-    /// # Errors
-    /// As those of [`put`](Self::put), and that of `apply`.
-    pub fn apply<E: From<QuorumError>>(
+    /// Carries out several [`put_with`](Self::put_with)s as one batch, in which each node gets one
+    /// list of requests, and the store of this node one merge. Returns the results as they come,
+    /// each with the index of its write. The writes go on if the stream is dropped.
+    pub fn put_all(
         &self,
-        key: &S::Key,
-        options: Options,
-        reserved: (Instant, OwnedSemaphorePermit),
-        apply: impl FnOnce(LocalRole) -> Result<(S::Value, Durable), E>,
-    ) -> impl Future<Output = Result<Reply<()>, E>> {
-        self.write(key, options, reserved, Source::Applied(apply))
+        writes: impl ExactSizeIterator<Item = (S::Key, S::Value, Options)>,
+    ) -> impl Stream<Item = (usize, Result<Reply<()>, QuorumError>)> + Send + Unpin {
+        let mut batch = self.begin_writes(writes.len());
+        let mut refused = Vec::new();
+        for (index, (key, value, options)) in writes.enumerate() {
+            let added = batch.reserve(&options).and_then(|(deadline, permit)| {
+                let put = Put {
+                    index,
+                    key,
+                    value,
+                    options,
+                    deadline,
+                    is_given: true,
+                };
+                batch.push(put, Some(permit))
+            });
+            refused.extend(added.err().map(|error| (index, Err(error))));
+        }
+        stream::iter(refused).chain(batch.run(ready(Ok(()))))
     }
 
-    async fn write<E: From<QuorumError>>(
+    /// Begins a batch of up to `count` writes whose values depend on the copy of this node, as those
+    /// that issue a dot do.
+    pub fn begin_writes(&self, count: usize) -> Writes<'_, S, M, T> {
+        Writes {
+            coordinator: self,
+            batch: Batch::begin(&self.shared, count),
+            applied: Slots::with_capacity(count),
+        }
+    }
+
+    /// Repeats a write that has found no quorum, as long as that may help. Merging is idempotent,
+    /// so the same value continues under a newer view.
+    async fn repeat_write(
         &self,
-        key: &S::Key,
-        options: Options,
-        (deadline, permit): (Instant, OwnedSemaphorePermit),
-        source: Source<S::Value, impl FnOnce(LocalRole) -> Result<(S::Value, Durable), E>>,
-    ) -> Result<Reply<()>, E> {
-        let (token, is_given) = (key.token(), matches!(source, Source::Given(_)));
-        let plan_for = |view: &Arc<View>| {
-            // A membership change waits only for members, and this node may have left since it
-            // admitted the request.
-            if !view.has_member(view.me) {
-                return Err(QuorumError::NotMember);
-            }
-            let quorums = self.write_quorums(view, &options);
-            let plan = WritePlan::of(view, token, &quorums, options.mode)?;
-            Ok((
-                if is_given {
-                    plan.without_own_hint()
-                } else {
-                    plan
-                },
-                quorums,
-            ))
-        };
-        let (mut guard, mut view) = self.shared.begin();
-        let (mut plan, mut quorums) = plan_for(&view)?;
-        let (value, mut applied) = match source {
-            Source::Given(value) => (value, None),
-            Source::Applied(apply) => {
-                apply(plan.local).map(|(value, durable)| (value, Some(durable)))?
-            }
-        };
-        let mut permit = Some(permit);
+        missed: Missed<S::Key, S::Value>,
+    ) -> Result<Reply<()>, QuorumError> {
+        let (mut put, mut miss) = *missed;
         let mut waits = RETRY_WAITS_MS.iter();
         loop {
-            let (respond, response) = oneshot::channel();
-            let needed = plan.quorum;
-            let unknown = |answers| QuorumError::Unknown { needed, answers };
-            // A further attempt stores the value here again, since its role may have changed.
-            let run = PutRun {
-                key: key.clone(),
-                value: value.clone(),
-                applied: applied.take(),
-                is_given,
-                fence: view.fence,
-                permit: permit.take(),
-                quorums,
+            let may_succeed = match miss.refused_by {
+                Some(peer) => self.catch_up_with(peer, miss.fence, put.deadline).await,
+                None => {
+                    self.may_recover(put.key.token(), &miss.answers)
+                        && sleep_before_retry(waits.next(), put.deadline).await
+                }
             };
-            let shared = Arc::clone(&self.shared);
-            let running = Box::pin(run_put(guard, shared, run, plan, deadline, respond));
-            let answered = until_answered(running, response).await;
-            let (verdict, refused_by) = answered.map_err(|_| unknown(Vec::new()))?;
-            if verdict.applied {
-                return Ok(Reply {
-                    value: (),
-                    answers: verdict.answers,
-                    coordinator: view.me,
-                });
+            // The value is stored here again, since its role may have changed.
+            let mut writes = self.begin_writes(1);
+            if !may_succeed || writes.push(put, None).is_err() {
+                let (needed, answers) = (miss.needed, miss.answers);
+                return Err(QuorumError::Unknown { needed, answers });
             }
-            // Merging is idempotent, so the same write continues under the newer view.
-            match refused_by {
-                Some(peer) if Box::pin(self.catch_up_with(peer, view.fence, deadline)).await => {}
-                None if self.may_recover(token, &verdict.answers)
-                    && sleep_before_retry(waits.next(), deadline).await => {}
-                _ => return Err(unknown(verdict.answers).into()),
-            }
-            (guard, view) = self.shared.begin();
-            (plan, quorums) = plan_for(&view).map_err(|_| unknown(verdict.answers))?;
+            (put, miss) = match batch::only(writes.batch.run(None).enumerate()).await {
+                Ok((_, reply)) => return Ok(reply),
+                Err(missed) => *missed,
+            };
         }
+    }
+}
+
+/// Writes that share a view, one wait for the store of this node, and one list of requests for each
+/// other node. Membership changes wait for it, so [`run`](Self::run) it without delay.
+#[must_use = "the values reach other nodes only by `run`"]
+pub struct Writes<'a, S: Hints, M, T> {
+    coordinator: &'a Coordinator<S, M, T>,
+    batch: Batch<S, M, T, Writing<S::Key, S::Value>>,
+    /// The slots whose values are in the store already.
+    applied: Slots,
+}
+
+impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, M, T> {
+    /// The view under which the writes are carried out.
+    pub fn view(&self) -> &Arc<View> {
+        &self.batch.view
+    }
+
+    /// Checks W, and admits a write as [`Coordinator::reserve`] does.
+    ///
+    /// # Errors
+    /// As those of [`Coordinator::reserve`], and [`QuorumError::Quorum`].
+    pub fn reserve(
+        &self,
+        options: &Options,
+    ) -> Result<(Instant, OwnedSemaphorePermit), QuorumError> {
+        check_member(self.view())?;
+        self.coordinator.check_write_quorum(self.view(), options)?;
+        self.coordinator.admit(self.batch.began, options.timeout)
+    }
+
+    /// Adds a write that was [reserved](Self::reserve). Its result will have this `index`.
+    ///
+    /// `apply` is called only if W nodes can take part. It writes to the store, as a hint if the
+    /// role says so, and returns the value for the other replicas.
+    ///
+    /// # Errors
+    /// [`QuorumError::NotMember`], [`QuorumError::Unavailable`], or that of `apply`. The write is
+    /// not added then.
+    pub fn apply<E: From<QuorumError>>(
+        &mut self,
+        index: usize,
+        key: S::Key,
+        options: Options,
+        (deadline, permit): (Instant, OwnedSemaphorePermit),
+        apply: impl FnOnce(LocalRole) -> Result<S::Value, E>,
+    ) -> Result<(), E> {
+        let (plan, quorums) = self.plan(key.token(), &options)?;
+        let put = Put {
+            index,
+            key,
+            value: apply(plan.local)?,
+            options,
+            deadline,
+            is_given: false,
+        };
+        self.applied.push(self.batch.len());
+        let writing = Writing::start(put, plan, &quorums, true);
+        self.batch.push(writing, Some(permit));
+        Ok(())
+    }
+
+    /// Sends the values to the other replicas. `durable` completes when all that was applied here is
+    /// durable. Returns the results as they come. The writes go on if the stream is dropped.
+    pub fn run(
+        self,
+        durable: impl Future<Output = Result<(), ReplicaError>> + Send + 'static,
+    ) -> impl Stream<Item = (usize, Result<Reply<()>, QuorumError>)> + Send + Unpin + 'a {
+        let (coordinator, count) = (self.coordinator, self.applied.len());
+        let answers = durable.map(move |result| stream::repeat(result).take(count).enumerate());
+        let own = (count > 0).then(|| (self.applied, answers.flatten_stream().boxed()));
+        let progress = self.batch.run(own).map(|verdict| match verdict {
+            Ok((index, reply)) => Progress::Done((index, Ok(reply))),
+            Err(missed) => Progress::alone(missed.0.index, coordinator.repeat_write(missed)),
+        });
+        batch::complete(Vec::new(), progress)
+    }
+
+    /// Adds a write whose value is not in the store yet.
+    fn push(
+        &mut self,
+        put: Put<S::Key, S::Value>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<(), QuorumError> {
+        let (mut plan, quorums) = self.plan(put.key.token(), &put.options)?;
+        if put.is_given {
+            plan = plan.without_own_hint();
+        }
+        let writing = Writing::start(put, plan, &quorums, false);
+        self.batch.push(writing, permit);
+        Ok(())
+    }
+
+    /// Returns the plan, and W for each ring.
+    fn plan(
+        &self,
+        token: Token,
+        options: &Options,
+    ) -> Result<(WritePlan, SmallVec<[usize; 2]>), QuorumError> {
+        // A membership change waits only for members, and this node may have left since it admitted
+        // the request.
+        check_member(self.view())?;
+        let quorums = self.coordinator.write_quorums(self.view(), options);
+        let plan = WritePlan::of(self.view(), token, &quorums, options.mode)?;
+        Ok((plan, quorums))
     }
 }

@@ -10,7 +10,9 @@ mod parse;
 
 use std::time::Duration;
 
-use dynamokv_api::{Deleted, Item, Items, Keys, Method, Outcome, Request, Values};
+use dynamokv_api::{
+    Deleted, Failure, Item, Items, Keys, Method, Outcome, Request, Response, Values,
+};
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutReply, PutRequest};
 use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, Part, State};
 use dynamokv_vclock::CausalContext;
@@ -149,42 +151,68 @@ pub async fn translate<F>(
 where
     F: Future<Output = Result<Reply, Error>>,
 {
+    let (call, responder) = parse(request, value_bytes_max)?;
+    Ok(responder.respond(run(call).await?))
+}
+
+/// Returns the call of a request, and what turns its reply into the response.
+///
+/// # Errors
+/// The field that is malformed or beyond its limit.
+pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responder), Failure> {
     let (call, after) = parse::call(request, value_bytes_max)?;
     let key = call.key().cloned();
-    let context =
-        |seen: &CausalContext| key.as_ref().map(|key| seal(seen, key)).unwrap_or_default();
-    Ok(match run(call).await? {
-        Reply::Get(reply) => {
-            let version = read_version(&reply.state);
-            let page = |state, seen, more| {
-                let mut values = Values::new(context(seen), reply.answers, reply.coordinator);
-                (values.version, values.more) = (version, more);
-                with_state(values, Some(state)).into()
-            };
-            if after.is_empty() && Part::fits(&reply.state, Part::BYTES_MAX) {
-                // A part would clone the context.
-                page(&reply.state, reply.state.context(), false)
-            } else {
-                let part = Part::after(reply.state, &after, Part::BYTES_MAX);
-                page(&part.state, &part.seen, part.more)
+    Ok((call, Responder { key, after }))
+}
+
+/// What a response needs of its request.
+#[derive(Debug)]
+pub struct Responder {
+    key: Option<ObjectKey>,
+    /// What earlier pages of the values have covered.
+    after: CausalContext,
+}
+
+impl Responder {
+    /// Returns the response.
+    pub fn respond(self, reply: Reply) -> Response {
+        let Self { key, after } = self;
+        let context =
+            |seen: &CausalContext| key.as_ref().map(|key| seal(seen, key)).unwrap_or_default();
+        match reply {
+            Reply::Get(reply) => {
+                let version = read_version(&reply.state);
+                let page = |state, seen, more| {
+                    let mut values = Values::new(context(seen), reply.answers, reply.coordinator);
+                    (values.version, values.more) = (version, more);
+                    with_state(values, Some(state)).into()
+                };
+                if after.is_empty() && Part::fits(&reply.state, Part::BYTES_MAX) {
+                    // A part would clone the context.
+                    page(&reply.state, reply.state.context(), false)
+                } else {
+                    let part = Part::after(reply.state, &after, Part::BYTES_MAX);
+                    page(&part.state, &part.seen, part.more)
+                }
+            }
+            Reply::Put(reply) => {
+                let mut values =
+                    Values::new(context(&reply.context), reply.answers, reply.coordinator);
+                values.version = written_version(&reply.context);
+                with_state(values, reply.state.as_ref()).into()
+            }
+            Reply::Range(page) => {
+                let next = |rest: ItemRange| if rest.reverse { rest.to } else { rest.from };
+                let items = page.items.into_iter().map(item).collect();
+                Items::new(items, page.rest.map(next)).into()
+            }
+            Reply::DeleteRange(deleted) => deleted.into(),
+            Reply::List(page) => {
+                let keys = page.keys.iter().map(|key| key.key().clone()).collect();
+                Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()
             }
         }
-        Reply::Put(reply) => {
-            let mut values = Values::new(context(&reply.context), reply.answers, reply.coordinator);
-            values.version = written_version(&reply.context);
-            with_state(values, reply.state.as_ref()).into()
-        }
-        Reply::Range(page) => {
-            let next = |rest: ItemRange| if rest.reverse { rest.to } else { rest.from };
-            let items = page.items.into_iter().map(item).collect();
-            Items::new(items, page.rest.map(next)).into()
-        }
-        Reply::DeleteRange(deleted) => deleted.into(),
-        Reply::List(page) => {
-            let keys = page.keys.iter().map(|key| key.key().clone()).collect();
-            Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()
-        }
-    })
+    }
 }
 
 /// Contexts and cursors name no incarnation: a client knows none.

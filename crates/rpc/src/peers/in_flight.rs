@@ -24,7 +24,11 @@ impl<T> InFlight<T> {
     /// Adds an item and returns its id.
     pub(super) fn push(&mut self, item: T) -> u64 {
         self.items.push_back(Some(item));
-        self.first + self.items.len() as u64 - 1
+        self.next_id() - 1
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.first + self.items.len() as u64
     }
 
     pub(super) fn contains(&self, number: u64) -> bool {

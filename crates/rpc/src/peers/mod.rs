@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv_coordinator::replication::batch;
 use dynamokv_coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
     ReplicaTransport, ReplicaWrite, Terms,
@@ -21,8 +22,9 @@ use dynamokv_gossip::{GossipTransport, Message, Refusal, TransportError};
 use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_security::{ClientSecurity, Role};
-use dynamokv_vclock::CausalContext;
 use futures_util::future::Either;
+use futures_util::stream::{Iter, Stream};
+use std::iter::{Enumerate, RepeatN};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
@@ -30,9 +32,9 @@ use tonic::{Request, Response, Status};
 use self::failure::{lost, replica_error, unreachable};
 use self::handles::Handles;
 use self::pool::{Client, ConnectionPool, Traffic};
-use self::stream::Limit;
+use self::stream::{Outcome, PendingList};
 use crate::connection::{Connector, channel_over};
-use crate::convert::{copy_of, forwarded_verdict};
+use crate::convert::forwarded_verdict;
 use crate::pb::{push_gossip_response, replica_result};
 use crate::{
     Envelope, Error, ItemScan, ItemStates, KeyScan, KeyStates, attach_request_id, deadline, pb,
@@ -327,15 +329,28 @@ impl Peers {
         fence: Fence,
         request: pb::ReplicaRequest,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Option<replica_result::Outcome>, ReplicaError>> + Send + use<>
-    {
+    ) -> impl Future<Output = Outcome> + Send + use<> {
+        batch::only(self.replicate_all(to, [(fence, request, timeout)].into_iter()))
+    }
+
+    /// As [`replicate`](Self::replicate), for a list. Each outcome has the index of its request.
+    fn replicate_all(
+        &self,
+        to: NodeId,
+        list: impl ExactSizeIterator<Item = (Fence, pb::ReplicaRequest, Duration)>,
+    ) -> Either<PendingList, Iter<Enumerate<RepeatN<Outcome>>>> {
         let now = Instant::now();
         let queue = self.shared.handles.get(to, now, || {
             let envelope = || self.shared.book.envelope(Some(to));
             self.shared.pool.stream(&self.address_of(to)?, to, envelope)
         });
-        let sent = queue.and_then(|queue| queue.send(fence, request, Limit::new(now, timeout)));
-        async move { sent?.await }
+        match queue {
+            Ok(queue) => Either::Left(queue.send(now, list)),
+            Err(error) => {
+                let failures = std::iter::repeat_n(Err(error), list.len());
+                Either::Right(futures_util::stream::iter(failures.enumerate()))
+            }
+        }
     }
 
     async fn request_from<M, T, F: Future<Output = Result<Response<T>, Status>>>(
@@ -408,11 +423,7 @@ impl ReplicaTransport for Peers {
         request: ReplicaWrite,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send {
-        if self.exceeds_one_part(&request) {
-            return Either::Left(Box::pin(self.write_in_parts(to, request, timeout)));
-        }
-        let outcome = self.replicate(to, request.fence, (&request).into(), timeout);
-        Either::Right(async move { stored(outcome.await?) })
+        batch::only(self.write_list(to, vec![(request, timeout)]))
     }
 
     fn read(
@@ -421,16 +432,23 @@ impl ReplicaTransport for Peers {
         request: ReplicaRead,
         timeout: Duration,
     ) -> impl Future<Output = Result<ReplicaAnswer, ReplicaError>> + Send {
-        let question = self.part_request(&request, &CausalContext::new());
-        let outcome = self.replicate(to, request.fence, question, timeout);
-        async move {
-            match outcome.await? {
-                Some(replica_result::Outcome::State(part)) if part.more => {
-                    Box::pin(self.read_remaining(to, request, part, timeout)).await
-                }
-                outcome => copy_of(outcome),
-            }
-        }
+        batch::only(self.read_list(to, vec![(request, timeout)]))
+    }
+
+    fn write_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (ReplicaWrite, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send {
+        self.write_list(to, requests.collect())
+    }
+
+    fn read_all(
+        &self,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (ReplicaRead, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<ReplicaAnswer, ReplicaError>)> + Send {
+        self.read_list(to, requests.collect())
     }
 
     async fn ask_acceptor(

@@ -1,11 +1,15 @@
-//! Copies that are larger than a message: they are sent in parts, each a valid state.
+//! Lists of reads and writes. A copy that is larger than a message is sent in parts, each a valid
+//! state.
 
 use std::time::Duration;
 
+use dynamokv_coordinator::replication::batch::{self, Progress};
 use dynamokv_coordinator::{ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaState, ReplicaWrite};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Part, State};
 use dynamokv_vclock::CausalContext;
+use futures_util::future::Either;
+use futures_util::{Stream, StreamExt};
 use tokio::time::Instant;
 
 use super::{Peers, PeersConfig, stored, unreadable};
@@ -20,17 +24,49 @@ impl PeersConfig {
 }
 
 impl Peers {
-    /// Requests the part that follows `seen`.
-    pub(super) fn part_request(
+    /// Sends reads with their timeouts. Returns the answers as they come, with their indices.
+    pub(super) fn read_list(
         &self,
-        request: &ReplicaRead,
-        seen: &CausalContext,
-    ) -> pb::ReplicaRequest {
+        to: NodeId,
+        reads: Vec<(ReplicaRead, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<ReplicaAnswer, ReplicaError>)> + Send + Unpin {
+        let nothing = CausalContext::new();
+        let list = reads
+            .iter()
+            .map(|(read, timeout)| (read.fence, self.part_request(read, &nothing), *timeout));
+        let outcomes = self.replicate_all(to, list);
+        let progress = outcomes.map(move |(index, outcome)| match outcome {
+            Ok(Some(replica_result::Outcome::State(part))) if part.more => {
+                let (read, timeout) = reads[index].clone();
+                Progress::alone(index, self.read_remaining(to, read, part, timeout))
+            }
+            outcome => Progress::Done((index, outcome.and_then(copy_of))),
+        });
+        batch::complete(Vec::new(), progress)
+    }
+
+    /// As [`read_list`](Self::read_list), for writes.
+    pub(super) fn write_list(
+        &self,
+        to: NodeId,
+        writes: Vec<(ReplicaWrite, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send + Unpin {
+        if writes.iter().any(|(write, _)| self.exceeds_one_part(write)) {
+            let in_parts = move |(write, timeout)| self.write_in_parts(to, write, timeout);
+            return Either::Left(batch::each(writes.into_iter().map(in_parts)));
+        }
+        let request = |(write, timeout): &(ReplicaWrite, _)| (write.fence, write.into(), *timeout);
+        let outcomes = self.replicate_all(to, writes.iter().map(request));
+        Either::Right(outcomes.map(|(index, outcome)| (index, outcome.and_then(stored))))
+    }
+
+    /// Requests the part that follows `seen`.
+    fn part_request(&self, request: &ReplicaRead, seen: &CausalContext) -> pb::ReplicaRequest {
         part_wanted(request, seen, self.shared.part_bytes_max)
     }
 
     /// Reads the remaining parts of a copy, and returns the whole of it.
-    pub(super) async fn read_remaining(
+    async fn read_remaining(
         &self,
         to: NodeId,
         request: ReplicaRead,
@@ -57,17 +93,23 @@ impl Peers {
     }
 
     /// Returns whether a delta must be sent in parts. A single value always fits.
-    pub(super) fn exceeds_one_part(&self, request: &ReplicaWrite) -> bool {
+    fn exceeds_one_part(&self, request: &ReplicaWrite) -> bool {
         request.delta.len() > 1 && request.delta.bytes().len() > self.shared.part_bytes_max
     }
 
-    /// Sends a delta in parts. It is stored once all of them are.
-    pub(super) async fn write_in_parts(
+    /// Sends a delta, in parts if it needs them. It is stored once all of them are.
+    async fn write_in_parts(
         &self,
         to: NodeId,
         request: ReplicaWrite,
         timeout: Duration,
     ) -> Result<(), ReplicaError> {
+        if !self.exceeds_one_part(&request) {
+            return stored(
+                self.replicate(to, request.fence, (&request).into(), timeout)
+                    .await?,
+            );
+        }
         let begun = Instant::now();
         let mut seen = CausalContext::new();
         loop {

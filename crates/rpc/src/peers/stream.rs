@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use dynamokv_coordinator::{Fence, ReplicaError, RequestId};
@@ -12,7 +13,7 @@ use dynamokv_ring::NodeId;
 use futures_util::stream;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 use tonic::Request;
@@ -23,7 +24,7 @@ use super::pool::Client;
 use crate::pb::replica_result;
 use crate::{Envelope, pb};
 
-type Outcome = Result<Option<replica_result::Outcome>, ReplicaError>;
+pub(super) type Outcome = Result<Option<replica_result::Outcome>, ReplicaError>;
 
 /// A stream, from the first request to its end. Dropping it closes it.
 pub(super) struct Stream {
@@ -122,20 +123,59 @@ struct Requests {
     /// In the order of their ids. Cancelled ones are skipped.
     unsent: VecDeque<QueuedRequest>,
     unsent_bytes: usize,
-    waiting: InFlight<(oneshot::Sender<Outcome>, Limit)>,
+    waiting: InFlight<Waiting>,
     /// When the one timer of all requests ends; no request has an earlier deadline.
     alarm: Option<Instant>,
 }
 
+/// A request that waits for its outcome.
+struct Waiting {
+    mailbox: Arc<Mailbox>,
+    /// In its list.
+    index: usize,
+    limit: Limit,
+}
+
+impl Waiting {
+    fn end(self, outcome: Outcome) {
+        self.mailbox.push(self.index, outcome);
+    }
+}
+
+/// The outcomes of one list of requests, and the task that waits for them.
+struct Mailbox(Mutex<(VecDeque<(usize, Outcome)>, Option<Waker>)>);
+
+impl Mailbox {
+    fn push(&self, index: usize, outcome: Outcome) {
+        let (outcomes, waker) = &mut *self.0.lock();
+        outcomes.push_back((index, outcome));
+        if let Some(waker) = waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// If there is no outcome, the next one wakes the task.
+    fn pop(&self, context: &Context<'_>) -> Option<(usize, Outcome)> {
+        let (outcomes, waker) = &mut *self.0.lock();
+        let outcome = outcomes.pop_front();
+        if outcome.is_none() {
+            waker
+                .get_or_insert_with(|| context.waker().clone())
+                .clone_from(context.waker());
+        }
+        outcome
+    }
+}
+
 /// The time that a request has.
 #[derive(Clone, Copy)]
-pub(super) struct Limit {
+struct Limit {
     deadline: Instant,
     timeout: Duration,
 }
 
 impl Limit {
-    pub(super) fn new(now: Instant, timeout: Duration) -> Self {
+    fn new(now: Instant, timeout: Duration) -> Self {
         let deadline = now + timeout.min(TIMEOUT_MAX);
         Self { deadline, timeout }
     }
@@ -161,50 +201,45 @@ impl SendQueue {
         self.shared.requests.lock().is_open
     }
 
-    /// Queues a request. Fails at once if the queue is full.
+    /// Queues a list of requests, each with its timeout from `now`. One that finds the queue full
+    /// fails at once.
     pub(super) fn send(
         self,
-        fence: Fence,
-        mut request: pb::ReplicaRequest,
-        limit: Limit,
-    ) -> Result<PendingRequest, ReplicaError> {
-        if let Some(id) = RequestId::current() {
-            request.request_id = id.as_str().to_owned();
-        }
-        let delta = request.delta.as_ref().map_or(0, bytes::Bytes::len);
-        let bytes = request.key.len() + delta + REQUEST_BYTES;
-        let (sender, outcome) = oneshot::channel();
+        now: Instant,
+        list: impl ExactSizeIterator<Item = (Fence, pb::ReplicaRequest, Duration)>,
+    ) -> PendingList {
+        let (missing, request_id) = (list.len(), RequestId::current());
+        let mailbox = Mailbox(Mutex::new((VecDeque::with_capacity(missing), None)));
+        let (mailbox, mut deadline) = (Arc::new(mailbox), now + TIMEOUT_MAX);
         let mut requests = self.shared.requests.lock();
-        if requests.unsent_bytes + bytes > UNSENT_BYTES_MAX && requests.unsent_bytes > 0 {
-            return Err(ReplicaError::Failed(format!(
-                "not sent: {} bytes are already queued for the node",
-                requests.unsent_bytes
-            )));
+        let first = requests.waiting.next_id();
+        for (index, (fence, mut request, timeout)) in list.enumerate() {
+            if let Some(id) = &request_id {
+                request.request_id = id.as_str().to_owned();
+            }
+            let (mailbox, limit) = (Arc::clone(&mailbox), Limit::new(now, timeout));
+            deadline = deadline.min(limit.deadline);
+            let waiting = Waiting {
+                mailbox,
+                index,
+                limit,
+            };
+            requests.push(fence, request, waiting);
         }
-        if !requests.is_open {
-            return Err(unreachable("the stream has just ended".to_owned()));
-        }
-        let id = requests.waiting.push((sender, limit));
-        if requests.alarm.is_none_or(|alarm| limit.deadline < alarm) {
-            requests.alarm = Some(limit.deadline);
+        let ids = first..requests.waiting.next_id();
+        if requests.alarm.is_none_or(|alarm| deadline < alarm) {
+            requests.alarm = Some(deadline);
             self.shared.alarm_moved.notify_one();
         }
-        request.id = id;
-        requests.unsent_bytes += bytes;
-        requests.unsent.push_back(QueuedRequest {
-            fence,
-            request,
-            bytes,
-        });
         drop(requests);
         self.shared.sender.wake();
-        Ok(PendingRequest {
+        PendingList {
             queue: self,
-            id,
-            limit,
-            outcome,
-            is_answered: false,
-        })
+            ids,
+            deadline,
+            mailbox,
+            missing,
+        }
     }
 
     /// Fails each request at its deadline, until the queue ends. Requests that are answered in time
@@ -248,9 +283,8 @@ impl SendQueue {
     fn deliver(&self, results: Vec<pb::ReplicaResult>) {
         let mut requests = self.shared.requests.lock();
         for pb::ReplicaResult { id, outcome } in results {
-            if let Some((waiting, _)) = requests.waiting.take(id) {
-                // The caller may have stopped waiting.
-                let _ = waiting.send(Ok(outcome));
+            if let Some(waiting) = requests.waiting.take(id) {
+                waiting.end(Ok(outcome));
             }
         }
     }
@@ -265,31 +299,56 @@ impl SendQueue {
             (requests.waiting.take_all(), requests.sent_below)
         };
         self.shared.alarm_moved.notify_one();
-        for (id, (waiting, _)) in waiting {
+        for (id, waiting) in waiting {
             let outcome = if id < sent_below || matches!(reason, ReplicaError::Unreachable(_)) {
                 reason.clone()
             } else {
                 unreachable(reason.to_string())
             };
-            let _ = waiting.send(Err(outcome));
+            waiting.end(Err(outcome));
         }
     }
 }
 
 impl Requests {
+    fn push(&mut self, fence: Fence, mut request: pb::ReplicaRequest, waiting: Waiting) {
+        let delta = request.delta.as_ref().map_or(0, bytes::Bytes::len);
+        let bytes = request.key.len() + delta + REQUEST_BYTES;
+        if self.unsent_bytes + bytes > UNSENT_BYTES_MAX && self.unsent_bytes > 0 {
+            return waiting.end(Err(ReplicaError::Failed(format!(
+                "not sent: {} bytes are already queued for the node",
+                self.unsent_bytes
+            ))));
+        }
+        if !self.is_open {
+            return waiting.end(Err(unreachable("the stream has just ended".to_owned())));
+        }
+        request.id = self.waiting.push(waiting);
+        self.unsent_bytes += bytes;
+        self.unsent.push_back(QueuedRequest {
+            fence,
+            request,
+            bytes,
+        });
+    }
+
     /// Fails the requests that are overdue. Returns the next deadline. O(requests).
     fn time_out(&mut self, now: Instant) -> Option<Instant> {
         if self.alarm? > now {
             return self.alarm;
         }
         let overdue = self.waiting.iter();
-        let overdue = overdue.filter(|(_, (_, limit))| limit.deadline <= now);
+        let overdue = overdue.filter(|(_, waiting)| waiting.limit.deadline <= now);
         for id in overdue.map(|(id, _)| id).collect::<Vec<_>>() {
-            if let Some((waiting, limit)) = self.waiting.take(id) {
-                let _ = waiting.send(Err(limit.error(id < self.sent_below)));
+            if let Some(waiting) = self.waiting.take(id) {
+                let error = waiting.limit.error(id < self.sent_below);
+                waiting.end(Err(error));
             }
         }
-        let deadlines = self.waiting.iter().map(|(_, (_, limit))| limit.deadline);
+        let deadlines = self
+            .waiting
+            .iter()
+            .map(|(_, waiting)| waiting.limit.deadline);
         self.alarm = deadlines.min();
         self.alarm
     }
@@ -326,39 +385,43 @@ impl Requests {
     }
 }
 
-/// A request in flight. Dropping it cancels the request if it was not sent yet.
-pub(super) struct PendingRequest {
+/// The outcomes of a list of requests, each with its index. Dropping it cancels those that were not
+/// sent yet.
+pub(super) struct PendingList {
     queue: SendQueue,
-    id: u64,
-    limit: Limit,
-    outcome: oneshot::Receiver<Outcome>,
-    is_answered: bool,
+    ids: Range<u64>,
+    /// The earliest one.
+    deadline: Instant,
+    mailbox: Arc<Mailbox>,
+    missing: usize,
 }
 
-impl Future for PendingRequest {
-    type Output = Outcome;
+impl stream::Stream for PendingList {
+    type Item = (usize, Outcome);
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
-        let mut outcome = Pin::new(&mut self.outcome).poll(context);
-        // A timer of the caller with the same deadline may end before that of the queue. The caller
-        // must still learn that the node did not answer.
-        if outcome.is_pending()
-            && let now = Instant::now()
-            && now >= self.limit.deadline
-        {
-            self.queue.shared.requests.lock().time_out(now);
-            outcome = Pin::new(&mut self.outcome).poll(context);
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.missing == 0 {
+            return Poll::Ready(None);
         }
-        self.is_answered = outcome.is_ready();
-        let closed = |_| Err(lost("the connection was closed".to_owned()));
-        outcome.map(|outcome| outcome.unwrap_or_else(closed))
+        let outcome = self.mailbox.pop(context).or_else(|| {
+            // A timer of the caller with the same deadline may end before that of the queue. The
+            // caller must still learn that the node did not answer.
+            let now = Some(Instant::now()).filter(|now| *now >= self.deadline)?;
+            self.queue.shared.requests.lock().time_out(now);
+            self.mailbox.pop(context)
+        });
+        self.missing -= usize::from(outcome.is_some());
+        outcome.map_or(Poll::Pending, |outcome| Poll::Ready(Some(outcome)))
     }
 }
 
-impl Drop for PendingRequest {
+impl Drop for PendingList {
     fn drop(&mut self) {
-        if !self.is_answered {
-            self.queue.shared.requests.lock().waiting.take(self.id);
+        if self.missing > 0 {
+            let mut requests = self.queue.shared.requests.lock();
+            self.ids
+                .clone()
+                .for_each(|id| drop(requests.waiting.take(id)));
         }
     }
 }
@@ -378,7 +441,8 @@ const REQUEST_BYTES: usize = 64;
 mod tests {
     use std::collections::BTreeSet;
 
-    use futures_util::FutureExt;
+    use dynamokv_coordinator::replication::batch::only;
+    use futures_util::{FutureExt, StreamExt};
     use proptest::prelude::*;
 
     use super::*;
@@ -409,8 +473,33 @@ mod tests {
         }
     }
 
-    fn within(ms: u64) -> Limit {
-        Limit::new(Instant::now(), Duration::from_millis(ms))
+    fn send(queue: &SendQueue, number: u64, request: pb::ReplicaRequest, ms: u64) -> PendingList {
+        let list = [(fence(number), request, Duration::from_millis(ms))];
+        queue.clone().send(Instant::now(), list.into_iter())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_requests_of_a_list_end_each_on_its_own_and_are_cancelled_together() {
+        let queue = SendQueue::default();
+        let request = |(bytes, ms)| {
+            let delta = Some(vec![0; bytes].into());
+            let request = pb::ReplicaRequest {
+                delta,
+                ..Default::default()
+            };
+            (fence(0), request, Duration::from_millis(ms))
+        };
+        let list = [(1, 50), (UNSENT_BYTES_MAX, 50), (1, 5), (1, 50), (1, 50)].map(request);
+        let mut list = queue.clone().send(Instant::now(), list.into_iter());
+        let mut next = || list.next().now_or_never().flatten();
+        assert!(matches!(next(), Some((1, Err(ReplicaError::Failed(_))))));
+        let id = queue.message().await.requests[2].id;
+        queue.deliver(vec![pb::ReplicaResult { id, outcome: None }]);
+        assert_eq!((next(), next()), (Some((3, Ok(None))), None));
+        tokio::time::advance(Duration::from_millis(5)).await;
+        assert!(matches!(next(), Some((2, Err(ReplicaError::Lost(_))))));
+        drop(list);
+        assert_eq!(queue.shared.requests.lock().waiting.iter().count(), 0);
     }
 
     #[tokio::test(start_paused = true)]
@@ -418,8 +507,7 @@ mod tests {
         let (queue, began) = (SendQueue::default(), Instant::now());
         let timer = tokio::spawn(queue.clone().time_out_requests());
         let send = |ms| {
-            let sent = queue.clone().send(fence(0), Default::default(), within(ms));
-            sent.unwrap().map(move |outcome| {
+            only(send(&queue, 0, Default::default(), ms)).map(move |outcome| {
                 let was_sent = matches!(outcome.unwrap_err(), ReplicaError::Lost(_));
                 (began.elapsed().as_millis(), was_sent)
             })
@@ -438,9 +526,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_overdue_request_fails_before_the_timer_has_run() {
-        let sent = SendQueue::default().send(fence(0), Default::default(), within(5));
+        let sent = send(&SendQueue::default(), 0, Default::default(), 5);
         tokio::time::advance(Duration::from_millis(5)).await;
-        let outcome = sent.unwrap().now_or_never();
+        let outcome = only(sent).now_or_never();
         assert!(matches!(outcome, Some(Err(ReplicaError::Unreachable(_)))));
     }
 
@@ -449,7 +537,7 @@ mod tests {
         #[test]
         fn each_request_is_sent_once_in_order_or_not_at_all(steps in prop::collection::vec(step(), 1..60)) {
             let queue = SendQueue::default();
-            let mut in_flight: Vec<PendingRequest> = Vec::new();
+            let mut in_flight: Vec<PendingList> = Vec::new();
             let mut cancelled = BTreeSet::new();
             let mut expected = VecDeque::new();
             let mut sent = BTreeSet::new();
@@ -458,8 +546,8 @@ mod tests {
                     Step::Send { number, bytes } => {
                         let delta = Some(vec![0; bytes].into());
                         let request = pb::ReplicaRequest { delta, ..Default::default() };
-                        let waiting = queue.clone().send(fence(number), request, within(3_600_000)).unwrap();
-                        expected.push_back((waiting.id, number, bytes));
+                        let waiting = send(&queue, number, request, 3_600_000);
+                        expected.push_back((waiting.ids.start, number, bytes));
                         in_flight.push(waiting);
                     }
                     Step::TakeMessage => {
@@ -482,14 +570,14 @@ mod tests {
                     }
                     Step::Cancel(which) if !in_flight.is_empty() => {
                         let waiting = in_flight.swap_remove(which.index(in_flight.len()));
-                        cancelled.insert(waiting.id);
+                        cancelled.insert(waiting.ids.start);
                     }
                     Step::Answer(which) if !sent.is_empty() => {
                         let id = *which.get(&Vec::from_iter(sent.iter().copied()));
                         queue.deliver(vec![pb::ReplicaResult { id, outcome: None }]);
-                        if let Some(at) = in_flight.iter().position(|waiting| waiting.id == id) {
+                        if let Some(at) = in_flight.iter().position(|waiting| waiting.ids.start == id) {
                             let answered = in_flight.swap_remove(at);
-                            prop_assert_eq!(answered.now_or_never(), Some(Ok(None)));
+                            prop_assert_eq!(only(answered).now_or_never(), Some(Ok(None)));
                         }
                     }
                     Step::Cancel(_) | Step::Answer(_) => {}
@@ -497,11 +585,11 @@ mod tests {
             }
             queue.end(&lost("over".to_owned()));
             for mut waiting in in_flight {
-                let outcome = (&mut waiting).now_or_never().unwrap().unwrap_err();
-                prop_assert_eq!(matches!(outcome, ReplicaError::Lost(_)), sent.contains(&waiting.id));
+                let outcome = only(&mut waiting).now_or_never().unwrap().unwrap_err();
+                prop_assert_eq!(matches!(outcome, ReplicaError::Lost(_)), sent.contains(&waiting.ids.start));
                 prop_assert!(matches!(outcome, ReplicaError::Lost(_) | ReplicaError::Unreachable(_)));
             }
-            prop_assert!(queue.clone().send(fence(0), pb::ReplicaRequest::default(), within(1)).is_err());
+            prop_assert!(only(send(&queue, 0, Default::default(), 1_000)).now_or_never().unwrap().is_err());
             prop_assert_eq!(queue.shared.requests.lock().waiting.take_all().count(), 0);
         }
     }

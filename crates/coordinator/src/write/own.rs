@@ -1,0 +1,180 @@
+//! A batch of writes that this node coordinates.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_replication::{Reply, Writes, batch};
+use dynamokv_storage::{Error as StorageError, ObjectKey, Part, WriteSeq};
+use dynamokv_vclock::CausalContext;
+use futures_util::{Stream, StreamExt};
+
+use super::{AdmittedWrite, TimeLimits};
+use crate::object::{Object, ObjectTransport};
+use crate::object_store::Objects;
+use crate::{
+    Coordinator, Error, HintSink, LocalRole, Membership, PutReply, PutRequest, ReplicaTransport,
+    Terms, View,
+};
+
+pub(super) struct OwnWrites<'a, M, T, H: HintSink> {
+    coordinator: &'a Coordinator<M, T, H>,
+    writes: Writes<'a, Objects<H>, M, ObjectTransport<T>>,
+    pending: Vec<Pending>,
+    /// The last write to the store, and the role of a copy that is a hint.
+    last: Option<WriteSeq>,
+    role: LocalRole,
+}
+
+/// What the reply to a write needs beside its verdict.
+#[derive(Default)]
+struct Pending {
+    index: usize,
+    seen: CausalContext,
+    /// The key, if the client wants its values.
+    returned: Option<ObjectKey>,
+}
+
+impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H> {
+    pub(super) fn begin(coordinator: &'a Coordinator<M, T, H>, count: usize) -> Self {
+        Self {
+            coordinator,
+            writes: coordinator.shared.general.begin_writes(count),
+            pending: Vec::with_capacity(count),
+            last: None,
+            role: LocalRole::Owner,
+        }
+    }
+
+    pub(super) fn view(&self) -> &Arc<View> {
+        self.writes.view()
+    }
+
+    /// Checks a write, and admits it if the limit allows it.
+    pub(super) fn admit(&self, request: &PutRequest, terms: Terms) -> Result<AdmittedWrite, Error> {
+        if request.value.is_none() && request.context.is_empty() && !terms.last_writer {
+            return Err(Error::ContextRequired);
+        }
+        let (deadline, permit) = self.writes.reserve(&(&request.options).into())?;
+        let pauses = self.coordinator.shared.pauses.as_ref();
+        let waited = pauses.map_or(Duration::ZERO, |pauses| pauses.lag());
+        let time = TimeLimits {
+            deadline,
+            begin_before: deadline.checked_sub(waited).unwrap_or(deadline),
+            period: pauses.map(|pauses| pauses.period()),
+        };
+        Ok(AdmittedWrite {
+            permit,
+            time,
+            terms,
+        })
+    }
+
+    /// Admits a write and adds it. Returns it instead if another owner should coordinate it.
+    pub(super) fn apply_if_owner(
+        &mut self,
+        index: usize,
+        request: &PutRequest,
+        terms: Terms,
+    ) -> Result<Option<AdmittedWrite>, Error> {
+        let (admitted, view) = (self.admit(request, terms)?, self.view());
+        if !view.takes_writes(view.me, request.key.token()) {
+            return Ok(Some(admitted));
+        }
+        let time = admitted.time;
+        match self.apply(index, request, admitted) {
+            // Nothing was done, and the other owners may have room.
+            Err(Error::Storage(
+                StorageError::DiskFull { .. } | StorageError::MemoryFull { .. },
+            )) => {
+                let admitted = self.admit(request, terms)?;
+                Ok(Some(AdmittedWrite { time, ..admitted }))
+            }
+            applied => applied.map(|()| None),
+        }
+    }
+
+    /// Issues the dot of a write, and stores it here.
+    fn apply(
+        &mut self,
+        index: usize,
+        request: &PutRequest,
+        admitted: AdmittedWrite,
+    ) -> Result<(), Error> {
+        let (time, terms, at) = (admitted.time, admitted.terms, self.pending.len());
+        let apply = |role| {
+            let applied = (self.coordinator).apply_idempotently(request, terms, role, &time)?;
+            self.last = self.last.max(Some(applied.seq));
+            if role != LocalRole::Owner {
+                self.role = role;
+            }
+            self.pending.push(Pending {
+                index,
+                seen: applied.seen,
+                returned: request.return_values.then(|| request.key.clone()),
+            });
+            let delta = applied.delta;
+            #[cfg(feature = "planted-bugs")]
+            let delta = dynamokv_storage::planted::sent(delta);
+            Ok(Object::Delta(delta))
+        };
+        let (key, options) = (request.key.clone(), (&request.options).into());
+        let reserved = (time.deadline, admitted.permit);
+        self.writes.apply(at, key, options, reserved, apply)
+    }
+
+    /// Replicates the writes. Returns their results as they come.
+    pub(super) fn run(
+        self,
+    ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin + 'a {
+        let (coordinator, mut pending) = (self.coordinator, self.pending);
+        let objects = coordinator.shared.replica.objects();
+        let durable = self.last.map(|seq| objects.durable(Ok(seq), self.role));
+        let durable = async move {
+            if let Some(durable) = durable {
+                durable.await?;
+            }
+            Ok(())
+        };
+        self.writes.run(durable).map(move |(at, written)| {
+            let pending = std::mem::take(&mut pending[at]);
+            let index = pending.index;
+            let reply = written.map(|written| coordinator.reply(pending, written));
+            (index, reply.map_err(Error::from))
+        })
+    }
+
+    /// Carries out one write, whether this node owns its key or not.
+    pub(super) async fn run_one(
+        mut self,
+        request: &PutRequest,
+        admitted: AdmittedWrite,
+    ) -> Result<PutReply, Error> {
+        self.apply(0, request, admitted)?;
+        batch::only(self.run()).await
+    }
+}
+
+impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
+    fn reply(&self, pending: Pending, written: Reply<()>) -> PutReply {
+        let key = pending.returned.filter(|key| self.own_copy_counts(key));
+        // The write is applied, even if reading all values fails.
+        let state = key.and_then(|key| self.shared.replica.store().get(&key).ok().flatten());
+        // Larger states are read in parts.
+        let state = state.filter(|state| Part::fits(state, Part::BYTES_MAX));
+        let context = state.as_ref().map(|state| state.context().clone());
+        PutReply {
+            context: context.unwrap_or(pending.seen),
+            state,
+            answers: written.answers,
+            coordinator: written.coordinator,
+        }
+    }
+
+    /// Returns whether this node's copy counts in reads. The copy of a fallback or of an incomplete
+    /// new owner may lack acknowledged writes.
+    fn own_copy_counts(&self, key: &ObjectKey) -> bool {
+        let (view, token) = (self.shared.membership.view(), key.token());
+        let owners = view.read_ring().owners(token);
+        owners.contains(&view.me) && self.shared.replica.is_complete(&view, token)
+    }
+}

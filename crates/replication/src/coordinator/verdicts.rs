@@ -1,0 +1,87 @@
+//! Brings the verdicts of a batch to its caller, and lets the rest of its work go on after them.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tracing::Instrument;
+
+use crate::RequestId;
+
+/// Runs a batch within the caller's task until each operation has its verdict. If it is not
+/// finished then, or if the caller goes away, the rest runs in a task of its own. A batch that ends
+/// with its last verdict needs none.
+pub(super) struct Verdicts<V> {
+    work: Option<BoxFuture<'static, ()>>,
+    ready: Arc<Mutex<VecDeque<V>>>,
+    missing: usize,
+}
+
+/// Where a batch puts its verdicts. It wakes no task, since their reader is polling the batch.
+pub(super) struct Outbox<V>(Arc<Mutex<VecDeque<V>>>);
+
+impl<V> Outbox<V> {
+    pub(super) fn push(&self, verdict: V) {
+        self.0.lock().push_back(verdict);
+    }
+}
+
+impl<V> Verdicts<V> {
+    /// Returns the `count` verdicts of `work`.
+    pub(super) fn of(count: usize, work: impl FnOnce(Outbox<V>) -> BoxFuture<'static, ()>) -> Self {
+        let ready = Arc::new(Mutex::new(VecDeque::with_capacity(count)));
+        Self {
+            work: (count > 0).then(|| work(Outbox(Arc::clone(&ready)))),
+            ready,
+            missing: count,
+        }
+    }
+
+    fn pop(&mut self) -> Option<V> {
+        let verdict = self.ready.lock().pop_front()?;
+        self.missing -= 1;
+        if self.missing == 0 {
+            self.detach();
+        }
+        Some(verdict)
+    }
+
+    fn detach(&mut self) {
+        // After the runtime has ended, nothing can run.
+        if let Some(work) = self.work.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(RequestId::inherit(work.in_current_span()));
+        }
+    }
+}
+
+impl<V> Stream for Verdicts<V> {
+    type Item = V;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<V>> {
+        if let Some(verdict) = self.pop() {
+            return Poll::Ready(Some(verdict));
+        }
+        if let Some(work) = &mut self.work
+            && work.poll_unpin(context).is_ready()
+        {
+            self.work = None;
+        }
+        match self.pop() {
+            None if self.work.is_some() => Poll::Pending,
+            verdict => Poll::Ready(verdict),
+        }
+    }
+}
+
+impl<V> Drop for Verdicts<V> {
+    fn drop(&mut self) {
+        self.detach();
+    }
+}

@@ -1,0 +1,171 @@
+//! One attempt of a write, as a slot of a batch.
+
+use std::time::Duration;
+
+use dynamokv_quorum::{PutAction, PutOp, WritePlan};
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::time::{Instant, timeout_at};
+
+use super::attempts::{Miss, note_refusal};
+use super::driver::{Answers, Operation, Turn};
+use super::{Reply, Shared};
+use crate::{Hints, LocalRole, Membership, NodeId, Options, ReplicaError, Transport, View, Write};
+
+/// A write that was admitted.
+#[derive(Clone)]
+pub(super) struct Put<K, V> {
+    pub(super) index: usize,
+    pub(super) key: K,
+    pub(super) value: V,
+    pub(super) options: Options,
+    pub(super) deadline: Instant,
+    /// Whether the value was given, not applied here. Such a value has only its hints to reach a
+    /// silent node.
+    pub(super) is_given: bool,
+}
+
+/// Boxed, so that the usual verdict stays small.
+pub(super) type Missed<K, V> = Box<(Put<K, V>, Miss)>;
+
+pub(super) struct Writing<K, V> {
+    put: Put<K, V>,
+    op: PutOp,
+    needed: usize,
+    /// The role of this node's copy, until that is being stored.
+    unstored: Option<LocalRole>,
+    was_slow: bool,
+    refused_by: Option<NodeId>,
+}
+
+impl<K, V> Writing<K, V> {
+    /// `quorums` has W for each ring to which the write goes.
+    pub(super) fn start(
+        put: Put<K, V>,
+        plan: WritePlan,
+        quorums: &[usize],
+        is_stored: bool,
+    ) -> Self {
+        let unstored = (!is_stored && plan.has_own_copy()).then_some(plan.local);
+        let needed = plan.quorum;
+        let mut op = PutOp::new(plan).needing(quorums);
+        op.start();
+        Self {
+            put,
+            op,
+            needed,
+            unstored,
+            was_slow: false,
+            refused_by: None,
+        }
+    }
+}
+
+impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
+    for Writing<S::Key, S::Value>
+{
+    type Request = Write<S::Key, S::Value>;
+    type Answer = ();
+    type Verdict = Result<(usize, Reply<()>), Missed<S::Key, S::Value>>;
+    const IS_TIMED: bool = false;
+
+    fn send<'a>(
+        shared: &'a Shared<S, M, T>,
+        view: &View,
+        to: NodeId,
+        requests: impl ExactSizeIterator<Item = (Self::Request, Duration)> + 'a,
+    ) -> Answers<'a, ()> {
+        if to != view.me {
+            return shared.transport.write_all(to, requests).boxed();
+        }
+        let copies = requests.map(|(write, _)| Ok((write.hint_for, write.key, write.value)));
+        let results = shared.replica.keep_all(copies).map(stream::iter);
+        results.flatten_stream().enumerate().boxed()
+    }
+
+    fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict> {
+        let (put, me, fence) = (&self.put, turn.view.me, turn.view.fence);
+        let mut own = self.unstored.take().map(|role| PutAction::Send {
+            to: me,
+            hint_for: match role {
+                LocalRole::Owner => None,
+                LocalRole::HoldsFor(target) => Some(target),
+            },
+        });
+        let mut verdict = None;
+        while let Some(action) = own.take().or_else(|| self.op.poll_action()) {
+            match action {
+                PutAction::Send { to, hint_for } => {
+                    let request = Write {
+                        fence,
+                        to: Some(to),
+                        key: put.key.clone(),
+                        value: put.value.clone(),
+                        hint_for,
+                    };
+                    turn.ask(slot, to, request, put.deadline);
+                }
+                PutAction::KeepMarker { target } => {
+                    let (key, value) = (put.key.clone(), put.value.clone());
+                    let kept = turn.shared.replica.keep(Some(target), key, value);
+                    turn.add_chore(timeout_at(put.deadline, kept).map(move |kept| {
+                        if let Ok(Err(error)) = kept {
+                            tracing::error!(%target, %error, "writing a hint failed");
+                        }
+                    }));
+                }
+                PutAction::Respond(written) if written.applied => {
+                    let reply = Reply {
+                        value: (),
+                        answers: written.answers,
+                        coordinator: me,
+                    };
+                    verdict = Some(Ok((put.index, reply)));
+                }
+                PutAction::Respond(written) => {
+                    let miss = Miss {
+                        needed: self.needed,
+                        answers: written.answers,
+                        refused_by: self.refused_by,
+                        fence,
+                    };
+                    verdict = Some(Err(Box::new((put.clone(), miss))));
+                }
+            }
+        }
+        verdict
+    }
+
+    fn on_answer(
+        &mut self,
+        shared: &Shared<S, M, T>,
+        node: NodeId,
+        answer: Result<(), ReplicaError>,
+    ) {
+        note_refusal(node, &answer, &mut self.refused_by);
+        let answer = answer.map_err(|error| shared.reason(node, &error));
+        self.op.on_reply(node, answer);
+    }
+
+    /// A crash loses the hints that are not written yet, so they do not wait for the deadline where
+    /// nothing else would make up for them.
+    fn on_slow(&mut self) -> bool {
+        if !std::mem::replace(&mut self.was_slow, true) {
+            self.op.on_slow();
+        } else if self.op.responded() {
+            self.op.on_deadline();
+        }
+        self.put.is_given
+    }
+
+    fn on_deadline(&mut self) {
+        self.op.on_deadline();
+    }
+
+    fn deadline(&self) -> Instant {
+        self.put.deadline
+    }
+
+    fn is_finished(&self) -> bool {
+        self.op.is_finished()
+    }
+}
