@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt};
 
 use crate::{
     Fence, Found, Hints, Membership, Merge, NodeId, Read, Refusal, Replica, ReplicaError, Store,
@@ -191,13 +192,27 @@ pub async fn check_transport<S: Hints<Value: Debug>, M: Membership>(
     foreign.fence.cluster ^= 1;
     let answers = [
         read(to, Read::new(foreign.fence, two.clone())).await.err(),
-        transport.write(to, foreign, TIMEOUT).await.err(),
+        transport.write(to, foreign.clone(), TIMEOUT).await.err(),
     ];
     let refused = Some(ReplicaError::from(Refusal::OtherCluster));
     assert_eq!(
         answers,
-        [refused.clone(), refused],
+        [refused.clone(), refused.clone()],
         "a refusal must arrive as it is"
+    );
+
+    let list = [write(one, a), foreign, write(two, a)].map(|write| (write, TIMEOUT));
+    assert_eq!(
+        in_order(transport.write_all(to, list.into_iter())).await,
+        [(0, None), (1, refused), (2, None)].map(|(at, error)| (at, error.map_or(Ok(()), Err))),
+        "each write of a list must have its own result"
+    );
+    let list = [two, three].map(|key| (Read::new(fence, key.clone()), TIMEOUT));
+    let answers = transport.read_all(to, list.into_iter());
+    assert_eq!(
+        in_order(answers.map(|(at, answer)| (at, answer.map(copy)))).await,
+        [false, true].map(|held| (usize::from(held), Ok((Some(a.clone()), held)))),
+        "each read of a list must have its own answer"
     );
 
     let answers = [
@@ -213,6 +228,12 @@ pub async fn check_transport<S: Hints<Value: Debug>, M: Membership>(
             "a node that is not reached must be `Unreachable` or `Lost`, not {answer:?}"
         );
     }
+}
+
+async fn in_order<R>(results: impl Stream<Item = (usize, R)>) -> Vec<(usize, R)> {
+    let mut results: Vec<_> = results.collect().await;
+    results.sort_by_key(|(index, _)| *index);
+    results
 }
 
 /// Checks the [`Membership`] of a member, while the members do not change.

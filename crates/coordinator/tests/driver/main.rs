@@ -10,9 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Config, Error, ErrorKind, Fence, Options, QuorumMode, ReplicaWrite};
+use dynamokv_coordinator::{
+    Config, Error, ErrorKind, Fence, Options, QuorumMode, ReplicaWrite, Terms,
+};
 use dynamokv_ring::{NodeId, PartitionRing, Placement};
 use dynamokv_storage::{Engine, Failing, Family, FaultEngine, FaultPoint, SyncMode};
+use futures_util::StreamExt;
 use support::{Cluster, Fault, TestCoordinator, get, key, nothing_seen, put, put_once, texts};
 use tokio::time::Instant;
 
@@ -177,6 +180,38 @@ async fn a_node_that_is_no_replica_coordinates_only_if_no_replica_can() {
     cluster.believe_down(&ranking[..3]);
     let reply = outsider.put(put("k", "v3", &reply.context)).await.unwrap();
     assert_eq!(reply.coordinator, ranking[4], "a fallback coordinates");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_write_of_a_batch_is_applied_forwarded_or_refused_on_its_own() {
+    let cluster = Cluster::new(5, &Config::default());
+    let through = cluster.coordinator(NodeId(1));
+    let names: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
+    let mut delete = put("k0", "", &nothing_seen());
+    delete.value = None;
+    let twice = names.iter().flat_map(|name| [name; 2]);
+    let writes = twice.map(|name| put_once(name, name, "once"));
+    let writes = [delete].into_iter().chain(writes);
+    let writes: Vec<_> = writes.map(|write| (write, Terms::default())).collect();
+    let mut replies: BTreeMap<_, _> = through.write_all(writes.into_iter()).collect().await;
+    assert!(matches!(
+        replies.remove(&0),
+        Some(Err(Error::ContextRequired))
+    ));
+
+    let reads = through.get_all(names.iter().map(|name| get(name)));
+    let (reads, mut forwarded) = (reads.collect::<Vec<_>>().await, 0);
+    assert_eq!(reads.len(), names.len());
+    for (at, read) in reads {
+        let state = read.unwrap().state;
+        assert_eq!(texts(&state), [names[at].as_str()]);
+        for index in [1 + 2 * at, 2 + 2 * at] {
+            let reply = replies.remove(&index).unwrap().unwrap();
+            assert_eq!(&reply.context, state.context());
+            forwarded += usize::from(reply.coordinator != NodeId(1));
+        }
+    }
+    assert!((1..40).contains(&forwarded), "{forwarded}");
 }
 
 /// The replica may lack other writes to the key.

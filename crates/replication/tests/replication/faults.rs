@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_replication::{Config, Options};
-use futures_util::future::join_all;
+use futures_util::stream::{StreamExt, select_all};
 
 use crate::support::*;
 
@@ -29,15 +29,21 @@ async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_d
             let writes: Vec<_> = (0..3)
                 .map(|nth| (round * 3 + nth, random.usize(..KEYS), random.bool()))
                 .collect();
-            let puts = writes.iter().map(|&(number, key, is_strict)| {
+            let put = |&(number, key, is_strict): &(u32, usize, bool)| {
                 let options = Options::default();
                 let options = if is_strict { options } else { options.sloppy() };
-                random
+                (key as u64, [number].into(), options)
+            };
+            let size = random.usize(1..=3);
+            let batches = writes.chunks(size).enumerate().map(|(nth, batch)| {
+                let results = random
                     .choice(&nodes)
                     .unwrap()
-                    .put_with(key as u64, [number].into(), options)
+                    .put_all(batch.iter().map(put));
+                results.map(move |(at, result)| (nth * size + at, result))
             });
-            for (result, (number, key, is_strict)) in join_all(puts).await.iter().zip(writes) {
+            for (at, result) in select_all(batches).collect::<Vec<_>>().await {
+                let (number, key, is_strict) = writes[at];
                 sent[key].insert(number);
                 acknowledged[key].extend(result.is_ok().then_some(number));
                 strict[key].extend((result.is_ok() && is_strict).then_some(number));

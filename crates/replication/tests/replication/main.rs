@@ -1,6 +1,7 @@
 //! Clusters of a value that is not DynamoKV's, in one process.
 #![allow(clippy::unwrap_used)]
 
+mod batches;
 mod conformance;
 mod faults;
 mod hints;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_replication::batch::{Stream, each};
 use dynamokv_replication::{
     Config, Coordinator, FixedMembership, Found, Hinted, InProcess, Key, Membership, MemoryStore,
     NodeId, Read, ReplicaError, Transport, Write, outbox,
@@ -33,6 +34,8 @@ pub(crate) struct Network {
     pub(crate) nodes: InProcess<u64, Set>,
     pub(crate) faults: Arc<Mutex<BTreeMap<NodeId, Fault>>>,
     pub(crate) calls: Arc<Mutex<usize>>,
+    /// The length of each list of requests.
+    pub(crate) lists: Arc<Mutex<Vec<usize>>>,
 }
 
 impl Network {
@@ -82,6 +85,24 @@ impl Transport<u64, Set> for Network {
         limit: Duration,
     ) -> Result<Found<Set>, ReplicaError> {
         self.call(to, |to| self.nodes.read(to, read, limit)).await
+    }
+
+    fn write_all(
+        &self,
+        to: NodeId,
+        writes: impl ExactSizeIterator<Item = (Write<u64, Set>, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send {
+        self.lists.lock().push(writes.len());
+        each(writes.map(move |(write, limit)| self.write(to, write, limit)))
+    }
+
+    fn read_all(
+        &self,
+        to: NodeId,
+        reads: impl ExactSizeIterator<Item = (Read<u64>, Duration)>,
+    ) -> impl Stream<Item = (usize, Result<Found<Set>, ReplicaError>)> + Send {
+        self.lists.lock().push(reads.len());
+        each(reads.map(move |(read, limit)| self.read(to, read, limit)))
     }
 }
 
