@@ -4,9 +4,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dynamokv_replication::batch;
+use dynamokv_replication::batch::{self, BoxStream};
 use dynamokv_ring::{NodeId, TokenRange};
-use futures_util::{Stream, StreamExt};
+use futures_util::StreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -107,19 +107,22 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
     /// Carries out several [`get`](Self::get)s as one batch, in which each node gets one list of
     /// requests. Returns the results as they come, each with the index of its request.
+    ///
+    /// The call reads the store of this node, for each request before it takes the next one.
     pub fn get_all(
         &self,
-        requests: impl ExactSizeIterator<Item = GetRequest>,
-    ) -> impl Stream<Item = (usize, Result<GetReply, Error>)> + Send + Unpin {
+        requests: impl Iterator<Item = GetRequest>,
+    ) -> BoxStream<'_, (usize, Result<GetReply, Error>)> {
         let reads = requests.map(|request| (request.key, (&request.options).into()));
-        self.shared.general.get_all(reads).map(|(index, reply)| {
+        let replies = self.shared.general.get_all(reads).map(|(index, reply)| {
             let reply = reply.map(|reply| GetReply {
                 state: reply.value.map(Object::into_state).unwrap_or_default(),
                 answers: reply.answers,
                 coordinator: reply.coordinator,
             });
             (index, reply.map_err(Error::from))
-        })
+        });
+        replies.boxed()
     }
 
     /// See [`replication::Coordinator::scan`].

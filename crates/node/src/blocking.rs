@@ -109,6 +109,11 @@ impl Blocking {
         Box::pin(join_all(reads)).await;
     }
 
+    /// Returns whether [`prefetch`](Self::prefetch) would read the record of a key.
+    pub(crate) fn would_prefetch(&self, store: &ObjectStore, key: &ObjectKey) -> bool {
+        self.prefetches() > 0 && store.warm_hash(key).is_none()
+    }
+
     /// Returns how many further records are prefetched.
     pub(crate) fn prefetches(&self) -> u32 {
         match PREFETCHES.load(Relaxed) {

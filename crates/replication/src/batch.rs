@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 
-pub use futures_util::Stream;
+pub use futures_util::stream::{BoxStream, Stream};
 
 /// How far a request of a batch has come.
 #[allow(clippy::exhaustive_enums)]

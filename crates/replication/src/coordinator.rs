@@ -80,11 +80,7 @@ impl<S, M, T> Clone for Coordinator<S, M, T> {
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     fn begin(&self) -> (DrainGuard, Arc<View>) {
-        self.begin_all(1)
-    }
-
-    fn begin_all(&self, operations: usize) -> (DrainGuard, Arc<View>) {
-        self.drain.enter_all(operations, || {
+        self.drain.enter(|| {
             let view = self.membership.view();
             (view.phase, view)
         })

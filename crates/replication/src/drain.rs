@@ -30,24 +30,13 @@ impl Drain {
     /// The operation is counted before the phase is read again, so that none can begin under an old
     /// phase after [`ended_before`](Self::ended_before) has checked.
     pub fn enter<V>(self: &Arc<Self>, view: impl Fn() -> (u64, V)) -> (DrainGuard, V) {
-        self.enter_all(1, view)
-    }
-
-    /// Begins several operations that end together.
-    pub(crate) fn enter_all<V>(
-        self: &Arc<Self>,
-        operations: usize,
-        view: impl Fn() -> (u64, V),
-    ) -> (DrainGuard, V) {
-        // A phase ends when its count falls to zero.
-        let operations = operations.max(1);
         loop {
             let (phase, _) = view();
-            *self.under_way.lock().entry(phase).or_default() += operations;
+            *self.under_way.lock().entry(phase).or_default() += 1;
             let guard = DrainGuard {
                 drain: Arc::clone(self),
                 phase,
-                operations,
+                operations: 1,
             };
             let (now, value) = view();
             if now == phase {
@@ -77,6 +66,18 @@ impl Drain {
     /// Returns whether no operation is in progress.
     pub fn is_empty(&self) -> bool {
         self.under_way.lock().is_empty()
+    }
+}
+
+impl DrainGuard {
+    /// Lets the guard stand for several operations in [`Drain::len`]; for one at least.
+    pub(crate) fn count_as(&mut self, operations: usize) {
+        let before = std::mem::replace(&mut self.operations, operations.max(1));
+        if before != self.operations
+            && let Some(count) = self.drain.under_way.lock().get_mut(&self.phase)
+        {
+            *count = *count - before + self.operations;
+        }
     }
 }
 

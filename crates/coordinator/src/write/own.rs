@@ -51,6 +51,9 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
 
     /// Checks a write, and admits it if the limit allows it.
     pub(super) fn admit(&self, request: &PutRequest, terms: Terms) -> Result<AdmittedWrite, Error> {
+        if !self.view().has_member(self.view().me) {
+            return Err(Error::NotMember);
+        }
         if request.value.is_none() && request.context.is_empty() && !terms.last_writer {
             return Err(Error::ContextRequired);
         }

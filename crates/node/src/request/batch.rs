@@ -1,9 +1,13 @@
 //! Serves the requests that arrive together: the gets as one batch of the coordinator, the puts as
 //! another, and each request that needs further steps in a future of its own.
 
+use std::iter::{self, Enumerate};
+use std::sync::Arc;
+use std::vec;
+
 use dynamokv_api::{Caller, Outcome, Outcomes, Request};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
-use dynamokv_coordinator::{Error, Membership};
+use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::objects::{Reply, Responder, parse};
 use futures_util::future::Either;
@@ -17,25 +21,73 @@ use crate::transport::Transport;
 
 pub(super) fn serve<'a, T: Transport>(
     gate: &'a Gate<T>,
-    caller: &dyn Caller,
+    caller: &'a dyn Caller,
     requests: Vec<Request>,
 ) -> Outcomes<'a> {
-    let (core, now, count) = (gate.core.as_ref(), Instant::now(), requests.len());
-    // In this order, since the end of the quarantine may bring the first view with this node.
-    let (is_starting, view) = (core.cluster.is_quarantined(), core.cluster.view());
-    let (mut gets, mut puts, mut others) = (Group::default(), Group::default(), Vec::new());
-    for (index, request) in requests.into_iter().enumerate() {
-        let arrival = Arrival::of(&request, now);
-        let authorized = caller.authorize(&request);
-        let parsed = authorized.and_then(|()| parse(request, core.config.value_bytes_max));
+    let core = gate.core.as_ref();
+    let mut sorter = Sorter {
+        gate,
+        caller,
+        now: Instant::now(),
+        // Before the view, since the end of the quarantine may bring the first one with this node.
+        is_starting: core.cluster.is_quarantined(),
+        view: core.cluster.view(),
+        requests: requests.into_iter().enumerate(),
+        open_gets: Vec::new(),
+        open_puts: Vec::new(),
+        puts: Vec::new(),
+        others: Vec::new(),
+    };
+    // Each get is read before the next request is sorted. So after a read that has waited for the
+    // disk, those that miss the cache go alone, and are prefetched.
+    let gets = sorter.next().map(|first| {
+        let gets = iter::once(first).chain(&mut sorter);
+        core.coordinator.get_all(gets)
+    });
+    let gets = outcomes(gate, gets, sorter.open_gets, |keyspace, reply| {
+        let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error))?;
+        visible_after_read(core, keyspace, reply).map(Reply::Get)
+    });
+    let puts = Some(sorter.puts).filter(|puts| !puts.is_empty());
+    let puts = puts.map(|puts| core.coordinator.write_all(puts.into_iter()));
+    let puts = outcomes(gate, puts, sorter.open_puts, |keyspace, reply| {
+        Ok(Reply::Put(visible_after_write(core, keyspace, reply?)))
+    });
+    complete(
+        sorter.others,
+        stream::select(puts, gets).map(Progress::Done),
+    )
+    .boxed()
+}
+
+/// Admits requests. It yields the gets of the batch, and keeps all other requests.
+struct Sorter<'a, T> {
+    gate: &'a Gate<T>,
+    caller: &'a dyn Caller,
+    now: Instant,
+    is_starting: bool,
+    view: Arc<View>,
+    requests: Enumerate<vec::IntoIter<Request>>,
+    open_gets: Batched,
+    open_puts: Batched,
+    puts: Vec<(PutRequest, Terms)>,
+    others: Vec<Progress<'a, (usize, Outcome)>>,
+}
+
+/// The requests of a batch of the coordinator, each until its reply.
+type Batched = Vec<Option<(Open, KeyspaceSettings)>>;
+
+impl<T: Transport> Sorter<'_, T> {
+    fn sort(&mut self, index: usize, request: Request) -> Option<GetRequest> {
+        let (gate, arrival) = (self.gate, Arrival::of(&request, self.now));
+        let authorized = self.caller.authorize(&request);
+        let parsed = authorized.and_then(|()| parse(request, gate.core.config.value_bytes_max));
         let (call, responder) = match parsed {
             Ok(parsed) => parsed,
             Err(failure) => {
-                others.push(Progress::Done((
-                    index,
-                    gate.conclude(arrival, Err(failure)),
-                )));
-                continue;
+                let outcome = gate.conclude(arrival, Err(failure));
+                self.others.push(Progress::Done((index, outcome)));
+                return None;
             }
         };
         let open = Open {
@@ -43,34 +95,47 @@ pub(super) fn serve<'a, T: Transport>(
             arrival,
             responder,
         };
-        if is_starting {
-            others.push(open.alone(gate, gate.run(call)));
-            continue;
+        if self.is_starting {
+            self.others.push(open.alone(gate, gate.run(call)));
+            return None;
         }
-        let left = count - index;
-        match gate.admit(&view, call).map(|admitted| admitted.way()) {
-            Ok(Way::Get(request, keyspace)) => gets.push(request, open, keyspace, left),
-            Ok(Way::Put(request, terms, keyspace)) => {
-                puts.push((request, terms), open, keyspace, left);
+        let room = 1 + self.requests.len();
+        match gate.admit(&self.view, call).map(|admitted| admitted.way()) {
+            Ok(Way::Get(request, keyspace)) => {
+                self.open_gets.reserve_exact(room);
+                self.open_gets.push(Some((open, keyspace)));
+                return Some(request);
             }
-            Ok(Way::Alone(admitted)) => others.push(open.alone(gate, admitted.run())),
-            Err(error) => others.push(Progress::Done(open.close(gate, Err(error)))),
+            Ok(Way::Put(request, terms, keyspace)) => {
+                self.open_puts.reserve_exact(room);
+                self.open_puts.push(Some((open, keyspace)));
+                self.puts.reserve_exact(room);
+                self.puts.push((request, terms));
+            }
+            Ok(Way::Alone(admitted)) => self.others.push(open.alone(gate, admitted.run())),
+            Err(error) => self
+                .others
+                .push(Progress::Done(open.close(gate, Err(error)))),
+        }
+        None
+    }
+}
+
+impl<T: Transport> Iterator for Sorter<'_, T> {
+    type Item = GetRequest;
+
+    fn next(&mut self) -> Option<GetRequest> {
+        loop {
+            let (index, request) = self.requests.next()?;
+            if let Some(get) = self.sort(index, request) {
+                return Some(get);
+            }
         }
     }
-    let puts = puts.run(
-        gate,
-        |writes| core.coordinator.write_all(writes.into_iter()),
-        |keyspace, reply| Ok(Reply::Put(visible_after_write(core, keyspace, reply?))),
-    );
-    let gets = gets.run(
-        gate,
-        |reads| core.coordinator.get_all(reads.into_iter()),
-        |keyspace, reply| {
-            let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error))?;
-            visible_after_read(core, keyspace, reply).map(Reply::Get)
-        },
-    );
-    complete(others, stream::select(puts, gets).map(Progress::Done)).boxed()
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (0, Some(self.requests.len()))
+    }
 }
 
 /// A request that waits for its reply.
@@ -98,44 +163,18 @@ impl Open {
     }
 }
 
-/// The requests for one batch of the coordinator.
-struct Group<Q> {
-    requests: Vec<Q>,
-    open: Vec<Option<(Open, KeyspaceSettings)>>,
-}
-
-impl<Q> Default for Group<Q> {
-    fn default() -> Self {
-        let (requests, open) = (Vec::new(), Vec::new());
-        Self { requests, open }
-    }
-}
-
-impl<Q> Group<Q> {
-    /// `left` requests may follow, with this one.
-    fn push(&mut self, request: Q, open: Open, keyspace: KeyspaceSettings, left: usize) {
-        self.requests.reserve_exact(left);
-        self.open.reserve_exact(left);
-        self.requests.push(request);
-        self.open.push(Some((open, keyspace)));
-    }
-
-    /// Starts the batch unless it is empty. `finish` makes the reply of each result.
-    fn run<T: Transport, R, B: Stream<Item = (usize, R)>>(
-        self,
-        gate: &Gate<T>,
-        start: impl FnOnce(Vec<Q>) -> B,
-        finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,
-    ) -> impl Stream<Item = (usize, Outcome)> {
-        let Self { requests, mut open } = self;
-        if requests.is_empty() {
-            return Either::Left(stream::empty());
-        }
-        Either::Right(
-            start(requests).map(move |(at, result)| match open[at].take() {
-                Some((open, keyspace)) => open.close(gate, finish(&keyspace, result)),
-                None => unreachable!("a batch has one result for each request"),
-            }),
-        )
-    }
+/// Returns the outcomes of a batch of the coordinator. `finish` makes the reply of each result.
+fn outcomes<T: Transport, R>(
+    gate: &Gate<T>,
+    results: Option<impl Stream<Item = (usize, R)>>,
+    mut open: Batched,
+    finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,
+) -> impl Stream<Item = (usize, Outcome)> {
+    let Some(results) = results else {
+        return Either::Left(stream::empty());
+    };
+    Either::Right(results.map(move |(at, result)| match open[at].take() {
+        Some((open, keyspace)) => open.close(gate, finish(&keyspace, result)),
+        None => unreachable!("a batch has one result for each request"),
+    }))
 }

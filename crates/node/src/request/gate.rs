@@ -169,7 +169,9 @@ impl<'a, T: Transport> Admitted<'a, T> {
         let (core, keyspace) = (self.core, self.keyspace);
         match self.call {
             _ if keyspace.linearizable => Way::Alone(self),
-            Call::Get(request) if core.blocking.prefetches() == 0 => Way::Get(request, keyspace),
+            Call::Get(request) if !core.blocking.would_prefetch(&core.store, &request.key) => {
+                Way::Get(request, keyspace)
+            }
             Call::Put(request, condition, None, _) if !room::is_limited(&keyspace) => Way::Put(
                 request,
                 terms(core, &keyspace, condition.repeated),

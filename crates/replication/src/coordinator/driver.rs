@@ -76,7 +76,7 @@ pub(super) struct Batch<S, M, T, O> {
     /// One for each operation that has not answered its caller, except for a repeated one.
     permits: Option<OwnedSemaphorePermit>,
     /// The last field, since membership changes and a stop wait for its drop.
-    _guard: DrainGuard,
+    guard: DrainGuard,
 }
 
 struct Slot<O> {
@@ -93,24 +93,23 @@ where
     T: Transport<S::Key, S::Value>,
     O: Operation<S, M, T>,
 {
-    /// Begins a batch of up to `count` operations under the current view.
+    /// Begins a batch under the current view, with room for `count` operations.
     pub(super) fn begin(shared: &Arc<Shared<S, M, T>>, count: usize) -> Self {
-        let (guard, view) = shared.begin_all(count);
+        let (guard, view) = shared.begin();
         Self {
             view,
             began: Instant::now(),
             shared: Arc::clone(shared),
             slots: Vec::with_capacity(count),
             permits: None,
-            _guard: guard,
+            guard,
         }
     }
 
     /// Adds an operation that was started. Its slot is the number of those before it.
     pub(super) fn push(&mut self, operation: O, permit: Option<OwnedSemaphorePermit>) {
-        let slow = self.began + self.shared.config.slow_after;
         self.slots.push(Some(Slot {
-            alarm: slow.min(operation.deadline()),
+            alarm: operation.deadline(),
             operation,
             is_background: false,
         }));
@@ -135,14 +134,15 @@ where
         own: Option<(Slots, Answers<'static, O::Answer>)>,
         outbox: Outbox<O::Verdict>,
     ) {
-        let alarm = self.slots.iter().flatten().map(|slot| slot.alarm).min();
-        let last = self
-            .slots
-            .iter()
-            .flatten()
-            .map(|slot| slot.operation.deadline())
-            .max();
-        let mut timer = pin!(sleep_until(alarm.unwrap_or(self.began)));
+        // The time that the store of this node has taken makes no other node slow.
+        let slow = Instant::now() + self.shared.config.slow_after;
+        let (mut first, mut last) = (slow, self.began);
+        for slot in self.slots.iter_mut().flatten() {
+            last = last.max(slot.operation.deadline());
+            slot.alarm = slot.alarm.min(slow);
+            first = first.min(slot.alarm);
+        }
+        let mut timer = pin!(sleep_until(first));
         let mut driver = Driver {
             unfinished: self.slots.len(),
             turn: Turn {
@@ -157,7 +157,7 @@ where
             foreground: Permits::of(self.permits.take()),
             background: Permits::of(None),
         };
-        let mut calls = Calls::new();
+        let mut calls = OpenCalls::new();
         calls.extend(own.map(|(slots, answers)| Call {
             node: self.view.me,
             asked: self.began,
@@ -179,6 +179,7 @@ where
                 let next = driver.ring(timer.deadline(), &calls);
                 timer.as_mut().reset(next);
             }
+            self.guard.count_as(driver.unfinished);
             driver.foreground.release();
             driver.background.release();
             if let Some(chores) = &mut driver.turn.chores {
@@ -192,7 +193,7 @@ where
         .await;
         // The store of this node may begin a merge only when that is polled.
         for call in calls.into_iter().filter(|call| call.node == self.view.me) {
-            let stored = timeout_at(last.unwrap_or(self.began), call.answers.count());
+            let stored = timeout_at(last, call.answers.count());
             driver.turn.add_chore(stored.map(drop));
         }
         if let Some(chores) = driver.turn.chores.take() {
@@ -213,7 +214,7 @@ struct Call<'a, A> {
 }
 
 /// A put makes three calls: its own sync and two copies.
-type Calls<'a, A> = SmallVec<[Call<'a, A>; 3]>;
+type OpenCalls<'a, A> = SmallVec<[Call<'a, A>; 3]>;
 
 /// Requests for one node with their deadlines, which are not sent yet.
 struct List<R> {
@@ -296,7 +297,7 @@ where
     }
 
     /// Gives each node its list.
-    fn send(&mut self, calls: &mut Calls<'a, O::Answer>) {
+    fn send(&mut self, calls: &mut OpenCalls<'a, O::Answer>) {
         for list in self.turn.lists.drain(..) {
             let (node, slots, asked) = (list.node, list.slots, Instant::now());
             let timed =
@@ -321,25 +322,28 @@ where
                 Poll::Ready(Some(answer)) => answer,
                 polled => return polled.is_pending(),
             };
-            // Of the successes that come together, one says all about the node.
-            if is_peer && !(is_noted && answer.is_ok()) {
+            let Some(&at) = call.slots.get(index) else {
+                continue;
+            };
+            let Some(slot) = &mut self.slots[at] else {
+                continue;
+            };
+            // Of the successes that come together, one says all about the node. A request whose
+            // time had passed before it was sent says nothing.
+            if is_peer && !(is_noted && answer.is_ok()) && call.asked < slot.operation.deadline() {
                 shared.report(node, &answer);
                 is_noted = answer.is_ok();
                 if is_noted && O::IS_TIMED {
                     shared.latencies.note(node, call.asked.elapsed());
                 }
             }
-            if let Some(&at) = call.slots.get(index)
-                && let Some(slot) = &mut self.slots[at]
-            {
-                slot.operation.on_answer(shared, node, answer);
-                self.act(at);
-            }
+            slot.operation.on_answer(shared, node, answer);
+            self.act(at);
         }
     }
 
     /// Tells the slots whose alarm has come. Returns the next alarm.
-    fn ring(&mut self, now: Instant, calls: &Calls<'a, O::Answer>) -> Instant {
+    fn ring(&mut self, now: Instant, calls: &OpenCalls<'a, O::Answer>) -> Instant {
         let slow_after = self.turn.shared.config.slow_after;
         for silent in calls.iter().filter(|_| O::IS_TIMED) {
             self.turn.shared.latencies.note(silent.node, slow_after);

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_quorum::{ReadAction, ReadOp, ReadPlan};
-use futures_util::{Stream, StreamExt};
+use futures_util::StreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::attempts::{Attempts, Miss, note_refusal};
 use super::driver::{Answers, Batch, Operation, Turn};
 use super::{Coordinator, Reply, Shared, check_member};
-use crate::batch::{self, Progress};
+use crate::batch::{self, BoxStream, Progress};
 use crate::{
-    Found, Hints, Key, Membership, NodeId, Options, QuorumError, Read, ReplicaError, Transport,
-    View,
+    Found, Hints, Key, Membership, Merge, NodeId, Options, QuorumError, Read, ReplicaError,
+    Transport, View,
 };
 
 type Outcome<V> = Result<Reply<Option<V>>, QuorumError>;
@@ -43,12 +43,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// Carries out several [`get_with`](Self::get_with)s as one batch, in which each node gets one
     /// list of requests. Returns the results as they come, each with the index of its read.
+    ///
+    /// The call reads the store of this node, for each read before it takes the next one.
     pub fn get_all(
         &self,
-        reads: impl ExactSizeIterator<Item = (S::Key, Options)>,
-    ) -> impl Stream<Item = (usize, Result<Reply<Option<S::Value>>, QuorumError>)> + Send + Unpin
-    {
-        let mut batch = Batch::begin(&self.shared, reads.len());
+        reads: impl Iterator<Item = (S::Key, Options)>,
+    ) -> BoxStream<'_, (usize, Outcome<S::Value>)> {
+        let (least, most) = reads.size_hint();
+        let mut batch = Batch::begin(&self.shared, most.unwrap_or(least));
         let mut refused = Vec::new();
         for (index, (key, options)) in reads.enumerate() {
             match self.admit_read(&batch.view, batch.began, &options) {
@@ -68,7 +70,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
             Err(missed) => Progress::alone(missed.0.index, self.repeat_read(missed)),
         });
-        batch::complete(refused, progress)
+        batch::complete(refused, progress).boxed()
     }
 
     /// Checks a read. Returns its deadline, and a guard to hold until it is answered.
@@ -88,18 +90,25 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let mut plan = ReadPlan::new(view, get.key.token(), needed, get.options.mode);
         plan.fallbacks.include_coordinator();
         let probes = self.shared.latencies.order(view, &mut plan.first, needed);
+        let is_own_first = plan.first.first() == Some(&view.me);
         let mut op = ReadOp::new(plan);
         op.start();
         if probes {
             op.on_slow();
         }
-        Reading {
+        let mut reading = Reading {
             get,
             op,
             needed,
             known: None,
             refused_by: None,
+        };
+        // An owner comes first, so that the others can compare with its hash.
+        if is_own_first && let Some(ReadAction::Ask { as_fallback, .. }) = reading.op.poll_action()
+        {
+            reading.read_own(&self.shared, view, as_fallback);
         }
+        reading
     }
 
     /// Repeats a read that has found no quorum, as long as that may help.
@@ -140,6 +149,24 @@ struct Reading<K, V> {
     refused_by: Option<NodeId>,
 }
 
+impl<K: Key, V: Merge> Reading<K, V> {
+    fn read_own<S: Hints<Key = K, Value = V>, M: Membership, T: Transport<K, V>>(
+        &mut self,
+        shared: &Shared<S, M, T>,
+        view: &View,
+        as_fallback: bool,
+    ) {
+        let found = shared.replica.read(Read {
+            as_fallback,
+            ..Read::new(view.fence, &self.get.key)
+        });
+        if let Ok(Found::Copy { hash, .. }) = &found {
+            self.known = *hash;
+        }
+        self.on_answer(shared, view.me, found);
+    }
+}
+
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     for Reading<S::Key, S::Value>
 {
@@ -163,17 +190,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         let mut verdict = None;
         while let Some(action) = self.op.poll_action() {
             match action {
-                // This node comes first if it is an owner, so that the others can compare with its
-                // hash.
                 ReadAction::Ask { node, as_fallback } if node == me => {
-                    let found = shared.replica.read(Read {
-                        as_fallback,
-                        ..Read::new(fence, &self.get.key)
-                    });
-                    if let Ok(Found::Copy { hash, .. }) = &found {
-                        self.known = *hash;
-                    }
-                    self.on_answer(shared, me, found);
+                    self.read_own(shared, turn.view, as_fallback);
                 }
                 ReadAction::Ask { node, as_fallback } => {
                     let request = Read {

@@ -43,7 +43,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// Carries out several [`put_with`](Self::put_with)s as one batch, in which each node gets one
     /// list of requests, and the store of this node one merge. Returns the results as they come,
-    /// each with the index of its write. The writes go on if the stream is dropped.
+    /// each with the index of its write. If the stream is dropped, the writes go on, but
+    /// are not repeated.
     pub fn put_all(
         &self,
         writes: impl ExactSizeIterator<Item = (S::Key, S::Value, Options)>,
@@ -94,11 +95,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 }
             };
             // The value is stored here again, since its role may have changed.
-            let mut writes = self.begin_writes(1);
-            if !may_succeed || writes.push(put, None).is_err() {
+            let again = may_succeed.then(|| self.begin_writes(1));
+            let again = again.and_then(|mut writes| writes.push(put, None).ok().map(|()| writes));
+            let Some(writes) = again else {
                 let (needed, answers) = (miss.needed, miss.answers);
                 return Err(QuorumError::Unknown { needed, answers });
-            }
+            };
             (put, miss) = match batch::only(writes.batch.run(None).enumerate()).await {
                 Ok((_, reply)) => return Ok(reply),
                 Err(missed) => *missed,
@@ -168,7 +170,8 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
     }
 
     /// Sends the values to the other replicas. `durable` completes when all that was applied here is
-    /// durable. Returns the results as they come. The writes go on if the stream is dropped.
+    /// durable. Returns the results as they come. If the stream is dropped, the writes go on, but
+    /// are not repeated.
     pub fn run(
         self,
         durable: impl Future<Output = Result<(), ReplicaError>> + Send + 'static,
