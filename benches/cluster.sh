@@ -1,97 +1,93 @@
 #!/usr/bin/env bash
-# The request path on nodes of their own processes on loopback: N = 3, R = 2, W = 2, 100,000 keys of 20 bytes, values of 1 KiB.
+# Measures three nodes as processes on loopback: N = 3, R = W = 2, values of 1 KiB. Nothing else
+# should run meanwhile. The results of all runs are kept in a new folder of target/benchmarks.
 #
-#   benches/cluster.sh [--quick] [--beside] [--seconds NUMBER] [--in-flight NUMBERS] [--times NUMBER]
-#       [--engine rocksdb|log|memory] [--bin FILE] [--keep FOLDER]
-#   benches/cluster.sh --nodes 3,5,9 [--rate NUMBER]
-#   benches/cluster.sh --nodes 3,5,9 --instructions
-#   benches/cluster.sh --memory
-#   benches/cluster.sh --tls
-#   benches/cluster.sh --linearizable [--beside]
+#   benches/cluster.sh [--quick] [--bin FILE] [--commit NAME]
 #
-# Pure put, pure get, 50/50 and 95/5; 1, 16, 64 and 256 in flight; unary and pipelined; durability `sync` and `os`: three times, each
-# time on new nodes, interleaved. CPU time is the operating system's account of the nodes' processes. Writes the medians into
-# benches/results.md, beside what the machine gives without a store. Takes half an hour, and nothing else should run meanwhile.
+# Measures both engines, Redis and etcd in turn, and writes docs/benchmarks.md with its charts. Takes
+# up to 10 minutes after the build, and needs `redis-server` and `etcd`. To write the page again:
+# `benches/cluster_page.py write target/benchmarks/RUN docs`.
 #
-# With --nodes: clusters of so many nodes at equal load, so many requests a second; into the same page. With --instructions the nodes
-# run under callgrind, which counts theirs, at two rates: what a request adds. With --memory: what an idle node takes, and what a key
-# takes beyond the engine's own memory; both likewise. With --tls: pipelined puts and lone gets with TLS between all parties and
-# without, on clusters that take turns. With --linearizable: a linearizable keyspace in turn with an ordinary one, and with etcd:
-# puts and gets, increments of one key, the end of a lease, and the CPU time of idle nodes.
+# These options measure something else, on 100,000 keys, and print a table:
 #
-#   --quick     one time, 10,000 keys, 64 in flight only, two seconds each; prints the medians and writes nothing
-#   --beside    the same load on three Redis servers (a write waits for one of two replicas) and on three etcd members, in turn with ours:
-#               needs `redis-server` and `etcd`, of the system's packages
-#   --seconds   measured time of each run (5)
-#   --in-flight requests at once (1,16,64,256); 64 must be among them
-#   --times     repetitions (3)
-#   --engine    storage engine of the nodes (rocksdb)
-#   --rate      requests a second with --nodes (1000)
-#   --bin       a built `dynamokv`, with `examples` of the same build beside it or not; without it the release build is made
-#   --keep      keeps the results of every run as JSON in this folder
+#   --nodes 3,5,9    clusters of these sizes at equal load
+#   --instructions   with --nodes: the instructions that a request adds, by callgrind
+#   --memory         the memory of an idle node, and of a key
+#   --tls            pipelined puts and lone gets, with TLS and without
+#   --linearizable   a linearizable keyspace beside an ordinary one; with --beside also beside etcd
+#
+# Settings:
+#
+#   --quick     a short trial. Its page goes beside its results, and the program may lack RocksDB
+#   --bin       a built `dynamokv`; without it the release build is made. The load tool for other
+#               stores is `examples/peers` beside it, and is built if it is not there
+#   --commit    the commit of that program, for the page (that of this checkout)
+#   --seconds   measured time of a run (2; for a table 5)
+#   --times     repetitions (5; for a table 3)
+#   --rate      requests a second, for the tails (2000) and with --nodes (1000)
+#   --engine    storage engine, for a table (rocksdb)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+what=page
 quick=
-seconds=5
+seconds=
+times=
 nodes=3
 sizes=
-rate=1000
-instructions=
-memory=
-tls=
-linearizable=
+rate=
 engine=rocksdb
 beside=
-in_flight=1,16,64,256
-times=3
 bin=
-keep=
+commit=
 while [ $# -gt 0 ]; do
     case "$1" in
         --quick) quick=yes; shift; continue ;;
         --beside) beside=yes; shift; continue ;;
-        --in-flight) in_flight=$2 ;;
+        --instructions | --memory | --tls | --linearizable) what=${1#--}; shift; continue ;;
         --times) times=$2 ;;
         --seconds) seconds=$2 ;;
-        --instructions) instructions=yes; shift; continue ;;
-        --memory) memory=yes; shift; continue ;;
-        --tls) tls=yes; shift; continue ;;
-        --linearizable) linearizable=yes; shift; continue ;;
-        --nodes) sizes=${2//,/ } ;;
+        --nodes) sizes=${2//,/ }; [ "$what" = instructions ] || what=scale ;;
         --rate) rate=$2 ;;
         --engine) engine=$2 ;;
-        --bin) bin=$(realpath "$2") ;;
-        --keep) keep=$2 ;;
+        --bin) bin=$(cd "$OLDPWD" && realpath -e "$2") ;;
+        --commit) commit=$2 ;;
         *) sed -n '2,/^set/{s/^# \?//p}' "$0" >&2; exit 2 ;;
     esac
     shift 2
 done
 
 # As docs/deployment.md has it for nodes that share cores.
-batch=
-under=
-if command -v chrt >/dev/null; then batch="chrt --batch 0"; fi
+batch=()
+under=()
+if command -v chrt >/dev/null; then batch=(chrt --batch 0); fi
 
-keys=100000
 value=1024
-workloads=put,get,a,b
-warm_up=2
+in_flight=64
+lone_keys=200
+lone_seconds=1
+tail_seconds=60
 memory_keys=1000000
 rest=5
 idling=15
+if [ "$what" = page ]; then
+    keys=10000 warm_up=1 seconds=${seconds:-2} times=${times:-5} rate=${rate:-2000}
+else
+    keys=100000 warm_up=2 seconds=${seconds:-5} times=${times:-3} rate=${rate:-1000}
+fi
 if [ -n "$quick" ]; then
-    seconds=2 warm_up=1 in_flight=64 times=1 keys=10000 memory_keys=10000 rest=1 idling=2
+    seconds=0.5 lone_seconds=0.3 tail_seconds=2 warm_up=0.2 times=1
+    keys=2000 memory_keys=10000 rest=1 idling=2
 fi
 
 work=$(mktemp -d)
-results=${keep:-$work/results}
-mkdir -p "$results"
+results=target/benchmarks/$(date -u +%Y%m%d-%H%M%S)-$what${quick:+-quick}
 pids=()
 addresses=()
 admins=()
 
 say() { printf '%5ss  %s\n' "$SECONDS" "$*" >&2; }
+refuse() { say "$*"; exit 2; }
 fail() {
     say "FAILED: $*"
     tail -n 20 "$work"/node*.err >&2 2>/dev/null || true
@@ -130,7 +126,7 @@ ask() { "$bin" --output json "$@"; }
 
 start_node() { # DURABILITY ARGUMENT...
     local node=$work/node${#pids[@]}
-    TOKIO_WORKER_THREADS=$threads $batch $under "$bin" serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --engine "$engine" \
+    TOKIO_WORKER_THREADS=$threads "${batch[@]}" "${under[@]}" "$bin" serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --engine "$engine" \
         --durability "$1" --data-dir "$node.data" \
         --name "n${#pids[@]}" ${secured:+--tls-cert "$work/certs/node.crt"} "${@:2}" >"$node.out" 2>"$node.err" &
     pids+=($!)
@@ -166,23 +162,6 @@ bench() { # NAME ARGUMENT...
         --pattern uniform --duration "$seconds" --warm-up "$warm_up" --save "$results/$1.json" "${@:2}" >>"$work/log"
 }
 
-measure() { # DURABILITY TIME
-    local mode rate workload
-    say "time $2 of $times, durability $1"
-    start_cluster "$1"
-    seconds=1 bench "$1-fill" get --mode pipelined
-    for mode in unary pipelined; do
-        bench "$1-$mode-$2" "$workloads" --mode "$mode" --in-flight "$in_flight"
-    done
-    [ -z "$quick" ] || { stop_cluster; return; }
-    # Half of what the closed loops reached.
-    for workload in put get; do
-        rate=$(python3 benches/cluster_table.py half "$workload" "$results/$1-unary-$2.json")
-        bench "$1-half-$workload-$2" "$workload" --rate "$rate"
-    done
-    stop_cluster
-}
-
 # -- Measuring other stores
 
 # Ports that are free now, so many.
@@ -192,15 +171,16 @@ listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(int(sys.argv[
 print(*(each.getsockname()[1] for each in listeners))' "$1"
 }
 
-start_redis() { # APPENDFSYNC
-    local port ports
+start_redis() {
+    local port ports follow=()
     read -ra ports <<<"$(free_ports 3)"
     for port in "${ports[@]}"; do
         mkdir "$work/node$port"
-        $batch redis-server --port "$port" --bind 127.0.0.1 --dir "$work/node$port" --save '' --shutdown-timeout 0 \
-            --appendonly yes --appendfsync "$1" ${addresses[0]:+--replicaof ${addresses[0]/:/ }} >"$work/node$port.out" 2>&1 &
+        "${batch[@]}" redis-server --port "$port" --bind 127.0.0.1 --dir "$work/node$port" --save '' --shutdown-timeout 0 \
+            --appendonly yes --appendfsync always --repl-diskless-sync-delay 0 "${follow[@]}" >"$work/node$port.out" 2>&1 &
         pids+=($!)
         addresses+=("127.0.0.1:$port")
+        follow=(--replicaof 127.0.0.1 "${ports[0]}")
     done
     until_so 30 "two replicas follow Redis" has_replicas "${ports[0]}"
 }
@@ -210,12 +190,12 @@ has_replicas() {
 }
 
 start_etcd() {
-    local clients peers member all=()
+    local clients ports member all=()
     read -ra clients <<<"$(free_ports 3)"
-    read -ra peers <<<"$(free_ports 3)"
-    for member in 0 1 2; do all+=("n$member=http://127.0.0.1:${peers[member]}"); done
+    read -ra ports <<<"$(free_ports 3)"
+    for member in 0 1 2; do all+=("n$member=http://127.0.0.1:${ports[member]}"); done
     for member in 0 1 2; do
-        $batch etcd --name "n$member" --data-dir "$work/node$member.etcd" --initial-cluster "$(joined "${all[@]}")" \
+        "${batch[@]}" etcd --name "n$member" --data-dir "$work/node$member.etcd" --initial-cluster "$(joined "${all[@]}")" \
             --listen-client-urls "http://127.0.0.1:${clients[member]}" --advertise-client-urls "http://127.0.0.1:${clients[member]}" \
             --listen-peer-urls "${all[member]#*=}" --initial-advertise-peer-urls "${all[member]#*=}" >"$work/node$member.out" 2>&1 &
         pids+=($!)
@@ -225,26 +205,63 @@ start_etcd() {
 }
 
 load() { # LOAD NAME
-    "$peers" "$1" "$(joined "${addresses[@]}")" "$(joined "${pids[@]}")" "$seconds" "$keys" 64 >"$results/$2.json"
+    "$peers" "$1" "$(joined "${addresses[@]}")" "$(joined "${pids[@]}")" "$seconds" "$keys" "$in_flight" >"$results/$2.json"
 }
 
-measure_peers() { # TIME
-    local appendfsync
-    for appendfsync in everysec always; do
-        say "time $1 of $times, Redis, appendfsync $appendfsync"
-        start_redis "$appendfsync"
-        load redis "redis_$appendfsync-$1"
+# -- Measuring for the page
+
+# Runs a command with the settings for lone requests. They use fewer keys, because `peers` writes
+# or reads all keys first, with as few requests in flight.
+lone() { keys=$lone_keys seconds=$lone_seconds in_flight=1 "$@"; }
+
+# Chooses the engines to measure. A node that lacks its engine ends at once.
+choose_engines() {
+    engines="log rocksdb"
+    "$bin" serve --single --engine rocksdb --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 \
+        --data-dir "$work/node.data" >"$work/node.err" 2>&1 &
+    pids+=($!)
+    until_so 30 "a node starts on RocksDB" grep -e ' listens on ' -e 'built without' "$work/node.err"
+    if grep -q 'built without' "$work/node.err"; then
+        [ -n "$quick" ] || refuse "$bin lacks the engine RocksDB: build it with the default features, or try --quick"
+        say "$bin lacks the engine RocksDB: this trial measures only the engine log"
+        engines=log
+    fi
+    stop_cluster
+}
+
+measure_stores() { # TIME
+    local engine
+    for engine in $engines; do
+        say "time $1 of $times, engine $engine"
+        start_cluster sync
+        bench "$engine-pipelined-$1" put,get --mode pipelined --in-flight "$in_flight"
+        lone bench "$engine-lone-$1" put,get --mode unary --in-flight 1
         stop_cluster
     done
-    measure_etcd "$1"
-}
 
-measure_etcd() { # TIME
+    say "time $1 of $times, Redis"
+    start_redis
+    # First, while the log is too short for a compaction, whose process `peers` would not count.
+    lone load redis "redis-lone-$1"
+    benches/redis_load.py "${addresses[0]}" "$(joined "${pids[@]}")" --seconds "$seconds" --warm-up "$warm_up" \
+        --records "$keys" --value "$value" --in-flight "$in_flight" >"$results/redis-pipelined-$1.json"
+    stop_cluster
+
     say "time $1 of $times, etcd"
     start_etcd
-    load etcd "etcd-$1"
-    [ -z "$linearizable" ] || load etcd-counter "etcd_counter-$1"
+    load etcd "etcd-pipelined-$1"
+    lone load etcd "etcd-lone-$1"
     stop_cluster
+}
+
+measure_tails() {
+    local engine
+    for engine in $engines; do
+        say "tails, engine $engine"
+        start_cluster sync
+        seconds=$tail_seconds bench "$engine-tail-1" a --mode unary --rate "$rate"
+        stop_cluster
+    done
 }
 
 # -- Measuring nodes
@@ -283,7 +300,7 @@ measure_instructions() {
     strip --strip-debug -o "$work/dynamokv" "$bin" # valgrind would read it for minutes
     for nodes in $sizes; do
         say "$nodes nodes under callgrind"
-        under="valgrind --tool=callgrind --callgrind-out-file=$work/callgrind.%p"
+        under=(valgrind --tool=callgrind "--callgrind-out-file=$work/callgrind.%p")
         bin=$work/dynamokv start_cluster sync
         seconds=1 bench "fill-$nodes" get --mode pipelined
         dumps=0
@@ -337,73 +354,72 @@ measure_linearizable() { # TIME
         fi
         stop_cluster
     done
-    [ -z "$beside" ] || measure_etcd "$1"
+    [ -n "$beside" ] || return 0
+    say "time $1 of $times, etcd"
+    start_etcd
+    load etcd "etcd-$1"
+    load etcd-counter "etcd_counter-$1"
+    stop_cluster
 }
 
-# A tool: that beside the program of --bin, if there is one.
-example() {
-    local built
-    built=$(dirname "$bin")/examples/$1
-    if [ -z "$given" ] || [ ! -x "$built" ]; then
-        cargo build --release -p dynamokv-loadgen --example "$1" >&2
-        built=${CARGO_TARGET_DIR:-target}/release/examples/$1
+# -- The run
+
+find_peers() {
+    peers=$(dirname "$bin")/examples/peers
+    if [ -z "$given" ] || [ ! -x "$peers" ]; then
+        cargo build --release -p dynamokv-loadgen --example peers
+        peers=$(realpath "${CARGO_TARGET_DIR:-target}/release/examples/peers")
     fi
-    realpath "$built"
 }
 
-if [ -n "$instructions" ] && [ -z "$sizes" ]; then
-    say "--instructions wants --nodes"
-    exit 2
-fi
+need() { command -v "$1" >/dev/null || refuse "$1 is not on the PATH: install it"; }
+
+[ "$what" != instructions ] || [ -n "$sizes" ] || refuse "--instructions needs --nodes"
+[ "$what" != page ] || need redis-server
+if [ "$what" = page ] || [ -n "$beside" ]; then need etcd; fi
 given=$bin
 if [ -z "$bin" ]; then
     cargo build --release -p dynamokv-cli
     bin=$(realpath "${CARGO_TARGET_DIR:-target}/release/dynamokv")
 fi
-what=matrix
-if [ -n "$instructions" ]; then
-    scripts/setup.sh valgrind
-    what=instructions
-    times=1 keys=200 warm_up=0 seconds=15
-elif [ -n "$sizes" ]; then
-    what=scale
-elif [ -n "$memory" ]; then
-    what=memory
-elif [ -n "$linearizable" ]; then
-    what=linearizable
-    [ -z "$beside" ] || command -v etcd >/dev/null || { say "--beside needs etcd"; exit 2; }
-    peers=$(example peers)
-elif [ -n "$tls" ]; then
-    what=tls
-    "$bin" certs create --dir "$work/certs" >/dev/null
-    "$bin" certs node node --dir "$work/certs" >/dev/null
-else
-    baseline=$(example baseline)
-    if [ -n "$beside" ]; then
-        command -v redis-server >/dev/null && command -v etcd >/dev/null || { say "--beside needs redis-server and etcd"; exit 2; }
-        peers=$(example peers)
-    fi
-fi
+[ "$what" != page ] || choose_engines
+mkdir -p "$results"
+case "$what" in
+    page)
+        find_peers
+        commit=${commit:-$(git describe --always --dirty --exclude '*')}
+        benches/cluster_page.py describe "$results" "$work" commit="$commit" trial="$quick" engines="$engines" \
+            times="$times" value="$value" keys="$keys" seconds="$seconds" in_flight="$in_flight" \
+            lone_keys="$lone_keys" lone_seconds="$lone_seconds" rate="$rate" tail_seconds="$tail_seconds"
+        ;;
+    instructions)
+        scripts/setup.sh valgrind
+        times=1 keys=200 warm_up=0 seconds=15
+        ;;
+    linearizable) find_peers ;;
+    tls)
+        "$bin" certs create --dir "$work/certs" >/dev/null
+        "$bin" certs node node --dir "$work/certs" >/dev/null
+        ;;
+esac
 
 for time in $(seq "$times"); do
     case "$what" in
+        page) measure_stores "$time" ;;
         scale) measure_scale "$time" ;;
         instructions) measure_instructions ;;
         memory) measure_memory "$time" ;;
         tls) measure_tls "$time" ;;
         linearizable) measure_linearizable "$time" ;;
-        matrix)
-            "$baseline" "$work" "$seconds" >"$results/baseline-$time.json"
-            for durability in sync os; do
-                measure "$durability" "$time"
-            done
-            [ -z "$beside" ] || measure_peers "$time"
-            ;;
     esac
 done
-echo "$engine" >"$results/engine"
-if [ -n "$quick" ]; then
-    python3 benches/cluster_table.py print "$what" "$results"
+if [ "$what" = page ]; then
+    measure_tails
+    folder=docs
+    [ -z "$quick" ] || folder=$results
+    benches/cluster_page.py write "$results" "$folder"
+    say "wrote $folder/benchmarks.md"
 else
-    python3 benches/cluster_table.py write "$what" "$results" benches/results.md
+    python3 benches/cluster_table.py print "$what" "$results"
 fi
+say "the results are in $results"

@@ -1,12 +1,8 @@
 """What benches/cluster.sh measured, as tables in Markdown. Standard library only.
 
 settled NODES              exits with 0 if the ring on standard input is that of so many live nodes, and no change is open
-half WORKLOAD FILE         half of the greatest throughput of a workload in a result of `dynamokv bench`
 idle SECONDS PIDS ADMINS   CPU time and memory of nodes, as JSON, after so long
-print WHAT FOLDER          the tables of matrix, scale, instructions, memory, tls or linearizable
-write WHAT FOLDER PAGE     the same, between the marks of a page
-
-Both print every run of the matrix too.
+print WHAT FOLDER          the tables of scale, instructions, memory, tls or linearizable
 """
 
 import ctypes
@@ -22,44 +18,30 @@ import time
 import urllib.request
 from pathlib import Path
 
-MARKS = "<!-- benches/cluster.sh{} -->\n", "<!-- benches/cluster.sh{} ends -->"
-MODES = ["unary", "pipelined"]
-DURABILITIES = ["sync", "os"]
-MIXES = {"put": "put", "get": "get", "a": "50/50", "b": "95/5"}
+MIXES = {"put": "put", "get": "get", "a": "50/50"}
 AT = 64
 KINDS = ("ordinary", "linearizable")
 COUNTERS = ("counter", "etcd_counter")
-# Other stores, by the name of their results, and when they acknowledge a write.
-PEERS = {
-    "redis_everysec": ("Redis, `WAIT 1`, `appendfsync everysec`", "2 of 3, fsync each second"),
-    "redis_always": ("Redis, `WAIT 1`, `appendfsync always`", "fsync by 2 of 3"),
-    "etcd": ("etcd", "fsync by 2 of 3"),
-}
 
 
 class Results:
-    """All runs by durability, mode or pace, and workload; each figure is the median of the repetitions."""
+    """The runs of --linearizable, by store and workload; each figure is the median of the repetitions."""
 
     def __init__(self, folder):
-        self.runs, self.baselines, self.failed = {}, [], []
+        self.runs, self.failed = {}, []
         for path in sorted(Path(folder).glob("*.json")):
-            match = re.fullmatch(r"(sync|os)-(unary|pipelined|half)(?:-\w+)?-\d+", path.stem)
-            peer = path.stem.rpartition("-")[0]
-            if path.stem.startswith("baseline-"):
-                self.baselines.append(json.loads(path.read_text()))
-            elif match:
-                self.take(json.loads(path.read_text())["runs"], *match.groups())
-            elif peer in (*PEERS, *KINDS, *COUNTERS):
-                self.take(json.loads(path.read_text())["runs"], peer, "peer")
+            store = path.stem.rpartition("-")[0]
+            if store in ("etcd", *KINDS, *COUNTERS):
+                self.take(json.loads(path.read_text())["runs"], store)
         self.times = max((len(runs) for runs in self.runs.values()), default=0)
 
-    def take(self, runs, durability, mode):
+    def take(self, runs, store):
         for run in runs:
             workload = run["name"].split(",")[0]
             in_flight = run["plan"]["pace"].get("in_flight")
-            self.runs.setdefault((durability, mode, workload, in_flight), []).append(run)
+            self.runs.setdefault((store, workload, in_flight), []).append(run)
             if run["failed"] or run["unsent"]:
-                self.failed.append(f"{durability}, {mode}, {run['name']}: {run['failed']} failed, {run['unsent']} unsent")
+                self.failed.append(f"{store}, {run['name']}: {run['failed']} failed, {run['unsent']} unsent")
 
     def median(self, key, figure):
         """Of a run, or none if it was not made or has no such figure."""
@@ -67,8 +49,8 @@ class Results:
         figures = [each for each in figures if each is not None]
         return statistics.median(figures) if figures else None
 
-    def cpu(self, *key, of="servers"):
-        return self.median(key, lambda run: run["cpu"][f"{of}_ms_per_operation"])
+    def cpu(self, *key):
+        return self.median(key, lambda run: run["cpu"]["servers_ms_per_operation"])
 
     def rate(self, *key):
         return self.median(key, lambda run: run["throughput"])
@@ -81,9 +63,6 @@ class Results:
                     return each["latency"][f"{quantile}_us"] / 1_000
             return None
         return self.median(key, of)
-
-    def baseline(self, figure):
-        return statistics.median(figure(each) for each in self.baselines)
 
 
 def number(value, digits=3):
@@ -105,86 +84,6 @@ def row(*cells):
 def table(head, rows, left=1):
     rule = row(*(["---"] * left), *(["--:"] * (len(head) - left)))
     return "\n".join([row(*head), rule.replace(" ", ""), *(row(*each) for each in rows)])
-
-
-def quantiles(results, key, action, names):
-    times = [results.latency(*key, action=action, quantile=name) for name in names]
-    return " / ".join(number(each, 2) for each in times)
-
-
-# -- The tables
-
-
-def beside(results):
-    """Ours beside other stores, at 64 in flight."""
-    head = ["CPU ms of all servers an operation", "put", "get", "50/50", "put p50 / p99, ms", "puts a second", "gets a second", "acknowledged when"]
-    rows = []
-    for mode in MODES:
-        for durability in DURABILITIES:
-            promise = "fsync by 2 of 3" if durability == "sync" else "2 of 3, no fsync"
-            rows.append([f"**DynamoKV, {mode}, `{durability}`**", *figures(results, durability, mode), promise])
-    rows += [[name, *figures(results, peer, "peer"), promise] for peer, (name, promise) in PEERS.items() if (peer, "peer", "put", AT) in results.runs]
-    echo = results.baseline(echo_cpu)
-    times = [results.baseline(lambda each, name=name: each["echo"]["runs"][1]["actions"][0]["latency"][name]) / 1_000 for name in ("p50_us", "p99_us")]
-    rate = results.baseline(lambda each: each["echo"]["runs"][1]["throughput"])
-    rows.append(["*bare unary echo of 1 KiB, 3 connections*", number(echo), "", "", " / ".join(number(each, 2) for each in times), number(rate), "", ""])
-    return table(head, rows)
-
-
-def figures(results, *key):
-    """Of a store at 64 in flight: CPU of each mix, latencies of a put, puts and gets a second."""
-    cpu = [number(results.cpu(*key, mix, AT)) for mix in ("put", "get", "a")]
-    times = quantiles(results, (*key, "put", AT), "update", ["p50", "p99"])
-    return [*cpu, times, *(number(results.rate(*key, mix, AT)) for mix in ("put", "get"))]
-
-
-def echo_cpu(baseline):
-    """CPU ms of the server of a bare unary echo, at 64 in flight."""
-    return baseline["echo"]["runs"][1]["cpu"]["servers_ms_per_operation"]
-
-
-def latency(results):
-    """Of a lone request, and at half of the greatest load."""
-    head = ["unary", "p50 at 1 in flight, ms", "p50 at half load", "p99.9 at half load"]
-    rows = []
-    for durability in DURABILITIES:
-        for mix, action in (("put", "update"), ("get", "read")):
-            lone = results.latency(durability, "unary", mix, 1, action=action, quantile="p50")
-            half = [results.latency(durability, "half", mix, None, action=action, quantile=each) for each in ("p50", "p99_9")]
-            rows.append([f"{mix}, `{durability}`", number(lone), *(number(each) for each in half)])
-    return table(head, rows)
-
-
-def matrix(results):
-    """All runs; latencies as p50 / p99 / p99.9."""
-    names = ["p50", "p99", "p99_9"]
-    head = ["", "", "", "in flight", "a second", "CPU ms", "CPU ms, load tool", "reads, ms", "writes, ms"]
-    rows = []
-    for key in results.runs:
-        durability, mode, workload, in_flight = key
-        if in_flight is None or mode == "peer":
-            continue
-        cpu = [number(results.cpu(*key, of=each)) for each in ("servers", "load_tool")]
-        times = [quantiles(results, key, each, names) if results.latency(*key, action=each, quantile="p50") is not None else "" for each in ("read", "update")]
-        rows.append([MIXES[workload], mode, f"`{durability}`", str(in_flight), number(results.rate(*key)), *cpu, *times])
-    order = list(MIXES.values())
-    rows.sort(key=lambda cells: (order.index(cells[0]), MODES.index(cells[1]), cells[2] == "`os`", int(cells[3])))
-    return table(head, rows, left=3)
-
-
-def matrix_tables(folder):
-    results = Results(folder)
-    echo = results.baseline(lambda each: each["echo"]["runs"][0]["actions"][0]["latency"]["p50_us"])
-    fsync = [results.baseline(lambda each, name=name: each["fdatasync"][name]) for name in ("p50_us", "p99_us")]
-    parts = [
-        f"{made(results.times)} Engine `{Path(folder, 'engine').read_text().strip()}`. A bare unary echo of 1 KiB takes {echo:.0f} µs "
-        f"at 1 in flight; an `fdatasync` of 1.1 KB {fsync[0]:.0f} µs, its 99th percentile {fsync[1]:.0f} µs.",
-        beside(results),
-        latency(results),
-    ]
-    if results.failed:
-        parts.append("Not all requests succeeded:\n\n" + "\n".join(f"- {each}" for each in results.failed))
-    return "\n\n".join(parts) + "\n"
 
 
 # -- More nodes
@@ -284,10 +183,10 @@ def linearizable(folder):
     """A linearizable keyspace beside an ordinary one and etcd."""
     results, rows = Results(folder), []
     for workload, action in (("put", "update"), ("get", "read")):
-        ordinary, ours, etcd = (results.cpu(kind, "peer", workload, 64) for kind in (*KINDS, "etcd"))
+        ordinary, ours, etcd = (results.cpu(kind, workload, 64) for kind in (*KINDS, "etcd"))
         cells = [number(ours), number(ordinary), quotient(ours, ordinary), number(etcd), quotient(ours, etcd)]
         rows.append([f"CPU ms of all servers for a {workload}, 64 in flight", *cells])
-        lone = [(kind, "peer", workload, 1) for kind in KINDS]
+        lone = [(kind, workload, 1) for kind in KINDS]
         ordinary, ours = (results.latency(*key, action=action, quantile="p50") for key in lone)
         rows.append([f"median of a lone {workload}, ms", number(ours), number(ordinary), quotient(ours, ordinary), "", ""])
     head = ["", "linearizable", "ordinary", "ratio", "etcd", "ratio"]
@@ -302,9 +201,9 @@ def recipes(results, folder):
     def compared(name, ours, other_name, other):
         return [name, other_name, number(ours), number(other), quotient(ours, other)]
 
-    increments, etcd = (results.rate(each, "peer", "increment", AT) for each in COUNTERS)
-    puts = results.rate("linearizable", "peer", "put", AT)
-    keys = f"{results.runs['linearizable', 'peer', 'put', AT][0]['plan']['records']:,}"
+    increments, etcd = (results.rate(each, "increment", AT) for each in COUNTERS)
+    puts = results.rate("linearizable", "put", AT)
+    keys = f"{results.runs['linearizable', 'put', AT][0]['plan']['records']:,}"
     ordinary, registers = (statistics.median(100 * sum(each["cpu_s"]) / each["elapsed_s"] for each in read(f"idle-{kind}")) for kind in KINDS)
     takeovers = [seconds for each in read("lease") for seconds in each]
     rows = [
@@ -332,15 +231,6 @@ def commit():
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip() or "unknown"
 
 
-def write(page, what, text):
-    path = Path(page)
-    option = {"matrix": "", "scale": " --nodes", "instructions": " --nodes --instructions"}.get(what, f" --{what}")
-    begins, ends = (mark.format(option) for mark in MARKS)
-    before, rest = path.read_text().split(begins)
-    after = rest.split(ends)[1]
-    path.write_text(before + begins + "\n" + text + "\n" + ends + after)
-
-
 # -- For the script
 
 
@@ -348,11 +238,6 @@ def is_settled(nodes):
     ring = json.load(sys.stdin)
     members = ring["members"]
     return len(members) == nodes and ring["open"] is None and all(each["live"] for each in members)
-
-
-def half(workload, file):
-    runs = json.loads(Path(file).read_text())["runs"]
-    return max(run["throughput"] for run in runs if run["name"].startswith(f"{workload},")) / 2
 
 
 def idle(seconds, pids, admins):
@@ -384,25 +269,17 @@ def engine_bytes(admin):
     return float(found[1]) if found else 0
 
 
-TABLES = {"matrix": matrix_tables, "scale": scale, "instructions": instructions, "memory": memory, "tls": tls, "linearizable": linearizable}
+TABLES = {"scale": scale, "instructions": instructions, "memory": memory, "tls": tls, "linearizable": linearizable}
 
 
 def main(command, *args):
     if command == "settled":
         sys.exit(not is_settled(int(args[0])))
-    elif command == "half":
-        print(f"{half(*args):.0f}")
     elif command == "idle":
         print(json.dumps(idle(float(args[0]), *args[1:])))
-    elif command in ("print", "write"):
-        what, folder, *page = args
-        tables = TABLES[what](folder)
-        if command == "write":
-            write(*page, what, tables)
-        else:
-            print(tables)
-        if what == "matrix":
-            print(matrix(Results(folder)))
+    elif command == "print":
+        what, folder = args
+        print(TABLES[what](folder))
     else:
         sys.exit(__doc__)
 
