@@ -42,7 +42,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::SettlementNotKept, [1, 2, 3]),
     (Bug::VersionsNotPromised, [1, 2, 3]),
     (Bug::RefusedEarly, [1, 3, 4]),
-    (Bug::PromiseOutlivesStage, [1, 2, 3]),
+    (Bug::PromiseOutlivesStage, [10, 11, 13]),
     (Bug::OrderConfirmedAlone, [1, 2, 3]),
     (Bug::RivalOrderIgnored, [1, 2, 3]),
     (Bug::OrderNotAwaited, [1, 2, 3]),

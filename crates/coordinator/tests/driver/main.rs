@@ -214,6 +214,24 @@ async fn each_write_of_a_batch_is_applied_forwarded_or_refused_on_its_own() {
     assert!((1..40).contains(&forwarded), "{forwarded}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_sync_in_the_middle_of_a_batch_acknowledges_no_later_write() {
+    let disk = |_| -> Arc<dyn Engine> { Arc::new(FaultEngine::new(Family::CLUSTER)) };
+    let cluster = Cluster::on(disk, 3, &Config::default(), SyncMode::Manual);
+    let (through, replica) = (cluster.coordinator(NodeId(1)), cluster.replica(NodeId(1)));
+    let writes = ["first", "second"].into_iter().map(|name| {
+        let store = replica.store();
+        let newest = store.update_locked(&key(name), |_, _| ()).unwrap().seq;
+        let _waiting = store.wait_fsync(newest);
+        assert!(store.run_pending_syncs() || name == "first");
+        let mut write = put(name, "v", &nothing_seen());
+        write.options.quorum = Some(1);
+        (write, Terms::default())
+    });
+    let replies: BTreeMap<_, _> = through.write_all(writes).collect().await;
+    assert!(matches!(replies[&1], Err(Error::Unknown { .. })));
+}
+
 /// The replica may lack other writes to the key.
 #[tokio::test]
 async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record() {

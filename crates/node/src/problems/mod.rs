@@ -106,7 +106,7 @@ kinds! {
     MemoryFull "memory-full" Degraded after 0:
         "the memory limit is reached: this node refuses new keys"
         => "raise the memory limit, lower `cache-mib`, add nodes, or clear a keyspace; a deleted \
-         key frees its memory only with its tombstone"
+         key frees its memory only with its tombstone. Restart the node if a clear frees none"
     MemoryLow "memory-low" Degraded after 0:
         "the memory limit is near: this node will refuse new keys"
         => "raise the memory limit, lower `cache-mib`, or add nodes"

@@ -144,3 +144,25 @@ async fn writes_reach_all_owners_although_their_results_were_dropped() {
     settled(&nodes).await;
     assert!(nodes.iter().all(|node| node.store().to_map().len() == 20));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_time_before_a_batch_is_sent_makes_no_replica_slow() {
+    let config = Config::default();
+    let (network, nodes) = cluster(6, &config);
+    for node in &nodes {
+        network.fail(node, Fault::Slow(Duration::from_millis(5)));
+    }
+    let results = nodes[0].put_all(puts(0..20));
+    tokio::time::sleep(2 * config.slow_after).await;
+    assert!(timed(results).await.iter().all(|(put, _)| put.is_ok()));
+    quiet(&nodes).await;
+    let to_others = |key| {
+        owners(&nodes, key)
+            .0
+            .iter()
+            .filter(|owner| owner.id() != nodes[0].id())
+            .count()
+    };
+    let sent: usize = network.lists.lock().iter().sum();
+    assert_eq!(sent, (0..20).map(to_others).sum::<usize>());
+}

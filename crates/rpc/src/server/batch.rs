@@ -1,9 +1,11 @@
 //! Batches: several operations in one message.
 
+use std::future::ready;
 use std::time::Duration;
 
 use dynamokv_api::{Caller, ErrorKind, Failure, Method, Outcome, Reason, Request, Store, Values};
-use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream, SelectAll};
+use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -11,7 +13,8 @@ use super::kv::within;
 use crate::pb;
 use crate::pb::operation_result::Result as Answered;
 
-/// Runs the operations, 64 at a time. The results are in the order of the operations.
+/// Runs the operations, 64 at a time: one that ends makes room for the next. The results are in the
+/// order of the operations.
 pub(super) async fn run_all(
     store: &dyn Store,
     caller: &dyn Caller,
@@ -22,32 +25,39 @@ pub(super) async fn run_all(
     let mut results = vec![pb::OperationResult::default(); operations.len()];
     let mut operations = operations.into_iter().enumerate();
     let (received, mut bytes) = (Instant::now(), 0_usize);
-    let mut waited = Duration::ZERO;
-    while operations.len() > 0 {
-        let some = operations.by_ref().take(AT_ONCE_MAX);
-        let keep = |at: usize, result: pb::OperationResult| {
+    let (mut running, mut room, mut waited) = (SelectAll::new(), AT_ONCE_MAX, Duration::ZERO);
+    loop {
+        if operations.len() > 0 {
+            let some = operations.by_ref().take(std::mem::take(&mut room));
+            running.push(start(store, caller, some, (carried, waited)));
+        }
+        let Some(first) = running.next().await else {
+            return Ok(results);
+        };
+        // Those that have ended together make room for one batch.
+        let further = std::iter::from_fn(|| running.next().now_or_never().flatten());
+        for (at, result) in std::iter::once(first).chain(further) {
             bytes = bytes.saturating_add(result.encoded_len());
             results[at] = if bytes > ANSWER_BYTES_MAX {
                 omit_read(result)
             } else {
                 result
             };
-        };
-        run(store, caller, some, (carried, waited), keep).await;
+            room += 1;
+        }
         waited = received.elapsed();
     }
-    Ok(results)
 }
 
-/// Passes operations to the store as one batch, and gives each result to `done` with the tag of its
-/// operation. `carried` is the timeout of the whole call, of which `waited` has passed.
-pub(super) async fn run<Tag: Copy>(
-    store: &dyn Store,
-    caller: &dyn Caller,
+/// Passes operations to the store as one batch. Returns the results as they come, each with the tag
+/// of its operation. `carried` is the timeout of the whole call, of which `waited` has passed.
+pub(super) fn start<'a, Tag: Copy + Send + 'a>(
+    store: &'a dyn Store,
+    caller: &'a dyn Caller,
     operations: impl ExactSizeIterator<Item = (Tag, pb::Operation)>,
     (carried, waited): (Option<Duration>, Duration),
-    mut done: impl FnMut(Tag, pb::OperationResult),
-) {
+) -> BoxStream<'a, (Tag, pb::OperationResult)> {
+    let mut refused = Vec::new();
     let mut requests = Vec::with_capacity(operations.len());
     let mut started = Vec::with_capacity(operations.len());
     for (tag, operation) in operations {
@@ -61,15 +71,19 @@ pub(super) async fn run<Tag: Copy>(
                 started.push((tag, request.method()));
                 requests.push(request);
             }
-            Err(failure) => done(tag, failed(failure)),
+            Err(failure) => refused.push((tag, failed(failure))),
         }
     }
-    let mut outcomes = store.call(caller, requests);
-    while let Some((index, outcome)) = outcomes.next().await {
-        if let Some((tag, method)) = started.get(index) {
-            done(*tag, result(*method, outcome));
-        }
-    }
+    let results = store
+        .call(caller, requests)
+        .filter_map(move |(index, outcome)| {
+            ready(
+                started
+                    .get(index)
+                    .map(|(tag, method)| (*tag, result(*method, outcome))),
+            )
+        });
+    stream::iter(refused).chain(results).boxed()
 }
 
 fn result(method: Method, outcome: Outcome) -> pb::OperationResult {
@@ -117,3 +131,43 @@ fn omit_read(result: pb::OperationResult) -> pb::OperationResult {
 const OPERATIONS_MAX: usize = 1_024;
 const AT_ONCE_MAX: usize = 64;
 const ANSWER_BYTES_MAX: usize = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_api::{NodeId, Outcomes, Trusted, concurrently};
+
+    use super::*;
+
+    /// Takes as many milliseconds as the key has bytes.
+    struct Slow;
+
+    impl Store for Slow {
+        fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+            concurrently(requests, |request| async move {
+                tokio::time::sleep(Duration::from_millis(request.key.len() as u64)).await;
+                Ok(Values::new(request.key, Vec::new(), NodeId(1)).into())
+            })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_operations_hold_back_no_others_while_there_is_room() {
+        let times = [[5_000; AT_ONCE_MAX - 1].as_slice(), &[1; 200]].concat();
+        let get = |ms: &usize| pb::Operation {
+            operation: Some(pb::operation::Operation::Get(pb::GetRequest {
+                key: vec![0; *ms].into(),
+                timeout_ms: Some(1_000),
+                ..Default::default()
+            })),
+        };
+        let results = run_all(&Slow, &Trusted, times.iter().map(get).collect(), None).await;
+        let time = |result: pb::OperationResult| match result.result {
+            Some(Answered::Get(read)) => read.context.len(),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(
+            Vec::from_iter(results.unwrap().into_iter().map(time)),
+            times
+        );
+    }
+}

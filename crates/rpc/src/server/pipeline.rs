@@ -29,6 +29,8 @@ pub(super) struct Pipeline<I: Stream> {
     topology: Box<dyn Fn() -> u64 + Send>,
     /// `None` after its end.
     input: Option<TakeUntil<I, Stopping>>,
+    /// Why the input has ended early. The stream ends with it once all earlier operations are answered.
+    failure: Option<Status>,
     ids: RequestIds,
     /// Operations of the last message that have not started.
     waiting: VecDeque<pb::NumberedOperation>,
@@ -69,6 +71,7 @@ impl<I: Stream> Pipeline<I> {
             }),
             topology: Box::new(topology),
             input: Some(input.take_until(stopping)),
+            failure: None,
             ids: RequestIds::default(),
             waiting: VecDeque::new(),
             full_since: None,
@@ -88,21 +91,12 @@ impl<I: Stream> Pipeline<I> {
         let some = some.map(|numbered| (numbered.id, numbered.operation.unwrap_or_default()));
         let (shared, times) = (Arc::clone(&self.shared), (None, self.waited));
         let run = async move {
-            let done = |id, result| {
+            let mut results = batch::start(&*shared.store, &*shared.caller, some, times);
+            while let Some((id, result)) = results.next().await {
                 let result = Some(result);
-                shared
-                    .finished
-                    .lock()
-                    .push_back(pb::NumberedResult { id, result });
-            };
-            batch::run(
-                shared.store.as_ref(),
-                shared.caller.as_ref(),
-                some,
-                times,
-                done,
-            )
-            .await;
+                let numbered = pb::NumberedResult { id, result };
+                shared.finished.lock().push_back(numbered);
+            }
         };
         self.batches.push(run_traced(&self.ids, run));
     }
@@ -173,14 +167,16 @@ where
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            self.fill(context)?;
+            if let Err(failure) = self.fill(context) {
+                (self.input, self.failure) = (None, Some(failure));
+            }
             let results = self.finished(context);
             if !results.is_empty() {
                 let topology = (self.topology)();
                 return Poll::Ready(Some(Ok(pb::PipelineResponse { results, topology })));
             }
             if self.input.is_none() && self.waiting.is_empty() && self.in_progress == 0 {
-                return Poll::Ready(None);
+                return Poll::Ready(self.failure.take().map(Err));
             }
             if self.waiting.is_empty() || self.in_progress >= IN_PROGRESS_MAX {
                 return Poll::Pending;
@@ -266,6 +262,28 @@ mod tests {
         assert_eq!(at_once.count(), IN_PROGRESS_MAX);
         let later = given.iter().filter(|given| **given == Some(300));
         assert_eq!(later.count(), IN_PROGRESS_MAX / 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_bad_message_ends_the_stream_after_the_results_of_the_earlier_ones() {
+        let too_long = pb::PipelineRequest {
+            operations: vec![pb::NumberedOperation::default(); 1_025],
+        };
+        for bad in [Ok(too_long), Err(Status::out_of_range("too large"))] {
+            let input = stream::iter([message(1_000), bad, message(1_000)]);
+            let (store, never) = (Arc::new(Slow::default()), crate::server::never());
+            let answers =
+                Pipeline::new((store.clone(), Arc::new(Trusted)), || 0, input, never, None);
+            let mut answers: Vec<_> = answers.collect().await;
+            assert!(answers.pop().unwrap().is_err());
+            let results = answers
+                .into_iter()
+                .flat_map(|answer| answer.unwrap().results);
+            assert_eq!(
+                [results.count(), store.0.lock().len()],
+                [IN_PROGRESS_MAX / 2; 2]
+            );
+        }
     }
 
     fn is_not_applied(result: &pb::OperationResult) -> bool {
