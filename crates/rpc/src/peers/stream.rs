@@ -143,7 +143,10 @@ impl Waiting {
 }
 
 /// The outcomes of one list of requests, and the task that waits for them.
-struct Mailbox(Mutex<(VecDeque<(usize, Outcome)>, Option<Waker>)>);
+struct Mailbox(Mutex<(Outcomes, Option<Waker>)>);
+
+/// Each with the index of its request.
+type Outcomes = VecDeque<(usize, Outcome)>;
 
 impl Mailbox {
     fn push(&self, index: usize, outcome: Outcome) {
