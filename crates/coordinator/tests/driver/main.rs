@@ -232,6 +232,24 @@ async fn a_sync_in_the_middle_of_a_batch_acknowledges_no_later_write() {
     assert!(matches!(replies[&1], Err(Error::Unknown { .. })));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_request_that_was_sent_too_late_is_not_held_against_its_peers() {
+    let config = Config::default();
+    for (stall, misses) in [(config.timeout, 0), (Duration::ZERO, 2)] {
+        let cluster = Cluster::new(3, &config);
+        for node in [2, 3] {
+            cluster.fault(NodeId(node), Some(Fault::Cut));
+        }
+        let through = cluster.coordinator(NodeId(1));
+        let mut write = put("k", "v", &nothing_seen());
+        write.options.quorum = Some(1);
+        let replies = through.write_all([(write, Terms::default())].into_iter());
+        tokio::time::advance(stall).await;
+        assert_eq!(replies.count().await, 1);
+        assert_eq!(cluster.misses_reported(NodeId(1)), misses);
+    }
+}
+
 /// The replica may lack other writes to the key.
 #[tokio::test]
 async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record() {

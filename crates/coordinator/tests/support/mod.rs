@@ -37,6 +37,8 @@ impl HintSink for Markers {
 pub struct Seat {
     me: NodeId,
     view: Mutex<Arc<View>>,
+    /// Number of requests that were reported as not answered.
+    misses: AtomicUsize,
 }
 
 impl Membership for Seat {
@@ -44,7 +46,9 @@ impl Membership for Seat {
         Arc::clone(&self.view.lock())
     }
 
-    fn report(&self, _: NodeId, _: bool) {}
+    fn report(&self, _: NodeId, reached: bool) {
+        self.misses.fetch_add(usize::from(!reached), Relaxed);
+    }
 
     async fn catch_up(&self, _: NodeId, seen: Fence) {
         while self.view().fence == seen {
@@ -189,6 +193,7 @@ impl Cluster {
             let seat = Arc::new(Seat {
                 me,
                 view: Mutex::new(Arc::new(view)),
+                misses: AtomicUsize::new(0),
             });
             let options = StoreOptions {
                 durability: Durability::Sync,
@@ -215,6 +220,10 @@ impl Cluster {
 
     pub fn coordinator(&self, node: NodeId) -> TestCoordinator {
         self.net.coordinators.lock()[&node].clone()
+    }
+
+    pub fn misses_reported(&self, by: NodeId) -> usize {
+        self.seats[&by].misses.load(Relaxed)
     }
 
     pub fn replica(&self, node: NodeId) -> Arc<TestReplica> {

@@ -68,22 +68,30 @@ fn the_limit_of_data_counts_what_is_mapped() {
 fn keys_leave_a_part_of_the_limit_of_data_to_the_allocator() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path();
-    let cases = [
-        (128, 50, 72),
-        (256, 100, 144),
-        (256, 16, 180),
-        (256, 0, 192),
-    ];
-    for (limit_mib, index_mib, full_mib) in cases.into_iter().chain([(1_024, 500, 720)]) {
+    let (data, options) = (at.join("data"), LogOptions::default());
+    let log = Arc::new(LogEngine::open(&data, [Family::DEFAULT], &options).unwrap());
+    let refuses_at = |engine: Arc<dyn Engine>, limit_mib: u64, mib: u64| {
         let limits = format!("Max data size   {}  unlimited  bytes\n", limit_mib * MIB);
         write(at, "limits", &limits);
-        for mib in [full_mib - 1, full_mib] {
-            write(at, "status", &format!("VmData:\t {} kB\n", mib << 10));
-            let reading = System::at(at, None).read()[0];
-            let is_full = percent(reading, index_mib * MIB) >= 75;
-            assert_eq!(is_full, mib == full_mib);
-        }
+        write(at, "status", &format!("VmData:\t {} kB\n", mib << 10));
+        let limit = MemoryLimit::on(System::at(at, None), engine);
+        limit.measure();
+        limit.refuses_new_keys()
+    };
+    // This engine does not tell the size of its index, so the whole reserve holds.
+    for (limit_mib, full_mib) in [(128, 72), (256, 144), (1_024, 720)] {
+        let refuses = |mib| refuses_at(Arc::new(MemoryEngine::new([])), limit_mib, mib);
+        assert_eq!([full_mib - 1, full_mib].map(refuses), [false, true]);
     }
+    let refuses = |mib| refuses_at(log.clone(), 256, mib);
+    assert_eq!([191, 192].map(refuses), [false, true]);
+    let mut batch = Batch::new();
+    for number in 0..=255 {
+        batch.put(&Family::DEFAULT, vec![number; 60_000], "");
+    }
+    log.write(batch).unwrap();
+    log.sync().unwrap();
+    assert_eq!([150, 182].map(refuses), [false, true]);
 }
 
 #[tokio::test]
