@@ -9,9 +9,14 @@ use prost::Message;
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
 /// What clients use, in `dynamokv-proto`.
-const CLIENTS: [&str; 2] = ["dynamokv/v1/admin.proto", "dynamokv/v1/kv.proto"];
+const CLIENTS: [&str; 3] = [
+    "dynamokv/v1/admin.proto",
+    "dynamokv/v1/kv.proto",
+    "dynamokv/v1/records.proto",
+];
 /// What only nodes and their command line use, in `dynamokv-rpc`.
-const NODES: [&str; 5] = [
+const NODES: [&str; 6] = [
+    "dynamokv/v1/backups.proto",
     "dynamokv/v1/gossip.proto",
     "dynamokv/v1/keyspaces.proto",
     "dynamokv/v1/peer.proto",

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use dynamokv_replication::batch::{self, BoxStream};
 use dynamokv_ring::{NodeId, TokenRange};
-use futures_util::StreamExt;
+use dynamokv_storage::{Delta, ObjectKey};
+use futures_util::{Stream, StreamExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -123,6 +124,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             (index, reply.map_err(Error::from))
         });
         replies.boxed()
+    }
+
+    /// Joins stored states into the replicas of their keys, as one batch. No dot is issued, so each
+    /// dot must name the value that it always has. Returns the results as they come, each with the
+    /// index of its state.
+    pub fn join_all(
+        &self,
+        states: impl ExactSizeIterator<Item = (ObjectKey, Delta, Options)>,
+    ) -> impl Stream<Item = (usize, Result<(), Error>)> + Send + Unpin {
+        let writes =
+            states.map(|(key, state, options)| (key, Object::Delta(state), (&options).into()));
+        let joined = self.shared.general.put_all(writes);
+        joined.map(|(index, reply)| (index, reply.map(drop).map_err(Error::from)))
     }
 
     /// See [`replication::Coordinator::scan`].

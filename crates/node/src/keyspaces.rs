@@ -179,10 +179,18 @@ pub(crate) fn complete_ttl(
     request: &mut PutRequest,
 ) -> Result<(), Error> {
     if request.value.is_some() {
-        let ttl_s = settings.ttl_s.or(settings.ttl_max_s.map(NonZeroU64::get));
-        request.options.ttl = request.options.ttl.or(ttl_s.map(Duration::from_secs));
+        request.options.ttl = ttl_or_default(settings, request.options.ttl);
     }
     check_ttl(settings, request)
+}
+
+/// Returns the ttl of a write, or else that of its keyspace.
+pub(crate) fn ttl_or_default(
+    settings: &KeyspaceSettings,
+    ttl: Option<Duration>,
+) -> Option<Duration> {
+    let ttl_s = settings.ttl_s.or(settings.ttl_max_s.map(NonZeroU64::get));
+    ttl.or(ttl_s.map(Duration::from_secs))
 }
 
 /// Checks that a value expires as soon as its keyspace requires.

@@ -163,6 +163,7 @@ impl Round {
             answer,
             ..Outcome::new(verdict, present)
         };
+        let (mut time_ms, mut version) = (self.now.ms, self.next_version);
         let (value, ttl, answer) = match command.call.apply(register) {
             Effect::Refuse(verdict, answer) => return unchanged(verdict, answer),
             Effect::Answer(answer) => return unchanged(Verdict::Applied, answer),
@@ -173,6 +174,12 @@ impl Round {
                 ttl,
                 answer,
             } => (Some((body, content_type)), ttl, answer),
+            Effect::Restore(old, answer) => {
+                time_ms = Some(old.time_ms).filter(|ms| *ms > 0).unwrap_or(time_ms);
+                version = version.max(old.version.saturating_add(1));
+                let ttl = old.expires_ms.map_or(Ttl::Never, Ttl::Until);
+                (Some((old.body, old.content_type)), ttl, answer)
+            }
         };
         let (expires_ms, lease) = match (ttl, self.now.bounds_ms) {
             (Ttl::Keep, _) => (register.expires_ms, self.content.lease),
@@ -181,14 +188,20 @@ impl Round {
                 Some(latest_ms.saturating_add(ms)),
                 Some(Lease::grant(ms, &self.now)),
             ),
-            (Ttl::Millis(_), None) => return Outcome::new(Verdict::NoTime, present),
+            (Ttl::Until(end_ms), Some((earliest_ms, _))) => (
+                Some(end_ms),
+                Some(Lease::grant(end_ms.saturating_sub(earliest_ms), &self.now)),
+            ),
+            (Ttl::Millis(_) | Ttl::Until(_), None) => {
+                return Outcome::new(Verdict::NoTime, present);
+            }
         };
         let register = &mut self.content.register;
         if let Some(value) = value {
-            ((register.body, register.content_type), register.time_ms) = (value, self.now.ms);
+            ((register.body, register.content_type), register.time_ms) = (value, time_ms);
         }
-        (register.version, register.expires_ms) = (self.next_version, expires_ms);
-        self.next_version = self.next_version.saturating_add(1);
+        (register.version, register.expires_ms) = (version, expires_ms);
+        self.next_version = version.saturating_add(1);
         self.is_expiry_in_doubt &= ttl == Ttl::Keep;
         (self.content.lease, self.is_changed) = (lease, true);
         Outcome {

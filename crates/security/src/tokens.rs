@@ -126,11 +126,13 @@ impl Tokens {
         if !self.is_current.load(Ordering::Acquire) {
             return Err(NOT_CURRENT.to_owned());
         }
-        if token.cluster() != self.cluster() {
-            return Err("the token belongs to another cluster".to_owned());
-        }
         let records = self.shards[shard_of(token.id())].records.load();
-        let record = records.get(&token.id()).ok_or("the token is unknown")?;
+        // A restore may have brought the record from another cluster.
+        let record = records.get(&token.id());
+        let record = record.ok_or(match token.cluster() == self.cluster() {
+            true => "the token is unknown",
+            false => "the token belongs to another cluster",
+        })?;
         match record.hash {
             None => Err("the token was revoked".to_owned()),
             Some(hash) if hash != token.hash() => Err("the token is unknown".to_owned()),

@@ -167,6 +167,10 @@ bugs! {
     LoneItemTrusted = "lone-item-trusted",
     /// The cursor of a range delete passes items whose delete has failed.
     FailedDeletePassed = "failed-delete-passed",
+    /// A read of records asks only the owners.
+    HintsNotScanned = "hints-not-scanned",
+    /// A read of records asks the holders of hints after the owners.
+    HintsScannedLast = "hints-scanned-last",
 }
 
 thread_local! {

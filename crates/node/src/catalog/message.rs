@@ -14,7 +14,7 @@ use crate::transport::Transport;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7")]
     question: Option<Question>,
 }
 
@@ -36,6 +36,12 @@ pub(crate) enum Question {
     /// Counts keyspaces from a cursor on. `CountKeyspacesResponse`.
     #[prost(bytes = "bytes", tag = "5")]
     Count(Bytes),
+    /// An encoded `Scan` of its records. `Scanned`.
+    #[prost(bytes = "bytes", tag = "6")]
+    Records(Bytes),
+    /// Raises the floor of its registers. The answer is empty.
+    #[prost(uint64, tag = "7")]
+    Floor(u64),
 }
 
 /// Requests the buckets that differ.

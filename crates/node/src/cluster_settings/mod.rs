@@ -4,6 +4,7 @@
 //! [`token_orders`] change them, and [`in_force`] applies them. An upgraded cluster keeps them in
 //! [`gossiped`], [`gossiped_tokens`] and [`drops`] until the [`switch`].
 
+pub(crate) mod backups;
 pub(crate) mod drops;
 pub(crate) mod gossiped;
 mod gossiped_tokens;

@@ -7,6 +7,7 @@ pub(super) const ORIGIN: &str = "origin";
 pub(super) const ON: &str = "on";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
+const BACKUP: &str = "backup/";
 /// The value of a certificate.
 pub(crate) const DENIED: &str = "denied";
 
@@ -20,6 +21,8 @@ pub(crate) enum Name<'a> {
     /// By its serial number.
     Certificate(&'a str),
     Token(u64),
+    /// A fact about [backups](super::backups).
+    Backup(&'a str),
 }
 
 impl<'a> Name<'a> {
@@ -29,6 +32,7 @@ impl<'a> Name<'a> {
             .then_some(Self::Origin)
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
+            .or_else(|| name.strip_prefix(BACKUP).map(Self::Backup))
             .or_else(|| token().map(Self::Token))
             .unwrap_or(Self::Setting(name))
     }
@@ -41,6 +45,7 @@ impl std::fmt::Display for Name<'_> {
             Self::Setting(name) => f.write_str(name),
             Self::Keyspace(name) => f.write_str(&KeyspaceSettings::name_of(name)),
             Self::Certificate(serial) => write!(f, "{CERTIFICATE}{serial}"),
+            Self::Backup(fact) => write!(f, "{BACKUP}{fact}"),
             Self::Token(id) => write!(f, "{TOKEN}{id:016x}"),
         }
     }

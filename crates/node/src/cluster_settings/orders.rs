@@ -177,7 +177,7 @@ async fn await_creation<T: Transport>(
 }
 
 /// Returns whether these are a majority of the owners of each partition, in both rings.
-fn has_most_owners(view: &View, nodes: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn has_most_owners(view: &View, nodes: &BTreeSet<NodeId>) -> bool {
     [Some(&view.current), view.next.as_ref()]
         .into_iter()
         .flatten()
@@ -209,7 +209,9 @@ fn next<T: Transport>(
         }
         (Name::Token(_), Some(token_orders::REVOKED)) => return Ok(None),
         (Name::Token(_), _) => return Err(invalid(format!("{name}: must be `revoked`"))),
-        (Name::Origin | Name::Setting(_), _) => next_setting(base, settings, (name, value))?,
+        (Name::Origin | Name::Backup(_) | Name::Setting(_), _) => {
+            next_setting(base, settings, (name, value))?
+        }
     };
     let is_switch = name == Feature::Catalog.name();
     Ok((value != entry.value && !is_switch).then_some((entry.rank, value)))

@@ -9,7 +9,7 @@ use dynamokv_security::{Identity, Role, Token, TokenRecord};
 
 use super::names::Name;
 use super::tokens::{TOKENS_MAX, record_of};
-use super::{Features, failed, gossiped, gossiped_tokens};
+use super::{Features, ORDER_WAIT, backups, failed, gossiped, gossiped_tokens};
 use crate::base::Base;
 use crate::catalog::{Order, fetch};
 use crate::transport::Transport;
@@ -25,10 +25,7 @@ pub(crate) async fn create<T: Transport>(
     (identity, valid_for): (Identity, Duration),
     within: Duration,
 ) -> Result<(Token, BTreeSet<NodeId>), AdminError> {
-    if identity.grants().is_empty() || identity.has(Role::Gateway) {
-        let reason = "roles: a token has `read`, `write`, `maintain` or `operate`; nodes and gateways need certificates";
-        return Err(AdminError::InvalidArgument(reason.to_owned()));
-    }
+    check_roles(&identity)?;
     let mut order = features.order(base, within).await?;
     let token = Token::create(base.cluster.fence().cluster);
     let token = token.map_err(|error| AdminError::Precondition(error.to_string()))?;
@@ -87,6 +84,26 @@ pub(crate) async fn create<T: Transport>(
         return Err(error);
     }
     Ok((token, std::mem::take(&mut order.lacking)))
+}
+
+/// Adds the record of a token from a backup. A revoked record outranks any other.
+pub(crate) async fn restore<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    token: &TokenRecord,
+) -> Result<(), AdminError> {
+    check_roles(&token.identity)?;
+    let mut order = features.order(base, ORDER_WAIT).await?;
+    backups::require_catalog(features)?;
+    publish(token, &mut order).await
+}
+
+fn check_roles(identity: &Identity) -> Result<(), AdminError> {
+    if identity.grants().is_empty() || identity.has(Role::Gateway) {
+        let reason = "roles: a token has `read`, `write`, `maintain` or `operate`; nodes and gateways need certificates";
+        return Err(AdminError::InvalidArgument(reason.to_owned()));
+    }
+    Ok(())
 }
 
 /// Revokes a token.

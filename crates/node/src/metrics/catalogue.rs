@@ -23,6 +23,7 @@ metrics! {
     MEMORY_USED: Gauge "memory_used_bytes" "Memory that counts against the limit; 0 without a limit"
     MEMORY_LIMIT: Gauge "memory_limit_bytes" "The memory limit that is closest to being reached; 0 if there is none"
     CERTIFICATE_EXPIRES: Gauge "certificate_expires_seconds" "Seconds until the certificate of this node expires, or one of its chain; missing without TLS"
+    BACKUP_AGE: Gauge "backup_age_seconds" "Seconds since the last complete backup of all keyspaces began; missing before the first"
 
     REQUESTS: Counter "requests" "Client requests received by this node, by operation and outcome"
     REQUEST_SECONDS: Histogram "request_duration_seconds" "Duration of client requests in seconds, by operation"

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Greatest first ballot. Versions stay below 2^53, so every JSON parser reads them exactly.
-const FIRST_MAX: u64 = 1 << 52;
+pub(super) const FIRST_MAX: u64 = 1 << 52;
 
 /// Ballots count microseconds, and jump past every ballot that was seen. So the first attempt of a
 /// proposer is usually high enough. A wrong clock costs an attempt, never safety.

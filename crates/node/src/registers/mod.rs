@@ -7,6 +7,7 @@
 //! - [`peers`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
+//! - [`restore`]: values and versions from a backup.
 //!
 //! Rule: a register is never copied. Only a round of the protocol writes it.
 
@@ -20,6 +21,7 @@ mod peers;
 mod proposer;
 mod queue;
 pub(crate) mod requests;
+pub(crate) mod restore;
 mod survey;
 pub(crate) mod sweep;
 

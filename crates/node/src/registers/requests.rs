@@ -12,12 +12,13 @@ use dynamokv_register::functions::{
 use dynamokv_register::{Command, Outcome, Register, Verdict};
 use dynamokv_rpc::objects::Amendment;
 use dynamokv_rpc::{Condition, version_dot};
-use dynamokv_storage::{State, Value};
+use dynamokv_storage::{ObjectKey, State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
 use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::proposer::Proposer;
+use super::queue::Decided;
 use super::{Registers, forward};
 use crate::lost;
 use crate::transport::Transport;
@@ -70,19 +71,8 @@ pub(crate) async fn put<T: Transport>(
     };
     registers.store.check_value(&value)?;
 
-    let (key, ticket) = match &request.idempotency_key {
-        Some(key) => (key.clone(), None),
-        None => {
-            let ticket = registers.slots.take();
-            (ticket.key(), Some(ticket))
-        }
-    };
     let mut command = Command::new(call(&request, condition, amendment));
-    let (name, number) = Ticket::parse(&key).unwrap_or((&key, 0));
-    command.slot = Some(xxh3_64_with_seed(name, (name.len() == key.len()).into()));
-    command.number = number;
-    command.id = write_id(&key, &request, condition, amendment);
-    (command.is_repeat, command.is_repeatable) = (condition.repeated, ticket.is_none());
+    command.is_repeat = condition.repeated;
     let age_ms = match age {
         Some(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
         None => now.window_ms / 2 * u64::from(condition.repeated),
@@ -90,13 +80,9 @@ pub(crate) async fn put<T: Transport>(
     let earliest_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
     command.first_ms = earliest_ms.saturating_sub(age_ms);
 
-    let decided = forward::submit(registers, &request.key, command, deadline).await;
-    let is_unknown = decided
-        .as_ref()
-        .is_err_and(|error| error.kind() == ErrorKind::Unknown);
-    if let Some(ticket) = ticket.filter(|_| !is_unknown) {
-        registers.slots.give_back(ticket);
-    }
+    let id = |key: &Bytes| write_id(key, &request, condition, amendment);
+    let write = (request.idempotency_key.clone(), id);
+    let decided = decide(registers, &request.key, command, write, deadline).await;
     let decided = match amendment {
         // A lost register has lost its receipts too.
         Some(Amendment::Settle) => decided?,
@@ -117,6 +103,36 @@ pub(crate) async fn put<T: Transport>(
         answers: decided.answers,
         coordinator: decided.proposer,
     })
+}
+
+/// Has a write decided in the slot of its idempotency key, or else in one of this node. `id` returns
+/// the id of the write for that key.
+pub(super) async fn decide<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    key: &ObjectKey,
+    mut command: Command,
+    (idempotency_key, id): (Option<Bytes>, impl FnOnce(&Bytes) -> u64),
+    deadline: tokio::time::Instant,
+) -> Result<Decided, Error> {
+    let (slot, ticket) = match idempotency_key {
+        Some(slot) => (slot, None),
+        None => {
+            let ticket = registers.slots.take();
+            (ticket.key(), Some(ticket))
+        }
+    };
+    let (name, number) = Ticket::parse(&slot).unwrap_or((&slot, 0));
+    command.slot = Some(xxh3_64_with_seed(name, (name.len() == slot.len()).into()));
+    (command.number, command.id) = (number, id(&slot));
+    command.is_repeatable = ticket.is_none();
+    let decided = forward::submit(registers, key, command, deadline).await;
+    let is_unknown = decided
+        .as_ref()
+        .is_err_and(|error| error.kind() == ErrorKind::Unknown);
+    if let Some(ticket) = ticket.filter(|_| !is_unknown) {
+        registers.slots.give_back(ticket);
+    }
+    decided
 }
 
 /// Returns the function that a request stands for.
@@ -145,7 +161,7 @@ fn call(request: &PutRequest, condition: Condition, amendment: Option<Amendment>
     }
 }
 
-fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<Outcome, Error> {
+pub(super) fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<Outcome, Error> {
     Err(match outcome.verdict() {
         Verdict::Applied => return Ok(outcome),
         Verdict::VersionDiffers => Error::VersionDiffers {
@@ -175,7 +191,7 @@ fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<Outcome, Er
 }
 
 /// In a cluster with fewer than N members, a majority of the owners may be fewer copies than promised.
-fn check_copies<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
+pub(super) fn check_copies<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
     let view = registers.cluster.view();
     let ring = view.read_ring();
     let (needed, reachable) = (ring.replicas_wanted() / 2 + 1, ring.members().len());

@@ -10,6 +10,7 @@ use dynamokv_coordinator::{
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::objects::{Amendment, Call, Reply};
 use dynamokv_storage::Error as StorageError;
+use dynamokv_vclock::CausalContext;
 
 use super::time_left::TimeLeft;
 use super::{Gate, amend, delete_range, items, keys, room};
@@ -179,6 +180,27 @@ impl<'a, T: Transport> Admitted<'a, T> {
             ),
             _ => Way::Alone(self),
         }
+    }
+
+    /// Returns a put that replaces all values of its key, which `context` covers, for a batch of the
+    /// caller.
+    ///
+    /// # Errors
+    /// Those of [`room::check`].
+    pub(super) async fn into_write(
+        self,
+        context: CausalContext,
+    ) -> Result<(PutRequest, Terms), Error> {
+        let (core, keyspace) = (self.core, &self.keyspace);
+        let Call::Put(mut write, ..) = self.call else {
+            unreachable!("only a put is a write");
+        };
+        write.context = context;
+        if room::is_limited(keyspace) {
+            let read = |read| self::read(core, keyspace, read);
+            Box::pin(room::check(core, keyspace, &mut write, true, read)).await?;
+        }
+        Ok((write, terms(core, keyspace, false)))
     }
 
     /// Reads or writes in the way of the keyspace. Each way begins with a permit of the

@@ -16,7 +16,8 @@
 //! | admission | a request beyond `in-flight-max` | the coordinator's permit |
 //! | metrics | nothing; counts each outcome | this file |
 //!
-//! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes data.
+//! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
+//! [`records`] in bulk pass the same rules where they are new writes.
 //!
 //! [`parse`]: dynamokv_rpc::objects::parse
 
@@ -26,12 +27,15 @@ mod delete_range;
 mod gate;
 pub(crate) mod items;
 pub(crate) mod keys;
+pub(crate) mod records;
 mod room;
 mod time_left;
 
 use std::sync::Arc;
 
-use dynamokv_api::{Caller, ErrorKind, Method, Operation, Outcome, Outcomes, Request, Store};
+use dynamokv_api::{
+    Caller, ErrorKind, Failure, Method, Operation, Outcome, Outcomes, Request, Store,
+};
 use dynamokv_coordinator::{Error, Membership};
 use dynamokv_rpc::objects::{Call, Reply};
 use tokio::time::Instant;
@@ -59,7 +63,7 @@ impl<T: Transport> Gate<T> {
     /// Counts the outcome of a request, and words a failure for its client.
     fn conclude(&self, arrival: Arrival, mut outcome: Outcome) -> Outcome {
         if let Err(failure) = &mut outcome {
-            failure.message = self.core.cluster.with_names(&failure.message);
+            self.name_nodes(failure);
         }
         self.requests
             .note(arrival.method, &outcome, arrival.at.elapsed());
@@ -74,6 +78,10 @@ impl<T: Transport> Gate<T> {
             failure.kind = ErrorKind::Unknown;
         }
         outcome
+    }
+
+    fn name_nodes(&self, failure: &mut Failure) {
+        failure.message = self.core.cluster.with_names(&failure.message);
     }
 
     /// Serves a call of the program that holds the node, or one whose caller was authorized.

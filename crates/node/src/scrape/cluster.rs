@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::anti_entropy::{AntiEntropy, led_pairs};
 use crate::base::Base;
+use crate::cluster_settings::backups;
 use crate::hints::Hints;
 use crate::metrics::catalogue as metric;
 use crate::service::Service;
@@ -22,6 +23,12 @@ pub(super) fn write<T: Transport>(page: &mut Page<'_>, service: &Service<T>) -> 
     gossip(page, base)?;
     wall_clock(page, base)?;
     ring(page, base)?;
+    let age_ms =
+        backups::last_began_ms(&base.features).map(|ms| base.clock.now_ms().saturating_sub(ms));
+    page.gauges(
+        &metric::BACKUP_AGE,
+        age_ms.map(|ms| ([], ms as f64 / 1_000.0)),
+    )?;
     let streaming = service.streaming.borrow().clone();
     let progress = streaming.map(|streaming| streaming.progress);
     let (gained, complete) = progress.map_or((0, 0), |now| (now.partitions, now.complete));

@@ -1,6 +1,6 @@
 //! Services of a node: for clients (`topology`, and the gate of [`request`](crate::request)), for
-//! other nodes (`peer`), and for operators (`admin` and what it uses). Their gRPC side is in
-//! `dynamokv_rpc`.
+//! other nodes (`peer`), for operators (`admin` and what it uses), and for backups (`records`). Their
+//! gRPC side is in `dynamokv_rpc`.
 //!
 //! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
 //! are then refused.
@@ -14,6 +14,7 @@ mod keyspace_count;
 mod keyspace_size;
 mod peer;
 mod preview;
+mod records;
 mod snapshot;
 mod topology;
 
@@ -84,6 +85,7 @@ impl<T: Transport> Service<T> {
             .store(self.front_end())
             .peer(Arc::clone(&self))
             .admin(Arc::clone(&self))
+            .records(Arc::clone(&self))
             .workers(move || workers.iter().map(|worker| worker.report()).collect());
         let readiness = follow_health(self, builder.health());
         RunningServer::spawn(builder, listener, readiness)

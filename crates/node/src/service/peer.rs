@@ -23,7 +23,7 @@ use super::{Service, keyspace_count};
 use crate::catalog::Question;
 use crate::rebalance::stream_out::{self, Wanted};
 use crate::recovery::restart_ticket;
-use crate::request::{items, keys};
+use crate::request::{items, keys, records};
 use crate::transport::Transport;
 use crate::{anti_entropy, expiry, keyspaces, registers, tombstone_gc};
 
@@ -112,6 +112,15 @@ impl<T: Transport> PeerService for Service<T> {
                 Question::Count(cursor) => keyspace_count::count_own(core, cursor)
                     .await?
                     .encode_to_vec(),
+                Question::Records(scan) => {
+                    let scan = records::scan::Scan::decode(scan);
+                    let scan = scan.map_err(|error| ReplicaError::Failed(error.to_string()))?;
+                    records::scan::own(core, self.admit(&fence)?.as_ref(), &scan)?.encode_to_vec()
+                }
+                Question::Floor(floor) => {
+                    registers::restore::raise_floor(&core.registers, floor).await?;
+                    Vec::new()
+                }
             })
         };
         core.blocking.run(answer).await.map(Bytes::from)

@@ -7,6 +7,7 @@ mod condition;
 mod increment;
 mod put;
 mod read;
+mod restore;
 mod settle;
 mod touch;
 
@@ -17,6 +18,7 @@ pub use self::condition::IfVersion;
 pub use self::increment::Increment;
 pub use self::put::Put;
 pub use self::read::Read;
+pub use self::restore::Restore;
 pub use self::settle::Settle;
 pub use self::touch::Touch;
 use crate::{Register, Verdict};
@@ -30,6 +32,7 @@ const KNOWN: &[(&str, Run)] = &[
     known::<Touch>(),
     known::<Read>(),
     known::<Settle>(),
+    known::<Restore>(),
 ];
 
 const fn known<F: Function>() -> (&'static str, Run) {
@@ -76,6 +79,9 @@ pub enum Effect {
     Answer(Bytes),
     /// As [`Answer`](Self::Answer), for a write that is not applied.
     Refuse(Verdict, Bytes),
+    /// The key gets the value, media type and times of a register, and a version above its own. The
+    /// bytes are for the caller.
+    Restore(Register, Bytes),
 }
 
 /// When a value expires.
@@ -88,6 +94,8 @@ pub enum Ttl {
     Never,
     /// So many milliseconds after its round.
     Millis(u64),
+    /// At this time, in milliseconds since the Unix epoch.
+    Until(u64),
 }
 
 impl Ttl {

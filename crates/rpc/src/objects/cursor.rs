@@ -12,13 +12,13 @@ use dynamokv_storage::{Keyspace, ObjectKey};
 /// `end` and whose last key is `given`. Less than a quarter of that range is scanned again.
 ///
 /// Returns `None` if no such key would advance the listing: the page must scan further.
-pub(super) fn resume_after(
+pub fn resume_after(
     listed: &Keyspace,
-    start: Option<&ObjectKey>,
+    start: Token,
     given: Option<&ObjectKey>,
     end: &ObjectKey,
 ) -> Option<ObjectKey> {
-    let round = round_token_between(start.map_or(Token::MIN, ObjectKey::token), end.token());
+    let round = round_token_between(start, end.token());
     let made_up = round.and_then(|token| key_at(listed, token));
     made_up.max(given.cloned())
 }
@@ -105,7 +105,7 @@ mod tests {
             let span = (span >> shift).min(u64::MAX - start);
             let end = key_at(&other, Token(start + span)).unwrap();
             let start = key_at(&ours, Token(start)).unwrap();
-            let after = resume_after(&ours, Some(&start), None, &end);
+            let after = resume_after(&ours, start.token(), None, &end);
             prop_assert_eq!(after.is_some(), span > 1);
             if let Some(after) = after {
                 prop_assert!(start < after && after < end);

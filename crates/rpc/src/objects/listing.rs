@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::Method;
 use dynamokv_coordinator::{Error, Options};
+use dynamokv_ring::Token;
 use dynamokv_storage::{Keyspace, ObjectKey};
 use tokio::time::Instant;
 
@@ -40,6 +41,7 @@ impl Listing {
         F: Future<Output = Result<KeyPage, Error>>,
     {
         let (keyspace, start) = (&self.keyspace, &self.after);
+        let first = start.as_ref().map_or(Token::MIN, ObjectKey::token);
         let limit = self.limit.unwrap_or(usize::MAX);
         let mut scan_limit = if self.prefix.is_empty() {
             limit.min(PAGE_KEYS)
@@ -71,8 +73,7 @@ impl Listing {
             let is_due = scans >= SCANS_MAX || began.elapsed() >= SCAN_TIME_MAX;
             let enough = if is_due { 1 } else { enough };
             if (found.len() >= enough || began.elapsed() >= time_max)
-                && let Some(next) =
-                    cursor::resume_after(keyspace, start.as_ref(), found.last(), &end)
+                && let Some(next) = cursor::resume_after(keyspace, first, found.last(), &end)
             {
                 break Some(next);
             }

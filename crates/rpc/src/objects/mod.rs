@@ -18,6 +18,7 @@ use dynamokv_storage::{ItemRange, Keyspace, ObjectKey, Part, State};
 use dynamokv_vclock::CausalContext;
 
 pub use self::amendment::Amendment;
+pub use self::cursor::resume_after;
 pub use self::listing::Listing;
 use crate::condition::{Condition, read_version, written_version};
 use crate::convert::saturating_u32;

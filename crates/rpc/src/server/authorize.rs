@@ -17,6 +17,7 @@ use super::Stopping;
 use super::codec::Answer;
 use super::traced::{serves, serves_clients};
 use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
+use crate::pb::backups_server::SERVICE_NAME as BACKUPS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
@@ -57,6 +58,11 @@ fn need(path: &str) -> Need {
         Need::Identity
     } else if serves(path, KEYSPACES) {
         Need::Role(Role::Maintain)
+    } else if serves(path, BACKUPS) {
+        match method() {
+            "FinishBackup" => Need::Identity,
+            _ => Need::Role(Role::Operate),
+        }
     } else if serves(path, RAW) {
         match method() {
             "RawGet" | "RawScan" => Need::Role(Role::Read),
@@ -200,6 +206,8 @@ mod tests {
         }
         for (path, role) in [
             ("Admin/CreateToken", Role::Operate),
+            ("Backups/ReadTokens", Role::Operate),
+            ("Backups/RestoreRecords", Role::Operate),
             ("RawKV/RawGet", Role::Read),
             ("RawKV/RawScan", Role::Read),
             ("RawKV/RawPut", Role::Write),

@@ -16,6 +16,7 @@ mod peer;
 mod pipeline;
 mod raw;
 mod read_only;
+mod records;
 mod replication;
 mod running;
 mod traced;
@@ -28,7 +29,7 @@ use std::time::Duration;
 use dynamokv_coordinator::PauseDetector;
 use dynamokv_security::Guard;
 use dynamokv_serve::{Limit, Listener, Server};
-use dynamokv_storage::{KEY_BYTES_MAX, RawStore};
+use dynamokv_storage::{KEY_BYTES_MAX, Part, RawStore};
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use tonic::service::RoutesBuilder;
 
@@ -37,7 +38,7 @@ use crate::pb::{
     self, admin_server::AdminServer, dynamo_rpc_server::DynamoRpcServer, kv_server::KvServer,
     raw_kv_server::RawKvServer,
 };
-use crate::{AdminService, Error, PeerService, Result};
+use crate::{AdminService, Error, PeerService, RecordService, Result};
 
 pub use self::health::Health;
 pub use self::kv::KvFrontEnd;
@@ -194,6 +195,25 @@ impl ServerBuilder {
         self.services.extend([
             pb::admin_server::SERVICE_NAME,
             pb::keyspaces_server::SERVICE_NAME,
+        ]);
+        self
+    }
+
+    /// Serves `Records` and `Backups`.
+    #[must_use]
+    pub fn records(mut self, service: Arc<impl RecordService>) -> Self {
+        // Each replica accepts siblings up to the limit, so their join may have several times as much.
+        let limit = self.config.client_message_bytes_max() + 4 * Part::BYTES_MAX;
+        let orders = order::Orders::default();
+        let handler = Arc::new(records::Handler { service, orders });
+        let records = pb::records_server::RecordsServer::from_arc(Arc::clone(&handler));
+        let backups = pb::backups_server::BackupsServer::from_arc(handler);
+        self.routes
+            .add_service(records.max_decoding_message_size(limit))
+            .add_service(backups.max_decoding_message_size(limit));
+        self.services.extend([
+            pb::records_server::SERVICE_NAME,
+            pb::backups_server::SERVICE_NAME,
         ]);
         self
     }

@@ -13,6 +13,7 @@ use crate::{AdminError, RequestId, pb, status, status_of};
 /// A request that changes the cluster, or shows its tokens.
 pub(super) trait Order: Send + 'static {
     type Response: Send + 'static;
+    const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str;
 
     /// Returns each subject of the order, with what is to become of it.
@@ -50,7 +51,7 @@ impl Orders {
             caller: extensions.remove().unwrap_or_default(),
             identity: access.identity().map(|identity| identity.name().to_owned()),
             request: id.clone(),
-            method: O::METHOD,
+            method: format!("/{}/{}", O::SERVICE, O::METHOD),
             changes: order.changes(),
             outcome: UNKNOWN.to_owned(),
         };
@@ -105,7 +106,7 @@ struct Record {
     caller: Caller,
     identity: Option<String>,
     request: Option<RequestId>,
-    method: &'static str,
+    method: String,
     changes: Vec<(String, String)>,
     outcome: String,
 }
@@ -121,18 +122,24 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        let method = format!("/{SERVICE_NAME}/{}", self.method);
         let request = self.request.as_ref().map(RequestId::as_str);
         let (caller, identity) = (&self.caller, self.identity.as_deref());
         // One event each: in a text that is shortened, one change could hide another.
         for (subject, change) in &self.changes {
             let change = Some((subject.as_str(), change.as_str()));
-            audit_order(caller, identity, request, &method, change, &self.outcome);
+            audit_order(
+                caller,
+                identity,
+                request,
+                &self.method,
+                change,
+                &self.outcome,
+            );
         }
     }
 }
 
-fn one(subject: impl Into<String>, change: impl Into<String>) -> Vec<(String, String)> {
+pub(super) fn one(subject: impl Into<String>, change: impl Into<String>) -> Vec<(String, String)> {
     vec![(subject.into(), change.into())]
 }
 

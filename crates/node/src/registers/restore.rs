@@ -1,0 +1,71 @@
+//! Brings registers back from a backup. Their versions are fencing numbers, so they must go on above
+//! the old ones, whatever the clocks of the two clusters say.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Error, Membership};
+use dynamokv_register::Command;
+use dynamokv_register::functions::{Function, Restore};
+use dynamokv_ring::PartitionId;
+use dynamokv_storage::{Error as StorageError, ObjectKey};
+
+use super::requests::{applied, check_copies, decide};
+use super::{Registers, ballots};
+use crate::transport::Transport;
+
+/// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
+pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;
+
+/// Runs the function, and returns its answer.
+pub(crate) async fn restore<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    key: &ObjectKey,
+    function: Restore,
+    timeout: Duration,
+) -> Result<Bytes, Error> {
+    let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
+    check_copies(registers)?;
+    let mut command = Command::new(function.call());
+    command.first_ms = registers.now().bounds_ms.map_or(0, |bounds| bounds.0);
+    let id = |_: &Bytes| registers.ballots.random();
+    let decided = decide(registers, key, command, (None, id), deadline).await?;
+    Ok(applied(decided.outcome, None)?.answer)
+}
+
+/// Returns a number above the versions that this node knows of some partitions, also those of
+/// registers that are forgotten.
+pub(crate) fn floor<T>(
+    registers: &Registers<T>,
+    partitions: &[PartitionId],
+) -> Result<u64, StorageError> {
+    let mut floor = registers.ballots.next();
+    for id in partitions {
+        floor = floor.max(registers.acceptor.standing(*id)?.floor);
+    }
+    Ok(floor)
+}
+
+/// Promises `floor` for all keys without a record, unless the clock has passed it.
+pub(crate) async fn raise_floor<T: Transport>(
+    registers: &Registers<T>,
+    floor: u64,
+) -> Result<(), StorageError> {
+    if floor < registers.clock.machine_ms().saturating_mul(1_000) {
+        return Ok(());
+    }
+    registers.ballots.see(floor);
+    let (view, acceptor) = (registers.cluster.view(), &registers.acceptor);
+    let mut written = None;
+    for id in view.current.partition_ids() {
+        if view.stores(registers.me, view.current.range_of(id).first) {
+            acceptor.raise_floor(id, floor)?;
+            written = written.max(acceptor.last_write(id)?);
+        }
+    }
+    match written {
+        Some(written) => registers.store.wait_fsync(written).await,
+        None => Ok(()),
+    }
+}

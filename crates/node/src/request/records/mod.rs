@@ -1,0 +1,36 @@
+//! Reads and writes of records in bulk, for export, import, backup and restore.
+//!
+//! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members.
+//! - [`write`] merges stored states, or [`overwrite`]s keys by ordinary writes.
+
+mod gather;
+mod overwrite;
+mod read;
+pub(crate) mod scan;
+mod write;
+
+use std::time::Duration;
+
+use dynamokv_api::{Caller, Failure, ListKeys, Request};
+
+pub(crate) use self::write::Mode;
+
+/// Longest wait of each step: a round of scans, or the reads or writes of a message.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Linearizable keys that one call reads or writes at the same time.
+const REGISTERS_AT_ONCE: usize = 64;
+
+/// Checks that the caller may read all keyspaces.
+///
+/// # Errors
+/// A failure of the kind `Denied`.
+pub(crate) fn authorize_all(caller: &dyn Caller) -> Result<(), Failure> {
+    // No role can be limited to this name.
+    let all = Request::new("*", "", ListKeys::default());
+    caller.authorize(&all).map_err(|mut failure| {
+        failure.message = "reading all keyspaces needs the role `read` without a limit; name the \
+            keyspaces that the caller may read"
+            .to_owned();
+        failure
+    })
+}

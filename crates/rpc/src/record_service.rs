@@ -1,0 +1,63 @@
+//! The trait behind the services `Records` and `Backups`.
+
+use dynamokv_api::{Caller, Failure};
+
+use crate::{AdminError, pb};
+
+/// Reads and writes records in bulk, and keeps what backups need beside them. `records.proto` and
+/// `backups.proto` describe each call.
+///
+/// The server checks the role `operate`. A method that gets a caller checks its roles for keys.
+pub trait RecordService: Send + Sync + 'static {
+    /// Returns a page of records.
+    fn read_records(
+        &self,
+        caller: &dyn Caller,
+        request: pb::ReadRecordsRequest,
+    ) -> impl Future<Output = Result<pb::ReadRecordsResponse, Failure>> + Send;
+
+    /// Replaces the values of keys.
+    fn write_records(
+        &self,
+        caller: &dyn Caller,
+        request: pb::WriteRecordsRequest,
+    ) -> impl Future<Output = Result<pb::WriteRecordsResponse, Failure>> + Send;
+
+    /// Writes records of a backup.
+    fn restore_records(
+        &self,
+        caller: &dyn Caller,
+        request: pb::RestoreRecordsRequest,
+    ) -> impl Future<Output = Result<pb::WriteRecordsResponse, Failure>> + Send;
+
+    /// Records that a backup of all keyspaces is complete.
+    fn finish_backup(
+        &self,
+        caller: &dyn Caller,
+        request: pb::FinishBackupRequest,
+    ) -> impl Future<Output = Result<pb::FinishBackupResponse, Failure>> + Send;
+
+    /// Returns a page of the tokens, with their hashes.
+    fn read_tokens(
+        &self,
+        request: pb::ReadTokensRequest,
+    ) -> impl Future<Output = Result<pb::ReadTokensResponse, AdminError>> + Send;
+
+    /// Adds tokens.
+    fn restore_tokens(
+        &self,
+        request: pb::RestoreTokensRequest,
+    ) -> impl Future<Output = Result<pb::RestoreTokensResponse, AdminError>> + Send;
+
+    /// Raises the versions of new linearizable keys.
+    fn raise_versions(
+        &self,
+        request: pb::RaiseVersionsRequest,
+    ) -> impl Future<Output = Result<pb::RaiseVersionsResponse, AdminError>> + Send;
+
+    /// Reads or stores how far a restore has come.
+    fn checkpoint(
+        &self,
+        request: pb::CheckpointRequest,
+    ) -> impl Future<Output = Result<pb::CheckpointResponse, AdminError>> + Send;
+}

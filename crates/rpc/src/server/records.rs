@@ -1,0 +1,153 @@
+//! Serves `Records` and `Backups` from a [`RecordService`].
+
+use std::sync::Arc;
+
+use dynamokv_api::Failure;
+use dynamokv_security::Access;
+use tonic::{Request, Response, Status};
+
+use super::order::{Order, Orders, one};
+use crate::pb::backups_server::{Backups, SERVICE_NAME};
+use crate::pb::records_server::Records;
+use crate::{RecordService, pb, status, status_of};
+
+pub(super) struct Handler<S> {
+    pub(super) service: Arc<S>,
+    pub(super) orders: Orders,
+}
+
+type Answer<T> = Result<Response<T>, Status>;
+
+/// Runs a call whose service checks the roles of the caller.
+async fn for_caller<Q, A, F>(request: Request<Q>, serve: impl FnOnce(Access, Q) -> F) -> Answer<A>
+where
+    F: Future<Output = Result<A, Failure>>,
+{
+    let (_, mut extensions, message) = request.into_parts();
+    let unknown = || status_of(status::denied("no server has identified the caller"));
+    let answer = serve(extensions.remove().ok_or_else(unknown)?, message).await;
+    answer
+        .map(Response::new)
+        .map_err(|failure| status_of(failure.into()))
+}
+
+#[tonic::async_trait]
+impl<S: RecordService> Records for Handler<S> {
+    async fn read_records(
+        &self,
+        request: Request<pb::ReadRecordsRequest>,
+    ) -> Answer<pb::ReadRecordsResponse> {
+        let read = |caller, read| async move { self.service.read_records(&caller, read).await };
+        for_caller(request, read).await
+    }
+
+    async fn write_records(
+        &self,
+        request: Request<pb::WriteRecordsRequest>,
+    ) -> Answer<pb::WriteRecordsResponse> {
+        let write = |caller, write| async move { self.service.write_records(&caller, write).await };
+        for_caller(request, write).await
+    }
+}
+
+#[tonic::async_trait]
+impl<S: RecordService> Backups for Handler<S> {
+    async fn read_tokens(
+        &self,
+        request: Request<pb::ReadTokensRequest>,
+    ) -> Answer<pb::ReadTokensResponse> {
+        let service = Arc::clone(&self.service);
+        let serve = |order| async move { service.read_tokens(order).await };
+        self.orders.run(request, serve).await
+    }
+
+    async fn finish_backup(
+        &self,
+        request: Request<pb::FinishBackupRequest>,
+    ) -> Answer<pb::FinishBackupResponse> {
+        let finish = |caller, done| async move { self.service.finish_backup(&caller, done).await };
+        for_caller(request, finish).await
+    }
+
+    async fn restore_records(
+        &self,
+        request: Request<pb::RestoreRecordsRequest>,
+    ) -> Answer<pb::WriteRecordsResponse> {
+        let restore =
+            |caller, some| async move { self.service.restore_records(&caller, some).await };
+        for_caller(request, restore).await
+    }
+
+    async fn restore_tokens(
+        &self,
+        request: Request<pb::RestoreTokensRequest>,
+    ) -> Answer<pb::RestoreTokensResponse> {
+        let service = Arc::clone(&self.service);
+        let serve = |order| async move { service.restore_tokens(order).await };
+        self.orders.run(request, serve).await
+    }
+
+    async fn raise_versions(
+        &self,
+        request: Request<pb::RaiseVersionsRequest>,
+    ) -> Answer<pb::RaiseVersionsResponse> {
+        let service = Arc::clone(&self.service);
+        let serve = |order| async move { service.raise_versions(order).await };
+        self.orders.run(request, serve).await
+    }
+
+    async fn checkpoint(
+        &self,
+        request: Request<pb::CheckpointRequest>,
+    ) -> Answer<pb::CheckpointResponse> {
+        let service = Arc::clone(&self.service);
+        let serve = |order| async move { service.checkpoint(order).await };
+        self.orders.run(request, serve).await
+    }
+}
+
+impl Order for pb::ReadTokensRequest {
+    type Response = pb::ReadTokensResponse;
+    const SERVICE: &str = SERVICE_NAME;
+    const METHOD: &str = "ReadTokens";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        one("token", "list with hashes")
+    }
+}
+
+impl Order for pb::RestoreTokensRequest {
+    type Response = pb::RestoreTokensResponse;
+    const SERVICE: &str = SERVICE_NAME;
+    const METHOD: &str = "RestoreTokens";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        let id = |line: &String| line.split(' ').next().map(|id| format!("token/{id}"));
+        let ids = self.tokens.iter().filter_map(id);
+        ids.map(|id| (id, "restore".to_owned())).collect()
+    }
+}
+
+impl Order for pb::RaiseVersionsRequest {
+    type Response = pb::RaiseVersionsResponse;
+    const SERVICE: &str = SERVICE_NAME;
+    const METHOD: &str = "RaiseVersions";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        one("versions", format!("raise above {}", self.floor))
+    }
+}
+
+impl Order for pb::CheckpointRequest {
+    type Response = pb::CheckpointResponse;
+    const SERVICE: &str = SERVICE_NAME;
+    const METHOD: &str = "Checkpoint";
+
+    fn changes(&self) -> Vec<(String, String)> {
+        let subject = format!("restore/{:016x}", self.restore);
+        self.text
+            .iter()
+            .flat_map(|text| one(&subject, text))
+            .collect()
+    }
+}
