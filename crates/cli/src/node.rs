@@ -163,8 +163,7 @@ impl Connect {
             address: address.to_owned(),
             timeout: Some(timeout),
             security,
-            workers: WorkersClient::new(channel.clone()),
-            keyspaces: KeyspacesClient::new(channel.clone()),
+            channel: channel.clone(),
             client: AdminClient::new(channel)
                 .max_decoding_message_size(ClientConfig::default().message_bytes_max),
         })
@@ -196,8 +195,8 @@ pub(crate) struct Admin {
     timeout: Option<Duration>,
     security: ClientSecurity,
     client: Client,
-    workers: WorkersClient<Channel>,
-    keyspaces: KeyspacesClient<Channel>,
+    /// For the other services of the node.
+    channel: Channel,
 }
 
 impl Admin {
@@ -205,6 +204,16 @@ impl Admin {
     pub(crate) fn without_timeout(self) -> Self {
         let timeout = None;
         Self { timeout, ..self }
+    }
+
+    /// The same client, with a timeout of at least this.
+    pub(crate) fn waiting_at_least(self, least: Duration) -> Self {
+        let timeout = self.timeout.map(|timeout| timeout.max(least));
+        Self { timeout, ..self }
+    }
+
+    pub(crate) fn channel(&self) -> Channel {
+        self.channel.clone()
     }
 
     /// Returns the time for which the node may wait for other members, and a client that waits for
@@ -251,7 +260,8 @@ impl Admin {
         answer.map_err(|status| Error::of_change(&self.address, &status, hint))
     }
 
-    async fn call<Q, A, F>(
+    /// Sends a request in the name of the caller, within the timeout.
+    pub(crate) async fn call<Q, A, F>(
         &self,
         message: Q,
         call: impl FnOnce(Client, Request<Q>) -> F,
@@ -303,7 +313,11 @@ impl Admin {
     pub(crate) async fn count_keyspaces(&self) -> Result<BTreeMap<String, (u64, u64)>> {
         let (mut sums, mut request) = (BTreeMap::new(), CountKeyspacesRequest::default());
         loop {
-            let call = async |_, request| self.keyspaces.clone().count_keyspaces(request).await;
+            let call = async |_, request| {
+                KeyspacesClient::new(self.channel())
+                    .count_keyspaces(request)
+                    .await
+            };
             let part = self.query(request, call).await?;
             for counted in part.keyspaces {
                 let (keys, bytes) = sums.entry(counted.name).or_default();
@@ -318,7 +332,11 @@ impl Admin {
 
     /// Fetches its background workers.
     pub(crate) async fn workers(&self) -> Result<Vec<WorkerStatus>> {
-        let call = async |_, request| self.workers.clone().list_workers(request).await;
+        let call = async |_, request| {
+            WorkersClient::new(self.channel())
+                .list_workers(request)
+                .await
+        };
         match self.call(ListWorkersRequest {}, call).await {
             Ok(response) => Ok(response.workers),
             Err(status) if status.code() == Code::Unimplemented => {

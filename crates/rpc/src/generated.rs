@@ -68,6 +68,9 @@ pub struct CheckpointRequest {
     /// The text to store, at most 1 MiB; unset to read it.
     #[prost(string, optional, tag = "2")]
     pub text: ::core::option::Option<::prost::alloc::string::String>,
+    /// The keyspaces that it writes. A drop or clear of one of them voids the text.
+    #[prost(string, repeated, tag = "3")]
+    pub keyspaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The progress of a restore.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

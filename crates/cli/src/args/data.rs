@@ -270,7 +270,7 @@ pub(crate) struct KeysArgs {
     pub(crate) limit: Option<usize>,
 }
 
-fn ttl(text: &str) -> Result<Duration, String> {
+pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     match text {
         "never" => Ok(Duration::ZERO),
         text => match span(text)? {

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod backup;
 mod bench;
 mod certs;
 mod change;
@@ -9,10 +10,14 @@ mod key;
 mod keyspace;
 mod parse;
 mod profile;
+mod rows;
 mod security;
 mod suggest;
 mod token;
 
+pub(crate) use backup::{
+    BackupCommand, BackupPlace, ChosenBackup, CreateBackupArgs, PruneArgs, RestoreBackupArgs,
+};
 pub(crate) use bench::{BenchArgs, Mode};
 pub(crate) use certs::{CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, SerialArgs};
 pub(crate) use change::{
@@ -30,6 +35,7 @@ pub(crate) use keyspace::{
     UpdateKeyspaceArgs,
 };
 pub(crate) use parse::{NoCommand, command_line, parse};
+pub(crate) use rows::{ExportArgs, ImportArgs};
 pub(crate) use security::SecurityArgs;
 pub(crate) use token::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 
@@ -107,7 +113,14 @@ pub(crate) enum Command {
     Exchanges(NodeOrAll),
     /// Shows the background workers of a node, with their progress and last errors
     Workers(NodeOrAll),
-    /// Writes a snapshot of a node's data into its `snapshot-dir`
+    /// Backs up the cluster to a folder or to S3, and restores that into any cluster
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Writes the keys of a keyspace as JSON Lines or CSV
+    Export(ExportArgs),
+    /// Writes an export, or any file of CSV or JSON Lines, into a keyspace
+    Import(ImportArgs),
+    /// Has nodes write a snapshot of their data into their `snapshot-dir`
     Snapshot(SnapshotArgs),
     /// Creates a data directory from a snapshot; then start the node as usual
     Restore(RestoreArgs),
@@ -207,7 +220,10 @@ pub(crate) struct SnapshotArgs {
     pub(crate) connect: Connect,
     /// Name of the folder to create: 1 to 64 characters of a-z, 0-9, `_` and `-`
     pub(crate) name: String,
-    /// The node: its name, its id, or the first digits of the id [default: the one that is asked]
-    #[arg(value_name = "NODE")]
-    pub(crate) target: Option<String>,
+    /// The nodes: each by its name, its id, or the first digits of the id [default: all of --node]
+    #[arg(value_name = "NODE", value_delimiter = ',', conflicts_with = "all")]
+    pub(crate) targets: Vec<String>,
+    /// Each node of the cluster
+    #[arg(short, long)]
+    pub(crate) all: bool,
 }

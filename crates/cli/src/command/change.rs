@@ -4,18 +4,16 @@ use std::io::Write;
 
 use dynamokv_rpc::pb::{
     LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest, SetPlaceRequest,
-    SnapshotRequest,
 };
-use serde::Serialize;
 use tokio::io::AsyncBufReadExt;
 
 use super::{order, printed, watch};
 use crate::args::{
-    ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs, SnapshotArgs,
+    ConfirmArgs, LeaveArgs, RemoveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs,
 };
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect, find};
-use crate::output::{Format, Ink, Screen, View, note};
+use crate::output::{Format, Screen, View, note};
 use crate::view::{ClusterSettings, Ordered, Preview};
 
 pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
@@ -182,24 +180,8 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
     printed(screen.show(&ClusterSettings::new(answer, &members)))
 }
 
-pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin_named(args.target.as_deref()).await?;
-    // A copy to another disk may take long, depending on the amount of data.
-    let admin = admin.without_timeout();
-    let request = SnapshotRequest {
-        name: args.name.clone(),
-    };
-    let call = async |mut client: Client, request| client.snapshot(request).await;
-    let path = admin.change(request, call, CHECK_SNAPSHOTS).await?.path;
-    printed(screen.show(&Snapshot {
-        node: admin.address,
-        path,
-    }))
-}
-
 /// How to find out whether a change without a response was applied.
 const CHECK_RING: &str = "see with `dynamokv ring` and `dynamokv members` whether it was applied; the same command can be repeated";
-const CHECK_SNAPSHOTS: &str = "look into the node's `snapshot-dir`: the folder appears when the snapshot is complete; use another name for the next one";
 
 /// The change was accepted before this error.
 fn following_failed(error: Error) -> Error {
@@ -207,20 +189,6 @@ fn following_failed(error: Error) -> Error {
         "the change was accepted, but following it failed: {error}"
     ))
     .with_hint("follow its progress with `dynamokv transfers --watch` and `dynamokv ring`")
-}
-
-/// A complete snapshot.
-#[derive(Debug, Serialize)]
-struct Snapshot {
-    /// The address of the node that wrote it.
-    node: String,
-    path: String,
-}
-
-impl View for Snapshot {
-    fn human(&self, _: Ink) -> String {
-        format!("snapshot complete: {} on {}\n", self.path, self.node)
-    }
 }
 
 /// A change before it is applied.

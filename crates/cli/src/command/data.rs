@@ -327,7 +327,7 @@ pub(super) async fn usual_client(connect: &Connect, quorum: &Quorum) -> Result<C
 
 /// Connects for a single command. An attempt gets half of the wait: far nodes need several round
 /// trips, and a silent one still leaves time for another.
-pub(super) async fn connected(connect: &Connect) -> Result<Client> {
+pub(crate) async fn connected(connect: &Connect) -> Result<Client> {
     connected_with(connect, connect.timeout() / 2).await
 }
 

@@ -1,25 +1,15 @@
 //! Commands on data directories and snapshots that no node uses.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use dynamokv::storage::{
     self, Family, ObjectStore, VerifyReport, open_folder, open_folder_read_only,
 };
 use dynamokv::{Rejoin, Restore};
 
-use super::printed;
+use super::{now_ms, printed};
 use crate::args::{RejoinArgs, RestoreArgs, VerifyArgs};
 use crate::error::{Error, Result};
 use crate::output::Screen;
 use crate::view::{Rejoins, Restored, Verified};
-
-/// The time is needed to tell whether data is too old.
-fn now_ms() -> Result<u64> {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_err(|error| Error::Failed(format!("the clock is before 1970: {error}")))?;
-    Ok(since.as_millis() as u64)
-}
 
 pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
     let mut order = Restore::new(&args.from, &args.to, now_ms()?);

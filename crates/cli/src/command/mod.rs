@@ -1,24 +1,31 @@
 //! The commands: each queries nodes and prints a view.
 
 mod attempt;
+mod backup;
 mod bench;
 mod certs;
 mod change;
 mod data;
 mod delete_items;
 mod drop_keyspace;
+mod export;
 mod folder;
+mod import;
 mod keyspace;
 mod linearizable;
 mod look;
 mod order;
 mod serve;
 mod shell;
+mod snapshot;
 mod token;
 mod watch;
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub(crate) use self::data::connected;
 use crate::args::Command;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::output::Screen;
 
 pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
@@ -46,7 +53,10 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Exchanges(args) => look::exchanges(&args, screen).await,
         Command::Workers(args) => look::workers(&args, screen).await,
         Command::Transfers(args) => watch::transfers(&args, screen).await,
-        Command::Snapshot(args) => change::snapshot(&args, screen).await,
+        Command::Snapshot(args) => snapshot::snapshot(&args, screen).await,
+        Command::Backup(command) => backup::backup(&command, screen).await,
+        Command::Export(args) => export::export(&args, screen).await,
+        Command::Import(args) => import::import(&args, screen).await,
         Command::Restore(args) => folder::restore(&args, screen),
         Command::Rejoin(args) => folder::rejoin(&args, screen),
         Command::Verify(args) => folder::verify(&args, screen),
@@ -63,5 +73,13 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
 
 /// Converts an error of writing to standard output.
 pub(crate) fn printed(result: std::io::Result<()>) -> Result<()> {
-    result.map_err(crate::error::Error::io("standard output"))
+    result.map_err(Error::io("standard output"))
+}
+
+/// Returns the milliseconds since the Unix epoch.
+fn now_ms() -> Result<u64> {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_err(|error| Error::Failed(format!("the clock is before 1970: {error}")))?;
+    Ok(since.as_millis() as u64)
 }

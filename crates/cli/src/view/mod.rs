@@ -1,5 +1,6 @@
 //! Views: format the responses of nodes. All functions are pure.
 
+mod backup;
 mod change;
 mod dropped;
 mod exchanges;
@@ -20,6 +21,10 @@ mod transfers;
 mod value;
 mod workers;
 
+pub(crate) use backup::{
+    BackupList, Created, Exported, Imported, Intact, Pruned, Restoration, RestoredKeyspace,
+    ShownBackup, Tally,
+};
 pub(crate) use change::{Ordered, Preview};
 pub(crate) use dropped::DroppedKeyspace;
 pub(crate) use exchanges::Exchanges;
@@ -131,7 +136,7 @@ fn bytes(count: u64) -> String {
     BinaryBytes(count).to_string()
 }
 
-fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     if ms < 1_000 {
         return format!("{ms} ms");
     }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use dynamokv_api::{Caller, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::Membership;
 use dynamokv_rpc::{AdminError, RecordService, pb};
+use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Service;
 use crate::catalog::{Question, fetch};
@@ -147,7 +149,14 @@ impl<T: Transport> RecordService for Service<T> {
         request: pb::CheckpointRequest,
     ) -> Result<pb::CheckpointResponse, AdminError> {
         let (core, features) = (&self.core, &self.core.features);
-        let text = backups::checkpoint(core, features, request.restore, request.text).await?;
+        let mut restore = request.restore;
+        for name in &request.keyspaces {
+            let named = Keyspace::new(name);
+            let named = named.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+            let present = core.keyspaces.present(&named);
+            restore = xxh3_64_with_seed(present.stored_name().as_bytes(), restore);
+        }
+        let text = backups::checkpoint(core, features, restore, request.text).await?;
         Ok(pb::CheckpointResponse { text })
     }
 }

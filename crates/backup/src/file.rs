@@ -1,0 +1,170 @@
+//! The files of records: their names, their bytes, and the order of their records.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes};
+use dynamokv_proto::pb::Record;
+use dynamokv_storage::ObjectKey;
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::place::blocking;
+use crate::{Error, FORMAT, Manifest, Place, Result, Shard};
+
+/// What a file has of its records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Data,
+    Keys,
+}
+
+impl Kind {
+    pub(crate) fn name(self, shard: u32, run: &str, number: u32) -> String {
+        let kind = match self {
+            Self::Data => "data",
+            Self::Keys => "keys",
+        };
+        format!("{shard:02}-{run}-{number:05}.{kind}.zst")
+    }
+
+    /// Returns the names of the files of a shard, in order.
+    pub(crate) fn names(self, manifest: &Manifest, shard: u32) -> VecDeque<String> {
+        let runs = manifest.shards.get(shard as usize).into_iter();
+        let runs = runs.flat_map(|Shard { runs, .. }| runs);
+        runs.flat_map(|run| (0..run.files).map(move |number| self.name(shard, &run.name, number)))
+            .collect()
+    }
+}
+
+/// The place of a record in its shard: ordinary keys come before linearizable ones.
+pub(crate) type Position = (bool, ObjectKey);
+
+pub(crate) fn position(record: &Record) -> Result<Position> {
+    let key = ObjectKey::new(&record.keyspace, record.key.clone())?;
+    let key = match record.sort.is_empty() {
+        true => key,
+        false => key.with_sort(record.sort.clone())?,
+    };
+    Ok((record.version > 0, key))
+}
+
+/// The start of a skippable frame of Zstandard with 16 bytes.
+const TRAILER: [u8; 8] = [0x50, 0x2a, 0x4d, 0x18, 16, 0, 0, 0];
+/// Higher levels gain little, and take twice the time.
+const LEVEL: i32 = 1;
+/// Far above any record, and below what would exhaust the memory.
+const CONTENT_BYTES_MAX: u64 = 1 << 30;
+
+fn first_line(backup: &str, name: &str) -> String {
+    format!("dynamokv backup {FORMAT} {backup}/{name}\n")
+}
+
+/// Writes a file of records that each follow their length. Returns its size.
+pub(crate) async fn save(
+    place: &Place,
+    backup: &str,
+    name: &str,
+    mut records: Vec<u8>,
+) -> Result<u64> {
+    let line = first_line(backup, name);
+    let compressed = blocking(move || {
+        records.splice(..0, line.into_bytes());
+        let mut bytes = zstd::bulk::compress(&records, LEVEL)?;
+        let checksum = xxh3_128(&bytes).to_le_bytes();
+        bytes.extend(TRAILER.into_iter().chain(checksum));
+        Ok::<_, std::io::Error>(bytes)
+    });
+    let bytes = compressed
+        .await
+        .map_err(|error| Error::Record(error.to_string()))?;
+    let size = bytes.len() as u64;
+    place.put(name, bytes.into()).await.map(|()| size)
+}
+
+/// Checks a file, and returns its records.
+pub(crate) async fn load(place: &Place, backup: &str, name: &str) -> Result<Bytes> {
+    let bytes = place.get(name).await?;
+    let bytes = bytes.ok_or_else(|| place.damaged(name, "is missing"))?;
+    let line = first_line(backup, name);
+    let records = blocking(move || unpack(&bytes, &line)).await;
+    records.map_err(|reason| place.damaged(name, reason))
+}
+
+fn unpack(bytes: &[u8], line: &str) -> Result<Bytes, String> {
+    let parts = bytes.split_last_chunk().and_then(|(rest, checksum)| {
+        Some((rest.strip_suffix(&TRAILER)?, u128::from_le_bytes(*checksum)))
+    });
+    let (frame, checksum) = parts.ok_or("is cut or damaged: its checksum is missing")?;
+    if xxh3_128(frame) != checksum {
+        return Err("is damaged: its checksum differs".to_owned());
+    }
+    let size = zstd::zstd_safe::get_frame_content_size(frame)
+        .ok()
+        .flatten();
+    let size = size.filter(|size| *size <= CONTENT_BYTES_MAX);
+    let content = zstd::bulk::decompress(frame, size.unwrap_or(0) as usize);
+    let mut content = Bytes::from(content.map_err(|error| format!("is damaged: {error}"))?);
+    if !content.starts_with(line.as_bytes()) {
+        let found = content
+            .split(|byte| *byte == b'\n')
+            .next()
+            .unwrap_or_default();
+        let found = String::from_utf8_lossy(&found[..found.len().min(200)]);
+        return Err(format!("is from another place: it begins with {found:?}"));
+    }
+    content.advance(line.len());
+    Ok(content)
+}
+
+/// Reads the files of one shard, one at a time.
+#[derive(Debug)]
+pub(crate) struct Files {
+    place: Place,
+    backup: String,
+    names: VecDeque<String>,
+    name: String,
+    rest: Bytes,
+    next: Option<(Position, Record)>,
+}
+
+impl Files {
+    pub(crate) fn new(place: &Place, manifest: &Manifest, shard: u32, kind: Kind) -> Self {
+        Self {
+            place: place.clone(),
+            backup: manifest.name.clone(),
+            names: kind.names(manifest, shard),
+            name: String::new(),
+            rest: Bytes::new(),
+            next: None,
+        }
+    }
+
+    /// Returns the position of the next record; `None` at the end.
+    pub(crate) async fn peek(&mut self) -> Result<Option<&Position>> {
+        while self.next.is_none() {
+            if !self.rest.is_empty() {
+                let damaged = |reason| {
+                    self.place
+                        .damaged(&self.name, format!("is damaged: {reason}"))
+                };
+                let record = Record::decode_length_delimited(&mut self.rest);
+                let record = record.map_err(|error| damaged(error.to_string()))?;
+                let position = position(&record).map_err(|error| damaged(error.to_string()))?;
+                self.next = Some((position, record));
+            } else if let Some(name) = self.names.pop_front() {
+                // The last file is released before the next one is read.
+                self.rest = Bytes::new();
+                self.rest = load(&self.place, &self.backup, &name).await?;
+                self.name = name;
+            } else {
+                break;
+            }
+        }
+        Ok(self.next.as_ref().map(|(position, _)| position))
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Record>> {
+        self.peek().await?;
+        Ok(self.next.take().map(|(_, record)| record))
+    }
+}

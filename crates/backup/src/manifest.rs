@@ -1,0 +1,176 @@
+//! What a backup says of itself, and the JSON files that have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{Error, Place, Result};
+
+/// The format that this release writes, and the latest that it reads.
+pub const FORMAT: u64 = 1;
+/// Number of equal parts of the ring, each with files of its own.
+pub const SHARDS: u32 = 16;
+
+pub(crate) const MANIFEST: &str = "manifest.json";
+pub(crate) const PLAN: &str = "plan.json";
+pub(crate) const PRUNED: &str = "pruned";
+
+/// The description of a backup. Times are milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// The name of its folder when it was written.
+    pub name: String,
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The id of the cluster, 16 hexadecimal digits.
+    pub cluster_id: String,
+    /// It has the writes that were acknowledged before this time.
+    pub began_ms: u64,
+    /// When it was complete; 0 before that.
+    pub ended_ms: u64,
+    /// The full backup from which it differs; `None` if it is one.
+    pub base: Option<Base>,
+    /// The keyspaces that were asked for; empty for all.
+    pub selection: BTreeSet<String>,
+    /// What operators had decided.
+    pub catalog: Catalog,
+    /// The [`SHARDS`], in the order of their tokens.
+    pub shards: Vec<Shard>,
+}
+
+/// Identifies a full backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Base {
+    /// Its [name](Manifest::name).
+    pub name: String,
+    /// Tells the manifests of two commands apart that have completed it at the same time.
+    pub ended_ms: u64,
+}
+
+/// The entries of the catalog.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Catalog {
+    /// The keyspaces that were created.
+    pub keyspaces: BTreeMap<String, Keyspace>,
+    /// The cluster settings that were set, and the denied certificates, by their names.
+    pub settings: BTreeMap<String, String>,
+    /// The records of the tokens, if they were asked for.
+    pub tokens: Option<Vec<String>>,
+}
+
+/// A keyspace that was created.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Keyspace {
+    /// Its settings, as an order has them.
+    pub settings: String,
+    /// How often it was dropped or cleared.
+    pub incarnation: u64,
+}
+
+/// A part of the ring, or what has been written of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Shard {
+    /// Its files, in order.
+    pub runs: Vec<Run>,
+    /// The size of these files.
+    pub stored_bytes: u64,
+    /// The live data of each keyspace, with what only the base has.
+    pub usage: BTreeMap<String, Usage>,
+    /// Above all versions that its linearizable keys have had.
+    pub version_floor: u64,
+    /// The members that did not answer for some page.
+    pub absent: BTreeSet<String>,
+    /// Number of keys that are missing, since their only copies were damaged.
+    pub lost: u64,
+}
+
+/// The files that one start of the command has written for a shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Run {
+    /// A part of their names.
+    pub name: String,
+    /// Their number.
+    pub files: u32,
+}
+
+/// An amount of data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Usage {
+    /// Keys and items that have a value.
+    pub keys: u64,
+    /// Bytes of their keys and values.
+    pub bytes: u64,
+}
+
+impl std::ops::AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        (self.keys, self.bytes) = (self.keys + other.keys, self.bytes + other.bytes);
+    }
+}
+
+impl Manifest {
+    /// Returns the live data of each keyspace that has some, or was created.
+    pub fn usage(&self) -> BTreeMap<String, Usage> {
+        let named = self.catalog.keyspaces.keys().chain(&self.selection);
+        let mut sums: BTreeMap<_, _> = named.map(|name| (name.clone(), Usage::default())).collect();
+        for (name, usage) in self.shards.iter().flat_map(|shard| &shard.usage) {
+            *sums.entry(name.clone()).or_default() += *usage;
+        }
+        sums
+    }
+
+    /// Returns whether both are of the same keyspaces of the same cluster.
+    pub fn is_same_series(&self, other: &Self) -> bool {
+        (&self.cluster_id, &self.selection) == (&other.cluster_id, &other.selection)
+    }
+
+    /// Returns what a differential backup says of this one.
+    pub fn as_base(&self) -> Base {
+        Base {
+            name: self.name.clone(),
+            ended_ms: self.ended_ms,
+        }
+    }
+}
+
+/// Writes a JSON file with format and checksum.
+pub(crate) async fn save(place: &Place, name: &str, content: &impl Serialize) -> Result<()> {
+    let content = json!(content);
+    let file = json!({ "format": FORMAT, "checksum": checksum(&content), "content": content });
+    place.put(name, format!("{file:#}\n").into()).await
+}
+
+/// Reads a file of [`save`]; `None` if it does not exist.
+pub(crate) async fn load<T: DeserializeOwned>(place: &Place, name: &str) -> Result<Option<T>> {
+    let Some(bytes) = place.get(name).await? else {
+        return Ok(None);
+    };
+    let damaged = |error| place.damaged(name, format!("is cut or damaged: {error}"));
+    let mut file: Value = serde_json::from_slice(&bytes).map_err(damaged)?;
+    match file["format"].as_u64() {
+        None => return Err(place.damaged(name, "is not a file of a DynamoKV backup")),
+        Some(format) if format > FORMAT => {
+            let path = place.child(name).to_string();
+            return Err(Error::LaterFormat { path, format });
+        }
+        Some(format) if format < 1 || file["checksum"] != checksum(&file["content"]) => {
+            return Err(place.damaged(name, "is damaged: its checksum differs"));
+        }
+        Some(_) => {}
+    }
+    serde_json::from_value(file["content"].take()).map_err(damaged)
+}
+
+fn checksum(content: &Value) -> String {
+    format!("{:032x}", xxh3_128(content.to_string().as_bytes()))
+}

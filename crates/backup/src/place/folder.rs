@@ -1,0 +1,135 @@
+//! A path on a local or mounted disk.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::{fmt, process};
+
+use bytes::Bytes;
+
+use super::{Listing, blocking};
+
+#[derive(Debug, Clone)]
+pub(super) struct Folder(PathBuf);
+
+impl Folder {
+    pub(super) fn new(path: &str) -> Self {
+        Self(path.into())
+    }
+
+    pub(super) fn child(&self, name: &str) -> Self {
+        Self(self.0.join(name))
+    }
+
+    pub(super) fn parent(&self) -> Option<(Self, String)> {
+        let path = self.0.canonicalize().ok()?;
+        let name = path.file_name()?.to_str()?.to_owned();
+        Some((Self(path.parent()?.to_owned()), name))
+    }
+
+    pub(super) async fn get(&self) -> Result<Option<Bytes>, String> {
+        let read = self.run(|path| if_exists(fs::read(path))).await?;
+        Ok(read.map(Bytes::from))
+    }
+
+    pub(super) async fn put(&self, bytes: Bytes) -> Result<(), String> {
+        self.run(move |path| {
+            let folder = folder_of(path);
+            create_folder(folder)?;
+            let mut partial = path.as_os_str().to_owned();
+            partial.push(format!(".{}.partial", process::id()));
+            let written = File::create(&partial).and_then(|mut file| {
+                file.write_all(&bytes)?;
+                file.sync_all()?;
+                fs::rename(&partial, path)
+            });
+            // A full disk gets its room back.
+            written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+            sync_folder(folder)
+        })
+        .await
+    }
+
+    pub(super) async fn delete(&self, names: Vec<String>) -> Result<(), String> {
+        self.run(move |path| {
+            for name in names {
+                if_exists(fs::remove_file(path.join(name)))?;
+            }
+            // It fails while files are left.
+            let _ = fs::remove_dir(path);
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn list(&self) -> Result<Listing, String> {
+        self.run(|path| {
+            let mut listing = Listing::default();
+            for entry in if_exists(fs::read_dir(path))?.into_iter().flatten() {
+                let entry = entry?;
+                let names = match entry.path().is_dir() {
+                    true => &mut listing.folders,
+                    false => &mut listing.files,
+                };
+                names.extend(entry.file_name().into_string());
+            }
+            Ok(listing)
+        })
+        .await
+    }
+
+    async fn run<R: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<R> + Send + 'static,
+    ) -> Result<R, String> {
+        let path = self.0.clone();
+        let result = blocking(move || work(&path)).await;
+        result.map_err(|error| error.to_string())
+    }
+}
+
+impl fmt::Display for Folder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.display().fmt(f)
+    }
+}
+
+fn if_exists<R>(result: io::Result<R>) -> io::Result<Option<R>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    parent.unwrap_or(Path::new("."))
+}
+
+/// Creates a folder durably, for its owner alone: a backup has all data.
+fn create_folder(path: &Path) -> io::Result<()> {
+    if path.exists() {
+        return Ok(());
+    }
+    create_folder(folder_of(path))?;
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(path)?;
+    sync_folder(folder_of(path))
+}
+
+fn sync_folder(path: &Path) -> io::Result<()> {
+    match File::open(path)?.sync_all() {
+        // Some network file systems sync no folders.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::InvalidInput | ErrorKind::Unsupported
+            ) =>
+        {
+            Ok(())
+        }
+        result => result,
+    }
+}

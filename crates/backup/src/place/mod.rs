@@ -1,0 +1,133 @@
+//! Where backups are kept: a folder, or a path in a bucket.
+
+mod folder;
+#[cfg(feature = "s3")]
+mod s3;
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use bytes::Bytes;
+
+use self::folder::Folder;
+use crate::{Error, Result};
+
+/// A folder of files that are written and read as a whole. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Place(Kind);
+
+#[derive(Debug, Clone)]
+enum Kind {
+    Folder(Folder),
+    #[cfg(feature = "s3")]
+    S3(s3::Path),
+}
+
+/// What a place has, without what its folders have.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    pub(crate) files: BTreeSet<String>,
+    pub(crate) folders: BTreeSet<String>,
+}
+
+/// Evaluates an expression for the store of either kind.
+macro_rules! with_store {
+    ($place:expr, $store:ident => $work:expr) => {
+        match &$place.0 {
+            Kind::Folder($store) => $work,
+            #[cfg(feature = "s3")]
+            Kind::S3($store) => $work,
+        }
+    };
+}
+
+impl Place {
+    /// Opens a folder, which need not exist, or `s3://BUCKET/PATH` with the `AWS_` variables of the
+    /// environment. Reads nothing yet.
+    ///
+    /// # Errors
+    /// [`Error::Place`]
+    pub fn open(text: &str) -> Result<Self> {
+        let kind = match text.split_once("://") {
+            None if text.is_empty() => Err("name a folder, or s3://BUCKET/PATH".to_owned()),
+            None => Ok(Kind::Folder(Folder::new(text))),
+            #[cfg(feature = "s3")]
+            Some(("s3", path)) => s3::Path::open(path).map(Kind::S3),
+            #[cfg(not(feature = "s3"))]
+            Some(("s3", _)) => Err("this program was built without the feature `s3`".to_owned()),
+            Some(_) => Err("only folders and s3://BUCKET/PATH are supported".to_owned()),
+        };
+        kind.map(Self).map_err(|reason| Error::Place {
+            place: text.to_owned(),
+            reason,
+        })
+    }
+
+    pub(crate) fn child(&self, name: &str) -> Self {
+        match &self.0 {
+            Kind::Folder(folder) => Self(Kind::Folder(folder.child(name))),
+            #[cfg(feature = "s3")]
+            Kind::S3(path) => Self(Kind::S3(path.child(name))),
+        }
+    }
+
+    /// Returns the place above, and the name of this one there.
+    pub(crate) fn parent(&self) -> Option<(Self, String)> {
+        let (kind, name) = match &self.0 {
+            Kind::Folder(folder) => folder.parent().map(|(up, name)| (Kind::Folder(up), name)),
+            #[cfg(feature = "s3")]
+            Kind::S3(path) => path.parent().map(|(up, name)| (Kind::S3(up), name)),
+        }?;
+        Some((Self(kind), name))
+    }
+
+    /// Returns `None` if there is no such file.
+    pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>> {
+        let file = self.child(name);
+        with_store!(file, store => store.get().await).map_err(|reason| file.failed(reason))
+    }
+
+    /// The file is durable on return, and has all of its bytes whenever it exists.
+    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+        let file = self.child(name);
+        with_store!(file, store => store.put(bytes).await).map_err(|reason| file.failed(reason))
+    }
+
+    /// Deletes files if they exist, and then this folder if it is empty.
+    pub(crate) async fn delete(&self, names: Vec<String>) -> Result<()> {
+        with_store!(self, store => store.delete(names).await).map_err(|reason| self.failed(reason))
+    }
+
+    /// A place that does not exist is empty.
+    pub(crate) async fn list(&self) -> Result<Listing> {
+        with_store!(self, store => store.list().await).map_err(|reason| self.failed(reason))
+    }
+
+    fn failed(&self, reason: String) -> Error {
+        let path = self.to_string();
+        Error::Access { path, reason }
+    }
+
+    pub(crate) fn damaged(&self, name: &str, reason: impl Into<String>) -> Error {
+        Error::Damaged {
+            path: self.child(name).to_string(),
+            reason: reason.into(),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        with_store!(self, store => store.fmt(f))
+    }
+}
+
+/// Runs work that blocks on a thread for that.
+pub(crate) async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime stops, and drops this task next.
+        Err(_) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,82 @@
+//! Deletes old backups.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+use bytes::Bytes;
+
+use crate::manifest::{MANIFEST, PLAN, PRUNED};
+use crate::repository::is_name;
+use crate::{Error, Found, Manifest, Repository, Result};
+
+impl Repository {
+    /// Returns the backups that can go if the latest `keep` usable ones of each
+    /// [series](Manifest::is_same_series) stay, with their bases. An unfinished backup goes once a
+    /// later one is complete, unless it has made progress since `active_since_ms`. One that cannot be
+    /// read stays. A base comes after the backups that need it.
+    ///
+    /// # Errors
+    /// [`Error::LaterFormat`]: such a backup may need any other.
+    pub fn obsolete(&self, keep: NonZeroUsize, active_since_ms: u64) -> Result<Vec<String>> {
+        let (mut usable, mut bases) = (Vec::<&Manifest>::new(), BTreeSet::new());
+        let mut obsolete = Vec::new();
+        for (name, found) in self.all().into_iter().rev() {
+            let later = |of: &Manifest| {
+                usable
+                    .iter()
+                    .filter(|other| other.is_same_series(of))
+                    .count()
+            };
+            let (manifest, stays) = match found {
+                Found::Unreadable(error @ Error::LaterFormat { .. }) => return Err(error.clone()),
+                Found::Unreadable(_) => continue,
+                Found::Complete(manifest) => (manifest, later(manifest) < keep.get()),
+                Found::Unfinished(plan, saved_ms) => {
+                    (plan, later(plan) == 0 || *saved_ms >= active_since_ms)
+                }
+            };
+            if self.choose(Some(name)).is_ok() {
+                usable.push(manifest);
+            }
+            match stays {
+                true => bases.extend(manifest.base.iter().map(|base| &base.name)),
+                false => obsolete.push((name, manifest)),
+            }
+        }
+        obsolete.retain(|(name, manifest)| is_name(name) && !bases.contains(&manifest.name));
+        Ok(obsolete
+            .into_iter()
+            .map(|(name, _)| name.to_owned())
+            .collect())
+    }
+
+    /// Deletes these backups, and the rest of those whose deletion was interrupted. Files of other
+    /// names stay.
+    ///
+    /// # Errors
+    /// [`Error::Access`]; the next call deletes the rest.
+    pub async fn prune(&self, names: &[String]) -> Result<()> {
+        for name in names.iter().chain(&self.pruned) {
+            let place = self.place.child(name);
+            if !self.pruned.contains(name) {
+                place.put(PRUNED, Bytes::new()).await?;
+                place
+                    .delete(vec![MANIFEST.to_owned(), PLAN.to_owned()])
+                    .await?;
+            } else if place.get(PRUNED).await?.is_none() {
+                // A backup may be beginning there.
+                continue;
+            }
+            let is_ours = |file: &String| {
+                file.starts_with("progress-")
+                    || [".zst", ".partial"].iter().any(|end| file.ends_with(end))
+            };
+            let files = place.list().await?.files;
+            place
+                .delete(files.into_iter().filter(is_ours).collect())
+                .await?;
+            place.delete(vec![PRUNED.to_owned()]).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads a complete backup, together with its base.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use dynamokv_proto::pb::Record;
+
+use crate::file::{self, Files, Kind};
+use crate::{Manifest, Place, Result, SHARDS};
+
+/// A backup that has its manifest, and its base if it needs one. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Backup {
+    pub(crate) place: Place,
+    pub(crate) manifest: Arc<Manifest>,
+    pub(crate) base: Option<Box<Backup>>,
+}
+
+impl Backup {
+    /// Its description.
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// Returns the records of a shard, as they were in the cluster.
+    pub fn records(&self, shard: u32) -> Records {
+        Records {
+            own: self.files(shard, Kind::Data),
+            base: self.base.as_ref().map(|base| base.files(shard, Kind::Data)),
+        }
+    }
+
+    /// Reads and checks every file, also those of the base. `passed` gets the share that is done.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`](crate::Error::Damaged) names the first file that is not as it was written.
+    pub async fn verify(&self, mut passed: impl FnMut(f64)) -> Result<()> {
+        let backups = std::iter::once(self).chain(self.base.as_deref());
+        let files = backups.flat_map(|backup| backup.names().map(move |name| (backup, name)));
+        let files: Vec<_> = files.collect();
+        for (done, (backup, name)) in (1..).zip(&files) {
+            file::load(&backup.place, &backup.manifest.name, name).await?;
+            passed(f64::from(done) / files.len() as f64);
+        }
+        Ok(())
+    }
+
+    /// Checks that each of its own files exists, without reading it.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`](crate::Error::Damaged) names one that is missing.
+    pub async fn check_files(&self) -> Result<()> {
+        let present = self.place.list().await?.files;
+        match self.names().find(|name| !present.contains(name)) {
+            Some(name) => Err(self.place.damaged(&name, "is missing")),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn files(&self, shard: u32, kind: Kind) -> Files {
+        Files::new(&self.place, &self.manifest, shard, kind)
+    }
+
+    fn names(&self) -> impl Iterator<Item = String> {
+        let keys = self.manifest.base.is_none().then_some(Kind::Keys);
+        let kinds = [Kind::Data].into_iter().chain(keys);
+        kinds.flat_map(move |kind| {
+            (0..SHARDS).flat_map(move |shard| kind.names(&self.manifest, shard))
+        })
+    }
+}
+
+/// The records of a shard. It holds one file of the backup in memory, and one of the base.
+#[derive(Debug)]
+pub struct Records {
+    own: Files,
+    base: Option<Files>,
+}
+
+impl Records {
+    /// Returns the next record; `None` at the end.
+    ///
+    /// # Errors
+    /// A file cannot be read, or is damaged.
+    pub async fn next(&mut self) -> Result<Option<Record>> {
+        let Some(base) = &mut self.base else {
+            return self.own.next().await;
+        };
+        loop {
+            let order = match (base.peek().await?, self.own.peek().await?) {
+                (Some(old), Some(new)) => old.cmp(new),
+                (None, Some(_)) => Ordering::Greater,
+                (_, None) => Ordering::Less,
+            };
+            match order {
+                Ordering::Less => return base.next().await,
+                Ordering::Equal => drop(base.next().await?),
+                Ordering::Greater => {}
+            }
+            let is_present =
+                |record: &Record| !record.state.is_empty() || !record.values.is_empty();
+            if let Some(record) = self.own.next().await?.filter(is_present) {
+                return Ok(Some(record));
+            }
+        }
+    }
+}

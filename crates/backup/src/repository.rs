@@ -1,0 +1,234 @@
+//! The backups in a place.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
+use crate::write::Progress;
+use crate::{Backup, Draft, Error, Manifest, Place, Result, SHARDS};
+
+/// The backups that a place had when it was opened.
+#[derive(Debug)]
+pub struct Repository {
+    pub(crate) place: Place,
+    /// By the names of their folders.
+    pub(crate) found: BTreeMap<String, Found>,
+    /// The folders whose deletion was interrupted.
+    pub(crate) pruned: Vec<String>,
+}
+
+/// What the folder of a backup has.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Found {
+    /// A manifest.
+    Complete(Arc<Manifest>),
+    /// A plan, and when the last progress was saved, in milliseconds since the Unix epoch.
+    Unfinished(Arc<Manifest>, u64),
+    /// Neither can be read.
+    Unreadable(Error),
+}
+
+impl Repository {
+    /// Reads the manifests in a place. If that is the folder of a backup, opens the place above it,
+    /// and also returns the name of the folder.
+    ///
+    /// # Errors
+    /// [`Error::Access`]
+    pub async fn open(mut place: Place) -> Result<(Self, Option<String>)> {
+        let (mut listing, mut named) = (place.list().await?, None);
+        let is_backup = [MANIFEST, PLAN]
+            .iter()
+            .any(|name| listing.files.contains(*name));
+        let parent = place
+            .parent()
+            .filter(|(_, name)| is_backup || is_name(name));
+        if let Some((parent, name)) = parent {
+            listing = parent.list().await?;
+            (place, named) = (parent, Some(name));
+        }
+        let (mut found, mut pruned) = (BTreeMap::new(), Vec::new());
+        for name in listing.folders {
+            if is_name(&name) || Some(&name) == named.as_ref() {
+                match look(&place.child(&name)).await {
+                    Ok(Some(state)) => drop(found.insert(name, state)),
+                    Ok(None) => pruned.push(name),
+                    Err(error @ Error::Access { .. }) => return Err(error),
+                    Err(error) => drop(found.insert(name, Found::Unreadable(error))),
+                }
+            }
+        }
+        Ok((
+            Self {
+                place,
+                found,
+                pruned,
+            },
+            named,
+        ))
+    }
+
+    /// Returns each backup with the name of its folder, the oldest first.
+    pub fn all(&self) -> Vec<(&str, &Found)> {
+        let mut all: Vec<_> = self
+            .found
+            .iter()
+            .map(|(name, found)| (name.as_str(), found))
+            .collect();
+        // Names have whole seconds.
+        all.sort_by_key(|(name, found)| {
+            let began_ms = match found {
+                Found::Complete(manifest) | Found::Unfinished(manifest, _) => manifest.began_ms,
+                Found::Unreadable(_) => u64::MAX,
+            };
+            (name.get(..TIME_LENGTH), began_ms)
+        });
+        all
+    }
+
+    /// Returns the complete backups, the oldest first.
+    pub fn complete(&self) -> impl DoubleEndedIterator<Item = (&str, &Arc<Manifest>)> {
+        self.all()
+            .into_iter()
+            .filter_map(|(name, found)| match found {
+                Found::Complete(manifest) => Some((name, manifest)),
+                _ => None,
+            })
+    }
+
+    /// Returns the backup with this name, or else the latest one that is not unfinished.
+    ///
+    /// # Errors
+    /// It does not exist, cannot be read or lacks its base. Without a name also
+    /// [`Error::Ambiguous`].
+    pub fn choose(&self, name: Option<&str>) -> Result<Backup> {
+        let place = &self.place;
+        let Some(name) = name else {
+            return self.choose(Some(self.latest()?));
+        };
+        let manifest = match self.found.get(name) {
+            Some(Found::Complete(manifest)) => Arc::clone(manifest),
+            Some(Found::Unfinished(..)) => {
+                let reason = "is missing: the backup is unfinished";
+                return Err(place.child(name).damaged(MANIFEST, reason));
+            }
+            Some(Found::Unreadable(error)) => return Err(error.clone()),
+            None => return Err(Error::NotFound(format!("{place} has no backup {name:?}"))),
+        };
+        Ok(Backup {
+            place: place.child(name),
+            base: self.base_of(&manifest)?.map(Box::new),
+            manifest,
+        })
+    }
+
+    fn latest(&self) -> Result<&str> {
+        let (place, mut complete) = (&self.place, self.complete().rev());
+        if let Some((name, last)) = complete.next()
+            && let Some((other, _)) = complete.find(|(_, other)| !other.is_same_series(last))
+        {
+            return Err(Error::Ambiguous(format!(
+                "{place} has backups of different clusters or keyspaces, such as {name} and {other}"
+            )));
+        }
+        let all = self.all();
+        let ended = all
+            .iter()
+            .rfind(|(_, found)| !matches!(found, Found::Unfinished(..)));
+        let (name, _) = ended
+            .or(all.last())
+            .ok_or_else(|| Error::NotFound(format!("{place} has no backup")))?;
+        Ok(name)
+    }
+
+    fn base_of(&self, manifest: &Manifest) -> Result<Option<Backup>> {
+        let Some(base) = &manifest.base else {
+            return Ok(None);
+        };
+        let is_base = |full: &Manifest| full.as_base() == *base && full.base.is_none();
+        let found = self
+            .complete()
+            .find(|(_, full)| is_base(full) && full.is_same_series(manifest));
+        match (found, self.found.get(&base.name)) {
+            (Some((name, _)), _) => self.choose(Some(name)).map(Some),
+            (None, Some(Found::Unreadable(error))) => Err(error.clone()),
+            (None, _) => {
+                let reason = format!(
+                    "is missing or another backup, and {} has only what differs from it",
+                    manifest.name
+                );
+                Err(self.place.damaged(&base.name, reason))
+            }
+        }
+    }
+
+    /// Begins a backup with the cluster, time, selection and catalog of `plan`. With a `base` it is
+    /// differential.
+    ///
+    /// # Errors
+    /// [`Error::Access`]
+    pub async fn begin(&self, plan: Manifest, base: Option<Backup>, random: u32) -> Result<Draft> {
+        Draft::begin(&self.place, plan, base, random).await
+    }
+
+    /// Continues an unfinished backup.
+    ///
+    /// # Errors
+    /// It is not unfinished, lacks its base, or a file of its progress is damaged.
+    pub async fn resume(&self, name: &str, random: u32) -> Result<Draft> {
+        let Some(Found::Unfinished(plan, _)) = self.found.get(name) else {
+            let place = &self.place;
+            return Err(Error::NotFound(format!(
+                "{place} has no unfinished backup {name:?}"
+            )));
+        };
+        let (place, base) = (self.place.child(name), self.base_of(plan)?);
+        let saved = (Manifest::clone(plan), progress(&place).await?);
+        Ok(Draft::new(place, saved, base, random))
+    }
+}
+
+/// Length of `20261228T115210Z`.
+const TIME_LENGTH: usize = 16;
+
+/// Returns whether a folder is named as a backup. Others are neither read nor deleted.
+pub(crate) fn is_name(name: &str) -> bool {
+    let is_like = |(byte, model): (u8, u8)| byte == model || model == b'0' && byte.is_ascii_digit();
+    let model = "00000000T000000Z-";
+    name.len() > model.len() && name.bytes().zip(model.bytes()).all(is_like)
+}
+
+/// Returns `None` for a folder that is being deleted, or is empty.
+async fn look(place: &Place) -> Result<Option<Found>> {
+    if let Some(manifest) = manifest::load::<Manifest>(place, MANIFEST).await? {
+        return Ok(Some(Found::Complete(manifest.into())));
+    }
+    let files = place.list().await?.files;
+    if files.contains(PRUNED) || files.iter().all(|name| name.starts_with("plan.json.")) {
+        return Ok(None);
+    }
+    match manifest::load::<Manifest>(place, PLAN).await? {
+        Some(plan) => {
+            let saved = progress(place)
+                .await?
+                .into_iter()
+                .map(|shard| shard.saved_ms);
+            let saved_ms = saved.fold(plan.began_ms, u64::max);
+            Ok(Some(Found::Unfinished(plan.into(), saved_ms)))
+        }
+        // It may have been completed meanwhile.
+        None => match manifest::load::<Manifest>(place, MANIFEST).await? {
+            Some(manifest) => Ok(Some(Found::Complete(manifest.into()))),
+            None => Err(place.damaged(MANIFEST, "is missing")),
+        },
+    }
+}
+
+async fn progress(place: &Place) -> Result<Vec<Progress>> {
+    let mut all = Vec::new();
+    for shard in 0..SHARDS {
+        let saved = manifest::load(place, &Progress::file_name(shard)).await?;
+        all.push(saved.unwrap_or_default());
+    }
+    Ok(all)
+}

@@ -1,0 +1,222 @@
+//! Writes the files of one shard from pages of records.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use dynamokv_proto::pb::{ReadRecordsResponse, Record};
+use dynamokv_storage::{decode_state, hide_expired, visible_values};
+use prost::Message;
+use prost::encoding::encode_varint;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::file::{self, Files, Kind, Position};
+use crate::{Draft, Result, Run, Shard, Usage, manifest};
+
+/// Size of a file before compression.
+const FILE_BYTES: usize = 8 << 20;
+/// An interruption loses at most so much work.
+const SAVE_EVERY_MS: u64 = 5_000;
+
+/// How far a shard has come. All files that it names are durable.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) shard: Shard,
+    /// In base64.
+    cursor: String,
+    /// Number of keys of the base that were compared.
+    compared: u64,
+    pub(crate) is_done: bool,
+    pub(crate) saved_ms: u64,
+}
+
+impl Progress {
+    pub(crate) fn file_name(shard: u32) -> String {
+        format!("progress-{shard:02}.json")
+    }
+}
+
+/// Takes the pages of one shard, in order. It holds one file in memory, and one of the base's keys.
+#[derive(Debug)]
+pub struct ShardWriter<'a> {
+    draft: &'a Draft,
+    number: u32,
+    progress: Progress,
+    base: Option<Files>,
+    data: Vec<u8>,
+    keys: Vec<u8>,
+}
+
+impl<'a> ShardWriter<'a> {
+    pub(crate) async fn open(draft: &'a Draft, number: u32, now_ms: u64) -> Result<Self> {
+        let mut progress = draft.progress[number as usize].clone();
+        progress.saved_ms = now_ms;
+        let mut base = draft
+            .base
+            .as_ref()
+            .map(|base| base.files(number, Kind::Keys));
+        if let Some(base) = base.as_mut().filter(|_| !progress.is_done) {
+            for _ in 0..progress.compared {
+                base.next().await?;
+            }
+        }
+        Ok(Self {
+            draft,
+            number,
+            progress,
+            base,
+            data: Vec::new(),
+            keys: Vec::new(),
+        })
+    }
+
+    /// Returns the cursor of the page that is needed next; `None` if the shard is complete.
+    pub fn cursor(&self) -> Option<Bytes> {
+        let cursor = BASE64_STANDARD.decode(&self.progress.cursor);
+        (!self.progress.is_done).then(|| cursor.unwrap_or_default().into())
+    }
+
+    /// Adds the page at the cursor. Its records must have been read with `states`.
+    ///
+    /// # Errors
+    /// A file cannot be written, or one of the base is damaged. The writer is useless then.
+    pub async fn add(&mut self, page: ReadRecordsResponse, now_ms: u64) -> Result<()> {
+        for record in page.records {
+            self.add_record(record).await?;
+        }
+        let shard = &mut self.progress.shard;
+        shard
+            .absent
+            .extend(page.absent.into_iter().map(|answer| answer.node));
+        shard.lost += page.lost.len() as u64;
+        shard.version_floor = shard.version_floor.max(page.version_floor);
+        self.progress.cursor = BASE64_STANDARD.encode(&page.next);
+        self.progress.is_done = page.next.is_empty();
+        if self.progress.is_done {
+            self.pass_base(None).await?;
+        }
+        let is_due = now_ms.abs_diff(self.progress.saved_ms) >= SAVE_EVERY_MS;
+        if self.progress.is_done || is_due || self.is_full() {
+            self.save_files().await?;
+            self.progress.saved_ms = now_ms;
+            let name = Progress::file_name(self.number);
+            manifest::save(&self.draft.place, &name, &self.progress).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the shard; `None` if it is not complete.
+    pub fn finish(self) -> Option<Shard> {
+        self.progress.is_done.then_some(self.progress.shard)
+    }
+
+    async fn add_record(&mut self, record: Record) -> Result<()> {
+        if let Some(usage) = usage(&record, self.draft.manifest.began_ms)? {
+            let all = &mut self.progress.shard.usage;
+            *all.entry(record.keyspace.clone()).or_default() += usage;
+        }
+        let old = match self.base {
+            Some(_) => self.pass_base(Some(&file::position(&record)?)).await?,
+            None => None,
+        };
+        let before = self.data.len();
+        append(&record, &mut self.data);
+        let hash = xxh3_128(&self.data[before..]).to_le_bytes();
+        if self.base.is_none() {
+            append(
+                &with_state(record, Bytes::copy_from_slice(&hash)),
+                &mut self.keys,
+            );
+        } else if old.is_some_and(|old| old == hash[..]) {
+            self.data.truncate(before);
+        }
+        Ok(())
+    }
+
+    /// Notes the keys of the base before `until`, or all the rest, as vanished. Returns the hash that
+    /// the base has for `until`.
+    async fn pass_base(&mut self, until: Option<&Position>) -> Result<Option<Bytes>> {
+        while let Some(base) = &mut self.base
+            && let Some(next) = base.peek().await?
+            && until.is_none_or(|until| next <= until)
+        {
+            let is_reached = Some(next) == until;
+            let old = base.next().await?.unwrap_or_default();
+            self.progress.compared += 1;
+            if is_reached {
+                return Ok(Some(old.state));
+            }
+            append(&with_state(old, Bytes::new()), &mut self.data);
+            // The keys of a whole keyspace may have vanished.
+            if self.is_full() {
+                self.save_files().await?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_full(&self) -> bool {
+        self.data.len() >= FILE_BYTES
+    }
+
+    async fn save_files(&mut self) -> Result<()> {
+        if self.data.is_empty() {
+            return Ok(());
+        }
+        let (draft, shard) = (self.draft, &mut self.progress.shard);
+        let run = shard.runs.pop_if(|run| run.name == draft.run);
+        let number = run.map_or(0, |run| run.files);
+        for (kind, records) in [(Kind::Data, &mut self.data), (Kind::Keys, &mut self.keys)] {
+            if !records.is_empty() {
+                let (name, records) = (
+                    kind.name(self.number, &draft.run, number),
+                    std::mem::take(records),
+                );
+                shard.stored_bytes +=
+                    file::save(&draft.place, &draft.manifest.name, &name, records).await?;
+            }
+        }
+        shard.runs.push(Run {
+            name: draft.run.clone(),
+            files: number + 1,
+        });
+        Ok(())
+    }
+}
+
+fn append(record: &Record, out: &mut Vec<u8>) {
+    encode_varint(record.encoded_len() as u64, out);
+    record.encode_raw(out);
+}
+
+/// Returns a record at the same position, which has only this state.
+fn with_state(record: Record, state: Bytes) -> Record {
+    Record {
+        values: Vec::new(),
+        state,
+        version: record.version.min(1),
+        ..record
+    }
+}
+
+/// Returns what a record has that a reader gets at a time; `None` if that is nothing.
+fn usage(record: &Record, now_ms: u64) -> Result<Option<Usage>> {
+    let sizes: Vec<usize> = if record.state.is_empty() {
+        record
+            .values
+            .iter()
+            .map(|value| value.value.len())
+            .collect()
+    } else {
+        let state = hide_expired(decode_state(&record.state)?, now_ms);
+        let bodies = visible_values(&state)
+            .into_iter()
+            .flat_map(|value| &value.body);
+        bodies.map(Bytes::len).collect()
+    };
+    let bytes = record.key.len() + record.sort.len() + sizes.iter().sum::<usize>();
+    Ok((!sizes.is_empty()).then_some(Usage {
+        keys: 1,
+        bytes: bytes as u64,
+    }))
+}

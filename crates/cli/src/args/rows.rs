@@ -1,0 +1,118 @@
+//! Options of export and import.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use dynamokv_rows::Format;
+
+use super::backup::{Owners, rate};
+use super::data::ttl;
+use super::{KeyBytes, Keyspace};
+use crate::node::Connect;
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum FileFormat {
+    /// JSON Lines: one object a line
+    Jsonl,
+    /// Comma-separated values, with a header
+    Csv,
+}
+
+impl From<FileFormat> for Format {
+    fn from(format: FileFormat) -> Self {
+        match format {
+            FileFormat::Jsonl => Self::JsonLines,
+            FileFormat::Csv => Self::Csv,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    #[command(flatten)]
+    pub(crate) keyspace: Keyspace,
+    /// Only keys, and items of keys, that start with these bytes
+    #[arg(long)]
+    pub(crate) prefix: Option<KeyBytes>,
+    /// The file to write; it appears when it is complete [default: standard output]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) to: Option<PathBuf>,
+    /// Format of the file [default: csv if its name ends so, else jsonl]
+    #[arg(long, value_enum)]
+    format: Option<FileFormat>,
+    /// Greatest rate at which the nodes scan one copy of the data; 0 means no limit
+    #[arg(long, value_name = "MIB_PER_S", default_value = "0", value_parser = rate)]
+    pub(crate) rate: f64,
+    #[command(flatten)]
+    pub(crate) owners: Owners,
+}
+
+impl ExportArgs {
+    pub(crate) fn format(&self) -> Format {
+        let ending = self.to.as_deref().and_then(Path::extension);
+        match self.format {
+            Some(format) => format.into(),
+            None if ending.is_some_and(|ending| ending.eq_ignore_ascii_case("csv")) => Format::Csv,
+            None => Format::JsonLines,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    #[command(flatten)]
+    pub(crate) keyspace: Keyspace,
+    /// An export, or with --key any file of CSV or JSON Lines; `-` is standard input
+    #[arg(default_value = "-")]
+    pub(crate) file: PathBuf,
+    /// The column or field that has the key; the rest of a row becomes a JSON object
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// The column that has the sort key; each row is then an item
+    #[arg(long, value_name = "COLUMN", requires = "key")]
+    sort: Option<String>,
+    /// The column that is the value, instead of the rest of the row
+    #[arg(long, value_name = "COLUMN", requires = "key")]
+    value: Option<String>,
+    /// Time until values expire for which the file names no expiry [default: that of the keyspace]
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    pub(crate) ttl: Option<Duration>,
+    /// Format of the file [default: found from its content]
+    #[arg(long, value_enum)]
+    format: Option<FileFormat>,
+    /// Encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
+    /// The character between cells, or `tab` [default: found from the header]
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
+    delimiter: Option<u8>,
+    /// The file for rows that are not imported [default: FILE.rejected.csv or .jsonl]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) rejects: Option<PathBuf>,
+    /// Greatest rate at which records are written; 0 means no limit
+    #[arg(long, value_name = "MIB_PER_S", default_value = "0", value_parser = rate)]
+    pub(crate) rate: f64,
+}
+
+impl ImportArgs {
+    pub(crate) fn options(&self) -> dynamokv_rows::Options {
+        let mut options = dynamokv_rows::Options::default();
+        (options.format, options.delimiter) = (self.format.map(Into::into), self.delimiter);
+        (options.key, options.sort) = (self.key.clone(), self.sort.clone());
+        (options.value, options.encoding) = (self.value.clone(), self.encoding.clone());
+        options
+    }
+}
+
+fn delimiter(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] => Ok(*byte),
+        _ => Err("must be one ASCII character, or `tab`".to_owned()),
+    }
+}

@@ -1,0 +1,216 @@
+//! Sends requests that can be repeated to whichever node answers, an owner if possible.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv::ring::{Placement, Token};
+use dynamokv_client::Topology;
+use dynamokv_rpc::failure_in;
+use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::backups_client::BackupsClient;
+use dynamokv_rpc::pb::records_client::RecordsClient;
+use dynamokv_rpc::pb::{SettingsRequest, SettingsResponse, StatusResponse};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::command::connected;
+use crate::error::{Error, Result};
+use crate::node::{Admin, Connect};
+
+/// A node tries each step of a request for 5 s, and a request has several.
+const ANSWER_TIME: Duration = Duration::from_secs(30);
+/// A request is repeated for so long, in which the cluster notices a node that is down.
+const PATIENCE: Duration = Duration::from_secs(20);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Limit of a page, which has at least one key with all its siblings.
+const MESSAGE_BYTES_MAX: usize = 512 << 20;
+
+/// The nodes of a cluster.
+pub(crate) struct Nodes {
+    /// That of the first of the given nodes that answered.
+    pub(crate) status: StatusResponse,
+    pub(crate) topology: Arc<Topology>,
+    connect: Connect,
+    first: String,
+    links: Mutex<BTreeMap<String, Link>>,
+}
+
+#[derive(Default)]
+struct Link {
+    admin: Option<Admin>,
+    failed: Option<Instant>,
+}
+
+/// The services of one node.
+pub(crate) struct Services(Channel);
+
+impl Services {
+    pub(crate) fn records(self) -> RecordsClient<Channel> {
+        RecordsClient::new(self.0).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub(crate) fn backups(self) -> BackupsClient<Channel> {
+        BackupsClient::new(self.0)
+    }
+}
+
+impl Nodes {
+    pub(crate) async fn connect(connect: &Connect) -> Result<Arc<Self>> {
+        let topology = connected(connect).await?.topology();
+        let admin = connect.admin().await?;
+        Ok(Arc::new(Self {
+            status: admin.status().await?,
+            first: admin.address,
+            topology,
+            connect: connect.clone(),
+            links: Mutex::default(),
+        }))
+    }
+
+    /// Fetches the cluster settings, with those of all keyspaces.
+    pub(crate) async fn settings(&self) -> Result<SettingsResponse> {
+        let read = |Services(channel), request| async {
+            let mut admin = AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            admin.settings(request).await
+        };
+        self.call(None, &SettingsRequest::default(), read).await
+    }
+
+    /// Connects to a node that has not failed, for an order.
+    pub(crate) async fn admin(&self) -> Result<Admin> {
+        let address = self.choose(None).await;
+        let admin = self.connect.admin_of(&address).await;
+        admin.map_err(|reason| Error::NotDone(format!("cannot connect to {address}: {reason}")))
+    }
+
+    /// Returns the addresses of the owners of a token.
+    pub(super) fn owners(&self, token: Token) -> impl Iterator<Item = &str> {
+        let owners = self
+            .topology
+            .ring()
+            .into_iter()
+            .flat_map(move |ring| ring.owners(token));
+        owners.filter_map(|id| Some(self.topology.node(*id)?.address.as_str()))
+    }
+
+    /// Sends a request until a node answers it, first to an owner of `token`.
+    ///
+    /// # Errors
+    /// A refusal, or the last failure if none has answered within [`PATIENCE`].
+    pub(crate) async fn call<Q: Clone, A, F>(
+        &self,
+        token: Option<Token>,
+        request: &Q,
+        call: impl Fn(Services, Request<Q>) -> F,
+    ) -> Result<A>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let (mut retries, mut refusal) = (Retries::default(), None);
+        loop {
+            let address = self.choose(token).await;
+            let error = match self.link(&address).await {
+                Err(reason) => Error::NotDone(format!("cannot connect to {address}: {reason}")),
+                Ok(admin) => {
+                    let send = |_, request| call(Services(admin.channel()), request);
+                    let status = match admin.call(request.clone(), send).await {
+                        Ok(answer) => return Ok(answer),
+                        Err(status) => status,
+                    };
+                    let error = Error::of_status(&address, &status);
+                    if !may_pass(&status) {
+                        return Err(error);
+                    } else if failure_in(&status).is_some() {
+                        refusal = Some(Error::NotDone(error.to_string()));
+                    }
+                    Error::NotDone(error.to_string())
+                }
+            };
+            let failed = Some(Instant::now());
+            self.links.lock().await.insert(
+                address,
+                Link {
+                    admin: None,
+                    failed,
+                },
+            );
+            if !retries.pause().await {
+                // A node that works knows more than a connection that fails.
+                return Err(refusal.unwrap_or(error));
+            }
+        }
+    }
+
+    /// Returns the first node that has never failed, or else the one whose failure is longest ago. The
+    /// given addresses are among them, since those of the members may not be reachable from here.
+    async fn choose(&self, token: Option<Token>) -> String {
+        let owners = token.into_iter().flat_map(|token| self.owners(token));
+        let given = [&self.first].into_iter().chain(self.connect.nodes());
+        let members = self.topology.nodes().iter().map(|node| &node.address);
+        let all = owners.chain(given.chain(members).map(String::as_str));
+        let links = self.links.lock().await;
+        let known = all.filter(|address| !address.is_empty());
+        let best = known.min_by_key(|address| links.get(*address).and_then(|link| link.failed));
+        best.unwrap_or(&self.first).to_owned()
+    }
+
+    async fn link(&self, address: &str) -> Result<Admin, String> {
+        let known = self
+            .links
+            .lock()
+            .await
+            .get(address)
+            .and_then(|link| link.admin.clone());
+        if let Some(admin) = known {
+            return Ok(admin);
+        }
+        let admin = self.connect.admin_of(address).await?;
+        // Another cluster may have taken over the address, or have it on this machine.
+        let found = admin
+            .status()
+            .await
+            .map_err(|error| error.to_string())?
+            .cluster_id;
+        if found != self.status.cluster_id {
+            return Err("the node there is not of this cluster".to_owned());
+        }
+        let admin = admin.waiting_at_least(ANSWER_TIME);
+        let link = Link {
+            admin: Some(admin.clone()),
+            failed: None,
+        };
+        self.links.lock().await.insert(address.to_owned(), link);
+        Ok(admin)
+    }
+}
+
+/// Returns whether a request may succeed later, or on another node.
+fn may_pass(status: &Status) -> bool {
+    match status.code() {
+        Code::Unavailable | Code::Unknown | Code::ResourceExhausted => true,
+        Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => true,
+        // Made on this side, after the connection broke.
+        Code::Internal => status.source().is_some(),
+        _ => false,
+    }
+}
+
+/// The pauses between the attempts of a request.
+#[derive(Default)]
+pub(super) struct Retries(Option<Instant>);
+
+impl Retries {
+    /// Waits, the longer the longer the request has failed. Returns whether another attempt is due.
+    pub(super) async fn pause(&mut self) -> bool {
+        let failing = self.0.get_or_insert_with(Instant::now).elapsed();
+        if failing < PATIENCE {
+            sleep((failing / 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        }
+        failing < PATIENCE
+    }
+}

@@ -1,0 +1,90 @@
+//! Reads pages of records, and tells what they lack.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv::ring::Token;
+use dynamokv_rpc::pb::{AnswerKind, ReadRecordsRequest, ReadRecordsResponse};
+use tokio::sync::Mutex;
+
+use super::nodes::Retries;
+use super::{Nodes, Pace, Services, key_of};
+use crate::error::Result;
+use crate::output::note;
+
+/// With a limit of the rate, a page has the data of so much time. Clients wait behind one scan.
+const PAGE_TIME: Duration = Duration::from_millis(10);
+const PAGE_BYTES_MIN: u32 = 16 << 10;
+const PAGE_BYTES_MAX: u32 = 1 << 20;
+
+/// The source of the pages of one command.
+pub(crate) struct Pages<'a> {
+    nodes: &'a Nodes,
+    pace: Pace,
+    /// The members that the command goes on without.
+    absent: Mutex<BTreeSet<String>>,
+}
+
+impl<'a> Pages<'a> {
+    pub(crate) fn new(nodes: &'a Nodes, pace: Pace) -> Self {
+        let absent = Mutex::default();
+        Self {
+            nodes,
+            pace,
+            absent,
+        }
+    }
+
+    /// Returns the page at a cursor, whose token is `near` if that is known. A live member that
+    /// fails is waited for once. The absent members in the page have names, not ids.
+    pub(crate) async fn read(
+        &self,
+        request: &ReadRecordsRequest,
+        cursor: Bytes,
+        near: Option<Token>,
+    ) -> Result<ReadRecordsResponse> {
+        let bytes = self.pace.bytes_in(PAGE_TIME).unwrap_or(PAGE_BYTES_MAX);
+        let request = ReadRecordsRequest {
+            cursor,
+            bytes_max: bytes.clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX),
+            ..request.clone()
+        };
+        let mut retries = Retries::default();
+        let page = loop {
+            let read =
+                |node: Services, request| async { node.records().read_records(request).await };
+            let mut page = self.nodes.call(near, &request, read).await?;
+            for answer in &mut page.absent {
+                answer.node = self.nodes.topology.names().in_text(&answer.node);
+            }
+            let known = self.absent.lock().await.clone();
+            let mut new = page
+                .absent
+                .iter()
+                .filter(|answer| !known.contains(&answer.node));
+            if new.all(|answer| answer.kind() == AnswerKind::Down) || !retries.pause().await {
+                break page;
+            }
+        };
+        for answer in &page.absent {
+            if self.absent.lock().await.insert(answer.node.clone()) {
+                let (node, state) = match answer.kind() {
+                    AnswerKind::Down => (&answer.node, "is down".to_owned()),
+                    _ => (&answer.node, format!("fails ({})", answer.reason)),
+                };
+                note(&format!(
+                    "warning: {node} {state}; writes that no other node has are missing"
+                ));
+            }
+        }
+        for record in &page.lost {
+            note(&format!(
+                "warning: {} is missing: its only copy is damaged",
+                key_of(record)
+            ));
+        }
+        self.pace.pay(page.scanned_bytes).await;
+        Ok(page)
+    }
+}

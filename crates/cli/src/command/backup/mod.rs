@@ -1,0 +1,114 @@
+//! Backups: `dynamokv_backup` has their files, [`bulk`](crate::bulk) the calls to the cluster.
+
+mod catalog;
+mod create;
+mod plan;
+mod restore;
+
+use std::time::Duration;
+
+use dynamokv_backup::{Backup, Found, Place, Repository};
+
+use super::{now_ms, printed};
+use crate::args::{BackupCommand, BackupPlace, ChosenBackup, PruneArgs};
+use crate::bulk::Progress;
+use crate::error::{Error, Result};
+use crate::output::{Screen, note};
+use crate::view::{BackupList, Intact, Pruned, ShownBackup};
+
+/// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
+/// later command wants a backup of its own time.
+const ACTIVE_FOR: Duration = Duration::from_secs(3_600);
+
+pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<()> {
+    match command {
+        BackupCommand::Create(args) => create::create(args, screen).await,
+        BackupCommand::Restore(args) => restore::restore(args, screen).await,
+        BackupCommand::List(place) => list(place, screen).await,
+        BackupCommand::Verify(chosen) => {
+            let (_, backup) = choose(chosen).await?;
+            verify(&backup, screen).await?;
+            printed(screen.show(&Intact(ShownBackup::of(backup.manifest()))))
+        }
+        BackupCommand::Prune(args) => prune(args, screen).await,
+    }
+}
+
+async fn list(place: &BackupPlace, screen: &Screen) -> Result<()> {
+    let repository = open(place).await?;
+    printed(screen.show(&BackupList::new(&repository)))
+}
+
+async fn prune(args: &PruneArgs, screen: &Screen) -> Result<()> {
+    let repository = open(&args.place).await?;
+    let deleted = repository.obsolete(args.keep, active_since_ms()?)?;
+    if !args.dry_run {
+        repository.prune(&deleted).await?;
+    }
+    printed(screen.show(&Pruned {
+        kept: repository.all().len() - deleted.len(),
+        deleted,
+        dry_run: args.dry_run,
+    }))
+}
+
+/// Opens a place that has backups, and is not one itself.
+async fn open(BackupPlace { from }: &BackupPlace) -> Result<Repository> {
+    let repository = open_above(from).await?;
+    if repository.all().is_empty() {
+        return Err(dynamokv_backup::Error::NotFound(format!("{from} has no backup")).into());
+    }
+    Ok(repository)
+}
+
+async fn open_above(place: &str) -> Result<Repository> {
+    match Repository::open(Place::open(place)?).await? {
+        (repository, None) => Ok(repository),
+        (_, Some(_)) => Err(Error::Usage(format!("{place} is the folder of one backup"))
+            .with_hint("name the place above it")),
+    }
+}
+
+async fn choose(chosen: &ChosenBackup) -> Result<(Repository, Backup)> {
+    let (repository, folder) = Repository::open(Place::open(&chosen.place.from)?).await?;
+    let name = chosen.backup.as_ref().or(folder.as_ref());
+    let backup = repository.choose(name.map(|name| name.trim_end_matches('/')))?;
+    if let (None, Some((last, Found::Unfinished(..)))) = (name, repository.all().last()) {
+        note(&format!("warning: the later backup {last} is unfinished"));
+    }
+    Ok((repository, backup))
+}
+
+async fn verify(backup: &Backup, screen: &Screen) -> Result<()> {
+    let progress = Progress::new("verifying", screen);
+    Ok(backup
+        .verify(|share| progress.advance(0, Some(share)))
+        .await?)
+}
+
+fn active_since_ms() -> Result<u64> {
+    Ok(now_ms()?.saturating_sub(ACTIVE_FOR.as_millis() as u64))
+}
+
+impl From<dynamokv_backup::Error> for Error {
+    fn from(error: dynamokv_backup::Error) -> Self {
+        use dynamokv_backup::Error as Cause;
+        let message = error.to_string();
+        match error {
+            Cause::Place { .. } => Self::Usage(message),
+            Cause::Access { .. } => Self::Failed(message).with_hint(
+                "check the place, its room and its permissions, for S3 the AWS_ variables; then repeat the command",
+            ),
+            Cause::NotFound(_) => Self::NotFound(message).with_hint(
+                "name the place that `backup create --to` had, and a backup that `backup list` shows; a snapshot needs `dynamokv restore`",
+            ),
+            Cause::Ambiguous(_) => Self::Usage(message)
+                .with_hint("name one with --backup; `dynamokv backup list` shows all"),
+            Cause::Damaged { .. } => Self::Failed(message).with_hint(
+                "copy the file again, name another backup with --backup, or make one with `dynamokv backup create --full --anew`",
+            ),
+            Cause::LaterFormat { .. } => Self::Refused(message).with_hint("use a later release"),
+            _ => Self::Failed(message),
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Writes the keys of a keyspace to a file or a pipe.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use dynamokv::ring::Token;
+use dynamokv_rows::{Expiry, Record, Value, Writer};
+use dynamokv_rpc::pb;
+use tokio::sync::mpsc;
+
+use super::printed;
+use crate::args::ExportArgs;
+use crate::bulk::{Nodes, Pace, Pages, Progress};
+use crate::error::{Error, Result};
+use crate::output::{Destination, Screen, note};
+use crate::view::Exported;
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
+    let nodes = Nodes::connect(&args.connect).await?;
+    let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
+    let name = path.map_or("standard output".to_owned(), |path| {
+        path.display().to_string()
+    });
+    let partial = path.and_then(Partial::beside);
+    let out: Box<dyn Write + Send> = match partial.as_ref().map(|partial| &*partial.0).or(path) {
+        Some(path) => Box::new(File::create(path).map_err(Error::io(&name))?),
+        None => Box::new(io::stdout()),
+    };
+    // The next page is read while this one is written.
+    let (pages, received) = mpsc::channel(1);
+    let format = args.format();
+    let writing = tokio::task::spawn_blocking(move || {
+        write(
+            Writer::new(BufWriter::with_capacity(BUFFER_BYTES, out), format)?,
+            received,
+        )
+    });
+    let shows_progress = path.is_some() || Destination::of_output() != Destination::Terminal;
+    let progress = shows_progress.then(|| Progress::new("exporting", screen));
+    let read = read(args, &nodes, pages, progress).await;
+    let written = writing
+        .await
+        .map_err(|error| Error::Failed(error.to_string()))?;
+    let (records, lost) = (written.map_err(Error::io(&name))?, read?);
+    if let Some((partial, path)) = partial.zip(path) {
+        partial.complete(path).map_err(Error::io(&name))?;
+    }
+    let keyspace = args.keyspace.name.clone();
+    if records == 0 {
+        let which = if args.prefix.is_some() {
+            " with this prefix"
+        } else {
+            ""
+        };
+        note(&format!(
+            "warning: keyspace {keyspace:?} has no keys{which}"
+        ));
+    }
+    if path.is_some() {
+        printed(screen.show(&Exported {
+            keyspace,
+            file: name,
+            records,
+        }))?;
+    }
+    match lost {
+        0 => Ok(()),
+        _ => Err(Error::Failed(format!(
+            "{lost} keys are damaged, and missing in the export"
+        ))
+        .with_hint(
+            "write or delete the keys that the warnings name, or restore them from a backup",
+        )),
+    }
+}
+
+/// Passes on all pages, or as many as are taken. Returns the number of lost keys.
+async fn read(
+    args: &ExportArgs,
+    nodes: &Nodes,
+    to: mpsc::Sender<Vec<pb::Record>>,
+    progress: Option<Progress>,
+) -> Result<usize> {
+    let request = pb::ReadRecordsRequest {
+        keyspaces: vec![args.keyspace.name.clone()],
+        prefix: args.prefix.clone().unwrap_or_default().into(),
+        r: args.owners.quorum,
+        ..pb::ReadRecordsRequest::default()
+    };
+    let pages = Pages::new(nodes, Pace::new(args.rate));
+    let (mut cursor, mut near, mut lost) = (Bytes::new(), 0, 0);
+    loop {
+        let page = pages.read(&request, cursor, Some(Token(near))).await?;
+        (cursor, near, lost) = (page.next, page.next_token, lost + page.lost.len());
+        if let Some(progress) = &progress {
+            progress.advance(page.records.len(), Some(near as f64 / u64::MAX as f64));
+        }
+        if to.send(page.records).await.is_err() || cursor.is_empty() {
+            return Ok(lost);
+        }
+    }
+}
+
+/// Returns the number of records that have a value.
+fn write(
+    mut writer: Writer<impl Write>,
+    mut pages: mpsc::Receiver<Vec<pb::Record>>,
+) -> io::Result<u64> {
+    let mut count = 0;
+    while let Some(page) = pages.blocking_recv() {
+        for record in page.into_iter().filter(|record| !record.values.is_empty()) {
+            writer.write(&row_of(record))?;
+            count += 1;
+        }
+    }
+    writer.finish().map(|_| count)
+}
+
+fn row_of(record: pb::Record) -> Record {
+    let value_of = |stored: pb::RecordValue| {
+        let mut value = Value::default();
+        (value.bytes, value.content_type) = (stored.value, stored.content_type);
+        value.expiry = stored
+            .expires_ms
+            .filter(|ms| *ms > 0)
+            .map_or(Expiry::Never, Expiry::At);
+        value
+    };
+    let mut row = Record::default();
+    (row.key, row.sort) = (
+        record.key,
+        Some(record.sort).filter(|sort| !sort.is_empty()),
+    );
+    row.values = record.values.into_iter().map(value_of).collect();
+    row
+}
+
+/// The file in which an export grows, so that one that fails never passes for complete. Dropping
+/// this deletes it.
+struct Partial(PathBuf);
+
+impl Partial {
+    /// Returns `None` for a device, a pipe or a link, which must not be replaced.
+    fn beside(path: &Path) -> Option<Self> {
+        let mut partial = path.as_os_str().to_owned();
+        partial.push(format!(".{}.partial", std::process::id()));
+        let is_special = fs::symlink_metadata(path).is_ok_and(|found| !found.is_file());
+        (!is_special).then(|| Self(partial.into()))
+    }
+
+    fn complete(self, path: &Path) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()?;
+        fs::rename(&self.0, path)
+    }
+}
+
+impl Drop for Partial {
+    fn drop(&mut self) {
+        // A complete one has been renamed.
+        let _ = fs::remove_file(&self.0);
+    }
+}

@@ -1,0 +1,357 @@
+//! Backups, and what restore, import and export have done.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::time::{Duration, UNIX_EPOCH};
+
+use dynamokv_backup::{Found, Manifest, Repository};
+use serde::Serialize;
+
+use super::{bytes, counted};
+use crate::bulk::Loaded;
+use crate::output::{Ink, Tone, View, lines};
+
+/// A backup.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ShownBackup {
+    name: String,
+    /// `full`, `differential`, `unfinished` or `unreadable`.
+    kind: &'static str,
+    base: Option<String>,
+    cluster: String,
+    cluster_id: String,
+    began_ms: u64,
+    ended_ms: u64,
+    /// The keyspaces that were asked for; empty for all.
+    keyspaces: BTreeSet<String>,
+    keys: u64,
+    bytes: u64,
+    stored_bytes: u64,
+    /// Number of tokens; `None` if they were not asked for.
+    tokens: Option<usize>,
+    absent: BTreeSet<String>,
+    lost: u64,
+    /// Why it cannot be restored.
+    problem: Option<String>,
+}
+
+impl ShownBackup {
+    pub(crate) fn of(manifest: &Manifest) -> Self {
+        let (usage, shards) = (manifest.usage(), &manifest.shards);
+        Self {
+            name: manifest.name.clone(),
+            kind: manifest.base.as_ref().map_or("full", |_| "differential"),
+            base: manifest.base.as_ref().map(|base| base.name.clone()),
+            cluster: manifest.cluster.clone(),
+            cluster_id: manifest.cluster_id.clone(),
+            began_ms: manifest.began_ms,
+            ended_ms: manifest.ended_ms,
+            keyspaces: manifest.selection.clone(),
+            keys: usage.values().map(|usage| usage.keys).sum(),
+            bytes: usage.values().map(|usage| usage.bytes).sum(),
+            stored_bytes: shards.iter().map(|shard| shard.stored_bytes).sum(),
+            tokens: manifest.catalog.tokens.as_ref().map(Vec::len),
+            absent: shards
+                .iter()
+                .flat_map(|shard| shard.absent.clone())
+                .collect(),
+            lost: shards.iter().map(|shard| shard.lost).sum(),
+            problem: None,
+        }
+    }
+
+    fn began(&self) -> String {
+        let time = UNIX_EPOCH + Duration::from_millis(self.began_ms);
+        let text = humantime::format_rfc3339_seconds(time).to_string();
+        text.replace('T', " ").replace('Z', " UTC")
+    }
+
+    fn size(&self) -> String {
+        format!(
+            "{} with {}",
+            counted(self.keys, "key", "keys"),
+            bytes(self.bytes)
+        )
+    }
+
+    /// Says what the backup lacks or needs, or has beside the usual.
+    fn remarks(&self) -> Vec<String> {
+        let list = |label, names: &BTreeSet<String>| {
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            (!names.is_empty()).then(|| format!("{label} {}", names.join(", ")))
+        };
+        let remarks = [
+            self.problem.clone(),
+            self.base.as_ref().map(|base| format!("needs {base}")),
+            list("only", &self.keyspaces),
+            self.tokens
+                .map(|count| format!("with {}", counted(count as u64, "token", "tokens"))),
+            list("made without", &self.absent),
+            (self.lost > 0).then(|| {
+                format!(
+                    "lacks {}",
+                    counted(self.lost, "damaged key", "damaged keys")
+                )
+            }),
+        ];
+        remarks.into_iter().flatten().collect()
+    }
+
+    fn summary(&self) -> String {
+        let stored = format!("{}, {} stored", self.size(), bytes(self.stored_bytes));
+        [vec![stored], self.remarks()].concat().join("; ")
+    }
+}
+
+/// A backup that was just made.
+#[derive(Debug, Serialize)]
+pub(crate) struct Created(pub(crate) ShownBackup);
+
+impl View for Created {
+    fn human(&self, _: Ink) -> String {
+        let Self(backup) = self;
+        format!(
+            "{} backup {} complete: {}\n",
+            backup.kind,
+            backup.name,
+            backup.summary()
+        )
+    }
+}
+
+/// A backup whose files were all checked.
+#[derive(Debug, Serialize)]
+pub(crate) struct Intact(pub(crate) ShownBackup);
+
+impl View for Intact {
+    fn human(&self, ink: Ink) -> String {
+        let (Self(backup), intact) = (self, ink.paint(Tone::Good, "intact"));
+        format!("backup {} is {intact}: {}\n", backup.name, backup.summary())
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct BackupList {
+    backups: Vec<ShownBackup>,
+}
+
+impl BackupList {
+    pub(crate) fn new(repository: &Repository) -> Self {
+        let shown = |(name, found): (&str, &Found)| {
+            let (kind, shown) = match found {
+                Found::Complete(manifest) => (None, ShownBackup::of(manifest)),
+                Found::Unfinished(plan, _) => (Some("unfinished"), ShownBackup::of(plan)),
+                _ => (Some("unreadable"), ShownBackup::default()),
+            };
+            ShownBackup {
+                name: name.to_owned(),
+                kind: kind.unwrap_or(shown.kind),
+                problem: repository
+                    .choose(Some(name))
+                    .err()
+                    .map(|error| error.to_string()),
+                ..shown
+            }
+        };
+        let backups = repository.all().into_iter().map(shown).collect();
+        Self { backups }
+    }
+}
+
+impl View for BackupList {
+    fn human(&self, ink: Ink) -> String {
+        let mut table = ink.table(&[
+            "NAME", "KIND", "CLUSTER", "KEYS", "DATA", "STORED", "REMARKS",
+        ]);
+        for backup in &self.backups {
+            let id = backup.cluster_id.get(..8).unwrap_or_default();
+            let sizes = [
+                backup.keys.to_string(),
+                bytes(backup.bytes),
+                bytes(backup.stored_bytes),
+            ];
+            let sizes = sizes.map(|size| {
+                if backup.ended_ms > 0 {
+                    size
+                } else {
+                    "-".to_owned()
+                }
+            });
+            let mut remarks = backup.remarks();
+            remarks.retain(|remark| {
+                backup.kind != "unfinished" || Some(remark) != backup.problem.as_ref()
+            });
+            let cells = [
+                backup.name.clone(),
+                backup.kind.to_owned(),
+                format!("{} {id}", backup.cluster),
+            ];
+            let cells = cells.into_iter().chain(sizes).chain([remarks.join("; ")]);
+            table
+                .add_row(cells.map(|text| ink.cell(Tone::warn_if(backup.problem.is_some()), text)));
+        }
+        lines(table)
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Pruned {
+    pub(crate) deleted: Vec<String>,
+    pub(crate) kept: usize,
+    pub(crate) dry_run: bool,
+}
+
+impl View for Pruned {
+    fn human(&self, _: Ink) -> String {
+        let (mut text, verb) = (
+            String::new(),
+            if self.dry_run {
+                "would delete"
+            } else {
+                "deleted"
+            },
+        );
+        for name in &self.deleted {
+            let _ = writeln!(text, "{verb} {name}");
+        }
+        text + &counted(self.kept as u64, "backup stays\n", "backups stay\n")
+    }
+}
+
+/// What has become of records.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(crate) struct Tally {
+    written: u64,
+    /// Those of the written ones that have replaced other values.
+    replaced: u64,
+    unchanged: u64,
+    expired: u64,
+    pub(crate) rejected: u64,
+}
+
+impl Tally {
+    pub(crate) fn new<T>(loaded: &Loaded<T>, rejected: u64) -> Self {
+        Self {
+            written: loaded.written,
+            replaced: loaded.replaced,
+            unchanged: loaded.unchanged,
+            expired: loaded.expired,
+            rejected,
+        }
+    }
+
+    fn text(&self) -> String {
+        let mut text = counted(self.written, "record written", "records written");
+        for (count, what) in [
+            (self.replaced, "of them over other values"),
+            (self.unchanged, "left as they were"),
+            (self.expired, "deleted or expired"),
+            (self.rejected, "rejected"),
+        ] {
+            if count > 0 {
+                let _ = write!(text, ", {count} {what}");
+            }
+        }
+        text
+    }
+}
+
+/// The plan of a restore, and after it the outcome.
+#[derive(Debug, Serialize)]
+pub(crate) struct Restoration {
+    pub(crate) backup: ShownBackup,
+    pub(crate) cluster: String,
+    pub(crate) nodes: usize,
+    pub(crate) keyspaces: Vec<RestoredKeyspace>,
+    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) tokens: usize,
+    pub(crate) continued: bool,
+    /// `None` until the restore has run.
+    pub(crate) records: Option<Tally>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct RestoredKeyspace {
+    pub(crate) from: String,
+    pub(crate) to: String,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    /// `fill`, `merge` or `overwrite`.
+    pub(crate) mode: &'static str,
+    /// Its settings, if it is created.
+    pub(crate) created_with: Option<String>,
+}
+
+impl View for Restoration {
+    fn human(&self, ink: Ink) -> String {
+        if let Some(records) = &self.records {
+            return format!("restored: {}\n", records.text());
+        }
+        let (backup, nodes) = (&self.backup, counted(self.nodes as u64, "node", "nodes"));
+        let mut text = format!(
+            "backup {} of {}: {}\n",
+            backup.name,
+            backup.began(),
+            backup.summary()
+        );
+        let again = if self.continued {
+            ", continuing an interrupted restore"
+        } else {
+            ""
+        };
+        let _ = writeln!(text, "into cluster {} with {nodes}{again}", self.cluster);
+        let mut table = ink.table(&["KEYSPACE", "INTO", "KEYS", "DATA", "MODE", "CREATED WITH"]);
+        for keyspace in &self.keyspaces {
+            let created = match keyspace.created_with.as_deref() {
+                Some("") => "default settings",
+                other => other.unwrap_or("-"),
+            };
+            let (keys, data) = (keyspace.keys.to_string(), bytes(keyspace.bytes));
+            table.add_row([
+                &keyspace.from,
+                &keyspace.to,
+                &keys,
+                &data,
+                keyspace.mode,
+                created,
+            ]);
+        }
+        text += &lines(table);
+        for (name, value) in &self.settings {
+            let _ = writeln!(text, "sets {name}={value}");
+        }
+        if self.tokens > 0 {
+            let tokens = counted(self.tokens as u64, "token", "tokens");
+            let _ = writeln!(text, "adds {tokens}; revoked ones stay revoked");
+        }
+        text
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Imported {
+    pub(crate) keyspace: String,
+    pub(crate) records: Tally,
+    /// The file of the rejected rows, if there are any.
+    pub(crate) rejects: Option<String>,
+}
+
+impl View for Imported {
+    fn human(&self, _: Ink) -> String {
+        format!("imported into {}: {}\n", self.keyspace, self.records.text())
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Exported {
+    pub(crate) keyspace: String,
+    pub(crate) file: String,
+    pub(crate) records: u64,
+}
+
+impl View for Exported {
+    fn human(&self, _: Ink) -> String {
+        let records = counted(self.records, "record", "records");
+        format!("exported {records} of {} to {}\n", self.keyspace, self.file)
+    }
+}
