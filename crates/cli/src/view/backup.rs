@@ -355,3 +355,61 @@ impl View for Exported {
         format!("exported {records} of {} to {}\n", self.keyspace, self.file)
     }
 }
+
+#[cfg(test)]
+impl ShownBackup {
+    fn example() -> Self {
+        Self {
+            name: "20261227T030000Z-5e0c41".to_owned(),
+            kind: "full",
+            cluster: "shop".to_owned(),
+            cluster_id: "3b81f0c2a95d7e64".to_owned(),
+            began_ms: 1_798_340_400_000,
+            ended_ms: 1_798_340_434_000,
+            keys: 1_200_040,
+            bytes: 340 << 20,
+            stored_bytes: 112 << 20,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+impl BackupList {
+    pub(super) fn example() -> Self {
+        let later = ShownBackup {
+            name: "20261228T030000Z-a7d913".to_owned(),
+            kind: "differential",
+            base: Some(ShownBackup::example().name),
+            stored_bytes: 3 << 20,
+            absent: ["n3".to_owned()].into(),
+            ..ShownBackup::example()
+        };
+        let backups = vec![ShownBackup::example(), later];
+        Self { backups }
+    }
+}
+
+#[cfg(test)]
+impl Restoration {
+    pub(super) fn example() -> Self {
+        let keyspace = RestoredKeyspace {
+            from: "carts".to_owned(),
+            to: "carts-sunday".to_owned(),
+            keys: 1_200_000,
+            bytes: 339 << 20,
+            mode: "fill",
+            created_with: Some("strict".to_owned()),
+        };
+        Self {
+            backup: ShownBackup::example(),
+            cluster: "shop".to_owned(),
+            nodes: 5,
+            keyspaces: vec![keyspace],
+            settings: BTreeMap::new(),
+            tokens: 0,
+            continued: false,
+            records: None,
+        }
+    }
+}

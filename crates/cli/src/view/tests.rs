@@ -512,6 +512,9 @@ fn examples() -> Vec<(String, String)> {
     examples.extend(both("keyspace drop", &dropped()));
     examples.extend(both("settings", &settings()));
     examples.extend(both("verify", &verified()));
+    examples.extend(both("backup restore", &super::Restoration::example()));
+    let [listed, _] = both("backup list", &super::BackupList::example());
+    examples.push(listed);
     examples.push(("errors, json".to_owned(), json(&error.shape()).unwrap()));
     examples
 }
