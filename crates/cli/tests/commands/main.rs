@@ -1,6 +1,7 @@
 //! The commands, run as a program. None of these tests needs RocksDB.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod backups;
 mod certs;
 mod expiry;
 mod first_steps;
@@ -15,6 +16,7 @@ mod operators;
 mod orders;
 #[path = "../program/mod.rs"]
 mod program;
+mod rows;
 mod scripts;
 mod security;
 mod users;

@@ -1,0 +1,285 @@
+//! Backups in a folder, against a sorted map in place of a cluster.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use dynamokv_backup::pb::{ReadRecordsResponse, Record, RecordValue};
+use dynamokv_backup::{Draft, Error, Found, Manifest, Place, Repository, SHARDS, Shard};
+use dynamokv_storage::{ObjectKey, State, Value, encode_state};
+use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
+use fastrand::Rng;
+
+type Cluster = BTreeMap<(u32, bool, ObjectKey), Record>;
+
+/// Writes or deletes some keys, items and registers.
+fn change(cluster: &mut Cluster, rng: &mut Rng, count: usize) {
+    for _ in 0..count {
+        let (kind, name, number) = (rng.u8(..3), format!("k{}", rng.u8(..40)), rng.u64(1..));
+        let mut record = Record {
+            keyspace: ["plain", "items", "locks"][usize::from(kind)].to_owned(),
+            key: name.into(),
+            ..Record::default()
+        };
+        let mut key = ObjectKey::new(&record.keyspace, record.key.clone()).unwrap();
+        if kind == 1 {
+            record.sort = vec![rng.u8(..3)].into();
+            key = key.with_sort(record.sort.clone()).unwrap();
+        }
+        if kind == 2 {
+            (record.version, record.values) = (number, vec![RecordValue::default()]);
+        } else {
+            let dot = Dot::new(ActorId::new(number, Epoch(1)), 1);
+            let state = State::delta(dot, Value::new(HybridTime(1), "v"), &CausalContext::new());
+            record.state = encode_state(&state).into();
+        }
+        let at = ((key.token().0 >> 60) as u32, kind == 2, key);
+        match rng.u8(..4) {
+            0 => cluster.remove(&at),
+            _ => cluster.insert(at, record),
+        };
+    }
+}
+
+async fn open(folder: &Path) -> Repository {
+    let place = Place::open(folder.to_str().unwrap()).unwrap();
+    Repository::open(place).await.unwrap().0
+}
+
+/// Begins a backup at this second, with the base of that name.
+async fn begin(folder: &Path, second: u64, base: Option<&str>) -> Draft {
+    let (repository, mut plan) = (open(folder).await, Manifest::default());
+    plan.began_ms = second * 1_000;
+    let base = base.map(|name| repository.choose(Some(name)).unwrap());
+    repository.begin(plan, base, 0).await.unwrap()
+}
+
+/// Copies pages of two records. Returns `None` if `pages` are too few. Some pages take long, and so
+/// are saved.
+async fn copy(draft: &Draft, cluster: &Cluster, mut pages: usize) -> Option<[Shard; 16]> {
+    let (mut shards, mut now_ms) = (Vec::new(), draft.plan().began_ms);
+    for number in 0..SHARDS {
+        let all = cluster.iter().filter(|(at, _)| at.0 == number);
+        let all: Vec<&Record> = all.map(|(_, record)| record).collect();
+        let mut writer = draft.shard(number, now_ms).await.unwrap();
+        while let Some(cursor) = writer.cursor() {
+            (pages, now_ms) = (pages.checked_sub(1)?, now_ms + 3_000);
+            let first = cursor.first().map_or(0, |first| usize::from(*first));
+            let page = ReadRecordsResponse {
+                records: all
+                    .iter()
+                    .skip(first)
+                    .take(2)
+                    .map(|record| (*record).clone())
+                    .collect(),
+                next: (first + 2 < all.len())
+                    .then_some(first as u8 + 2)
+                    .into_iter()
+                    .collect(),
+                ..ReadRecordsResponse::default()
+            };
+            writer.add(page, now_ms).await.unwrap();
+        }
+        shards.extend(writer.finish());
+    }
+    shards.try_into().ok()
+}
+
+async fn back_up(folder: &Path, cluster: &Cluster, second: u64, base: Option<&str>) -> Manifest {
+    let draft = begin(folder, second, base).await;
+    let shards = copy(&draft, cluster, usize::MAX).await.unwrap();
+    draft.finish(shards, second * 1_000 + 1).await.unwrap()
+}
+
+async fn restored(folder: &Path, name: Option<&str>) -> Result<Vec<Record>, Error> {
+    let (backup, mut all) = (open(folder).await.choose(name)?, Vec::new());
+    backup.verify(|_| ()).await?;
+    for shard in 0..SHARDS {
+        let mut records = backup.records(shard);
+        while let Some(record) = records.next().await? {
+            all.push(record);
+        }
+    }
+    Ok(all)
+}
+
+fn records(cluster: &Cluster) -> Result<Vec<Record>, Error> {
+    Ok(cluster.values().cloned().collect())
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).unwrap();
+    let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+#[tokio::test]
+async fn each_backup_has_its_cluster_however_it_was_interrupted() {
+    for seed in 0..4 {
+        let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(seed));
+        let (folder, mut cluster, mut made) = (folder.path(), Cluster::new(), Vec::new());
+        for second in 1..4 {
+            let count = rng.usize(..300);
+            change(&mut cluster, &mut rng, count);
+            let base = made.first().map(|(name, _): &(String, _)| name.as_str());
+            let mut draft = begin(folder, second, base).await;
+            let name = draft.plan().name.clone();
+            let shards = loop {
+                match copy(&draft, &cluster, rng.usize(..20)).await {
+                    Some(shards) => break shards,
+                    None => draft = open(folder).await.resume(&name, rng.u32(..)).await.unwrap(),
+                }
+            };
+            let manifest = draft.finish(shards, 1).await.unwrap();
+            let keys: u64 = manifest.usage().values().map(|usage| usage.keys).sum();
+            assert_eq!(keys, cluster.len() as u64, "seed {seed}");
+            made.push((name, records(&cluster)));
+        }
+        for (name, records) in made {
+            assert_eq!(restored(folder, Some(&name)).await, records, "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
+    let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(1));
+    let (folder, mut cluster) = (folder.path(), Cluster::new());
+    change(&mut cluster, &mut rng, 200);
+    let first = begin(folder, 1, None).await;
+    let second = open(folder)
+        .await
+        .resume(&first.plan().name, 7)
+        .await
+        .unwrap();
+    let (shards, expected) = (copy(&first, &cluster, usize::MAX).await, records(&cluster));
+    change(&mut cluster, &mut rng, 200);
+    let others = copy(&second, &cluster, usize::MAX).await;
+    let manifest = first.finish(shards.unwrap(), 1).await;
+    assert_eq!(second.finish(others.unwrap(), 2).await, manifest);
+    assert_eq!(restored(folder, None).await, expected);
+}
+
+#[tokio::test]
+async fn an_unchanged_cluster_needs_no_file() {
+    let (folder, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::new());
+    change(&mut cluster, &mut Rng::with_seed(1), 200);
+    let full = back_up(folder.path(), &cluster, 1, None).await;
+    let later = back_up(folder.path(), &cluster, 2, Some(&full.name)).await;
+    let later = folder.path().join(later.name);
+    assert_eq!(files(&later), [later.join("manifest.json")]);
+}
+
+#[tokio::test]
+async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
+    let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(2));
+    let (folder, mut cluster) = (folder.path(), Cluster::new());
+    change(&mut cluster, &mut rng, 6);
+    let full = back_up(folder, &cluster, 1, None).await;
+    change(&mut cluster, &mut rng, 4);
+    back_up(folder, &cluster, 2, Some(&full.name)).await;
+    let all: Vec<PathBuf> = files(folder)
+        .iter()
+        .flat_map(|backup| files(backup))
+        .collect();
+    for (at, path) in all.iter().enumerate() {
+        let intact = fs::read(path).unwrap();
+        let mut changed = intact.clone();
+        let digit = intact
+            .iter()
+            .rposition(u8::is_ascii_digit)
+            .filter(|_| path.ends_with("manifest.json"));
+        changed[digit.unwrap_or(intact.len() / 2)] ^= 1;
+        let other = fs::read(&all[(at + 1) % all.len()]).unwrap();
+        for wrong in [
+            None,
+            Some(vec![]),
+            Some(intact[..intact.len() - 2].to_vec()),
+            Some(changed),
+            Some(other),
+        ] {
+            match wrong {
+                Some(bytes) => fs::write(path, bytes).unwrap(),
+                None => fs::remove_file(path).unwrap(),
+            }
+            let error = restored(folder, None).await.unwrap_err().to_string();
+            assert!(
+                error.starts_with(path.to_str().unwrap()),
+                "{path:?}: {error}"
+            );
+            fs::write(path, &intact).unwrap();
+        }
+    }
+    assert_eq!(restored(folder, None).await, records(&cluster));
+
+    let manifest = folder.join(&full.name).join("manifest.json");
+    let later = fs::read_to_string(&manifest)
+        .unwrap()
+        .replace("\"format\": 1", "\"format\": 2");
+    fs::write(&manifest, later).unwrap();
+    let error = restored(folder, None).await.unwrap_err();
+    assert!(
+        matches!(error, Error::LaterFormat { format: 2, .. }),
+        "{error}"
+    );
+    assert_eq!(
+        open(folder).await.obsolete(1.try_into().unwrap(), 0),
+        Err(error)
+    );
+    fs::remove_dir_all(folder.join(&full.name)).unwrap();
+    let error = restored(folder, None).await.unwrap_err().to_string();
+    assert!(
+        error.contains(&format!("{} is missing", full.name)),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
+    let (folder, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::new());
+    let (folder, mut names) = (folder.path(), Vec::<String>::new());
+    change(&mut cluster, &mut Rng::with_seed(1), 10);
+    for (second, base) in [
+        (1, None),
+        (2, Some(0)),
+        (3, None),
+        (4, Some(2)),
+        (6, Some(2)),
+        (7, Some(2)),
+    ] {
+        let base = base.map(|at: usize| names[at].clone());
+        names.push(
+            back_up(folder, &cluster, second, base.as_deref())
+                .await
+                .name,
+        );
+    }
+    let abandoned = begin(folder, 5, None).await.plan().name.clone();
+    let running = begin(folder, 8, Some(&names[0])).await.plan().name.clone();
+    let notes = [
+        folder.join("notes.zst"),
+        folder.join(&names[1]).join("notes.txt"),
+    ];
+    notes
+        .iter()
+        .for_each(|path| fs::write(path, "mine").unwrap());
+
+    let repository = open(folder).await;
+    let obsolete = repository.obsolete(2.try_into().unwrap(), 6_000).unwrap();
+    assert_eq!(
+        obsolete,
+        [&abandoned, &names[3], &names[1]].map(String::clone)
+    );
+    repository.prune(&obsolete).await.unwrap();
+    assert!(notes.iter().all(|path| path.exists()));
+    let left = open(folder).await;
+    let left = left
+        .all()
+        .into_iter()
+        .filter(|(_, found)| !matches!(found, Found::Unreadable(_)));
+    let left: Vec<&str> = left.map(|(name, _)| name).collect();
+    assert_eq!(left, [&names[0], &names[2], &names[4], &names[5], &running]);
+    assert_eq!(restored(folder, None).await, records(&cluster));
+}

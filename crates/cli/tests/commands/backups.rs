@@ -1,0 +1,361 @@
+//! Backups as an operator makes and restores them.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use dynamokv::storage::{Family, open_folder};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::program::{Dynamokv, exit, single};
+use crate::support::{TestNode, cluster, cluster_with, config, eventually, grow, memory};
+
+fn through(nodes: &[TestNode]) -> Dynamokv {
+    Dynamokv::through(nodes.iter().map(TestNode::address))
+}
+
+fn place() -> (TempDir, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("backups").to_str().unwrap().to_owned();
+    (folder, path)
+}
+
+/// Starts a cluster of one node whose clock is ahead.
+async fn single_ahead(hours: u64) -> TestNode {
+    let mut node = single().await;
+    node.stop().await;
+    node.replace_disk(memory());
+    node.ahead = Duration::from_secs(hours * 3_600);
+    node.restart().await.unwrap();
+    node
+}
+
+/// Runs a command whose words have no spaces.
+async fn run(shell: &Dynamokv, line: &str) -> serde_json::Value {
+    shell.json(&line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Returns the exit code and the error output.
+async fn fails(shell: &Dynamokv, line: &str) -> (i32, String) {
+    let output = shell.run(&line.split(' ').collect::<Vec<_>>()).await;
+    (exit(&output), String::from_utf8(output.stderr).unwrap())
+}
+
+async fn export(shell: &Dynamokv, keyspace: &str) -> String {
+    shell.text(&["export", "-k", keyspace]).await
+}
+
+async fn fill(shell: &Dynamokv, keys: usize, value_bytes: usize) {
+    let line = |number| {
+        json!({"key": format!("k{number}"), "value": "v".repeat(value_bytes)}).to_string() + "\n"
+    };
+    let lines: String = (0..keys).map(line).collect();
+    let output = shell.run_with_input(&["import"], lines.as_bytes()).await;
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
+    let ((_folder, place), nodes) = (place(), cluster(3).await);
+    let shell = through(&nodes);
+    for line in [
+        "put cart tea",
+        "put cart milk --blind",
+        "put room hi --sort 1",
+        "put name ada",
+    ] {
+        run(&shell, line).await;
+    }
+    let before = export(&shell, "default").await;
+    let context = run(&shell, "get cart").await["context"].clone();
+    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, "delete cart").await;
+    run(&shell, "put name bob").await;
+
+    let (restore, changed) = (
+        format!("backup restore --from {place}"),
+        export(&shell, "default").await,
+    );
+    assert_eq!(fails(&shell, &format!("{restore} --yes")).await.0, 6);
+    assert_eq!(fails(&shell, &format!("{restore} --overwrite")).await.0, 7);
+    run(&shell, &format!("{restore} --overwrite --dry-run")).await;
+    run(&shell, &format!("{restore} --merge --yes")).await;
+    assert_eq!(export(&shell, "default").await, changed);
+    for written in [2, 0] {
+        let done = run(&shell, &format!("{restore} --overwrite --yes")).await;
+        assert_eq!(done["records"]["written"], written);
+        assert_eq!(export(&shell, "default").await, before);
+    }
+
+    // Empty by deletes, whose tombstones cover the backup, and then by a clear.
+    for line in ["delete cart", "delete name", "delete room --items"] {
+        run(&shell, line).await;
+    }
+    run(&shell, &format!("{restore} --yes")).await;
+    assert_eq!(export(&shell, "default").await, before);
+    run(&shell, "keyspace clear default --yes").await;
+    run(&shell, &format!("{restore} --yes")).await;
+    assert_eq!(run(&shell, "get cart").await["context"], context);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
+    let (_folder, place) = place();
+    let ahead = single_ahead(24).await;
+    let old = Dynamokv::through([ahead.address()]);
+    run(&old, "keyspace create locks --kind linearizable").await;
+    for line in [
+        "put gone 1",
+        "put -k locks gone 1",
+        "put -k locks held ada",
+        "put -k typo a 1",
+    ] {
+        run(&old, line).await;
+    }
+    let create = format!("backup create --to {place}");
+    assert_eq!(run(&old, &create).await["kind"], "full");
+    let released = run(&old, "delete -k locks gone").await["version"].as_u64();
+    let held = run(&old, "put -k locks held bob").await["version"].as_u64();
+    for line in ["delete gone", "put new 2", "keyspace drop typo --yes"] {
+        run(&old, line).await;
+    }
+    assert_eq!(run(&old, &create).await["kind"], "differential");
+
+    let nodes = cluster_with(4, |_, config| {
+        config.partitions = 8;
+        memory()
+    });
+    let nodes = nodes.await;
+    let new = through(&nodes);
+    run(&new, &format!("backup restore --from {place} --yes")).await;
+    for keyspace in ["default", "locks", "typo"] {
+        assert_eq!(export(&new, keyspace).await, export(&old, keyspace).await);
+    }
+    assert!(run(&new, "get -k locks held").await["version"].as_u64() > held);
+    assert!(run(&new, "put -k locks gone eve").await["version"].as_u64() > released);
+    let other_kind =
+        format!("backup restore --from {place} --keyspaces default=locks --merge --yes");
+    assert_eq!(fails(&new, &other_kind).await.0, 6);
+    run(&new, &create).await;
+    let (code, said) = fails(&new, &format!("backup verify --from {place}")).await;
+    assert!(code == 2 && said.contains("different clusters"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_has_expired_since_stays_gone() {
+    let ((_folder, place), node) = (place(), single().await);
+    let shell = Dynamokv::through([node.address()]);
+    run(&shell, "keyspace create locks --kind linearizable").await;
+    for line in [
+        "put a 1 --ttl 1h",
+        "put b 1 --ttl 3h",
+        "put -k locks a 1 --ttl 1h",
+        "put -k locks b 1 --ttl 3h",
+    ] {
+        run(&shell, line).await;
+    }
+    run(&shell, &format!("backup create --to {place}")).await;
+    let later = single_ahead(2).await;
+    let new = Dynamokv::through([later.address()]);
+    let done = run(&new, &format!("backup restore --from {place} --yes")).await;
+    assert_eq!(
+        (&done["records"]["written"], &done["records"]["expired"]),
+        (&json!(2), &json!(2))
+    );
+    for keyspace in ["default", "locks"] {
+        let lasting = shell
+            .text(&["export", "-k", keyspace, "--prefix", "b"])
+            .await;
+        assert_eq!(export(&new, keyspace).await, lasting);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_has_the_writes_that_are_only_hints() {
+    let ((_folder, place), mut nodes) = (place(), cluster(5).await);
+    nodes[3].kill().await;
+    nodes[4].kill().await;
+    let shell = through(&nodes[..3]);
+    for number in 0..20 {
+        run(&shell, &format!("put k{number} v --blind")).await;
+    }
+    let made = run(&shell, &format!("backup create --to {place} --quorum 1")).await;
+    assert_eq!(
+        (&made["keys"], &made["absent"]),
+        (&json!(20), &json!(["n4", "n5"]))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_commands_go_on_through_a_join() {
+    let ((_folder, place), mut nodes) = (place(), cluster(3).await);
+    let shell = through(&nodes);
+    fill(&shell, 2_000, 500).await;
+    let create = ["backup", "create", "--to", &place];
+    let mut slow = shell
+        .command(&[&create[..], &["--rate", "0.1"]].concat())
+        .spawn()
+        .unwrap();
+    let folders = || fs::read_dir(&place).into_iter().flatten();
+    let has_begun =
+        async || folders().any(|folder| folder.unwrap().path().join("progress-00.json").exists());
+    eventually("a shard is complete", has_begun).await;
+    grow(&mut nodes, 4).await;
+    slow.kill().await.unwrap();
+    let continued = shell.run(&create).await;
+    assert!(
+        continued.status.success() && folders().count() == 1,
+        "{continued:?}"
+    );
+
+    let restore = [
+        "backup",
+        "restore",
+        "--from",
+        &place,
+        "--keyspaces",
+        "default=copy",
+        "--yes",
+    ];
+    let interrupt = async || {
+        let mut slow = shell
+            .command(&[&restore[..], &["--rate", "0.01"]].concat())
+            .spawn()
+            .unwrap();
+        eventually("a key is restored", async || {
+            !export(&shell, "copy").await.is_empty()
+        })
+        .await;
+        slow.kill().await.unwrap();
+    };
+    interrupt().await;
+    assert_eq!(shell.json(&restore).await["continued"], true);
+    assert_eq!(
+        export(&shell, "copy").await,
+        export(&shell, "default").await
+    );
+    assert_eq!(exit(&shell.run(&restore).await), 6, "it has ended");
+
+    run(&shell, "keyspace clear copy --yes").await;
+    interrupt().await;
+    run(&shell, "keyspace clear copy --yes").await;
+    assert_eq!(shell.json(&restore).await["continued"], false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_backup_writes_nothing() {
+    let ((_folder, place), node) = (place(), single().await);
+    let shell = Dynamokv::through([node.address()]);
+    run(&shell, "keyspace create default --strict").await;
+    fill(&shell, 100, 1).await;
+    let made = run(&shell, &format!("backup create --to {place}")).await;
+    let files = fs::read_dir(Path::new(&place).join(made["name"].as_str().unwrap())).unwrap();
+    let files = files.map(|file| file.unwrap().path().to_str().unwrap().to_owned());
+    let last = files
+        .filter(|path| path.ends_with("data.zst"))
+        .max()
+        .unwrap();
+    fs::write(&last, "").unwrap();
+    let restore = format!("backup restore --from {place} --keyspaces default=copy --yes");
+    let (code, said) = fails(&shell, &restore).await;
+    assert!(code == 1 && said.contains(&last), "{said}");
+    assert_eq!(fails(&shell, "keyspace show copy").await.0, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
+    let (folder, place) = place();
+    let certs = folder.path().join("certs");
+    let (anywhere, dir) = (Dynamokv::through(["127.0.0.1:1"]), certs.display());
+    run(&anywhere, &format!("certs create --dir {dir}")).await;
+    run(&anywhere, &format!("certs node n1 --dir {dir}")).await;
+    let start = async || {
+        let mut config = config("n1");
+        (config.single, config.tls_cert) = (true, Some(certs.join("n1.crt")));
+        let node = TestNode::start(config).await;
+        (Dynamokv::through([node.address()]), node)
+    };
+    let ((old, _old), (new, _new)) = (start().await, start().await);
+    let admin = format!("--tls-cert {dir}/admin.crt");
+    let token = async |options: &str| {
+        let made = run(&old, &format!("token create {options} {admin}")).await;
+        format!("--tls-ca {dir}/ca.crt --token {}", {
+            let file = certs.join(options.split(' ').next().unwrap());
+            fs::write(&file, made["token"].as_str().unwrap()).unwrap();
+            file.display().to_string()
+        })
+    };
+    let (reader, shop) = (
+        token("reader --role read").await,
+        token("shop --role write --keyspace shop").await,
+    );
+    run(&old, &format!("put -k shop cart tea {shop}")).await;
+
+    let create = format!("backup create --to {place}");
+    for line in [
+        format!("{create} {shop}"),
+        format!("{create} --tokens {reader}"),
+        format!("export {shop}"),
+    ] {
+        assert_eq!(fails(&old, &line).await.0, 6, "{line}");
+    }
+    assert!(!Path::new(&place).exists());
+    assert_eq!(
+        run(&old, &format!("{create}-shop --keyspaces shop {shop}")).await["keys"],
+        1
+    );
+    assert_eq!(
+        run(&old, &format!("{create} {reader}")).await["tokens"],
+        json!(null)
+    );
+    let first = run(&old, &format!("{create} --tokens {admin}")).await;
+    run(&old, &format!("token revoke reader {admin}")).await;
+    let restore = format!(
+        "backup restore --from {place} --backup {} --yes",
+        first["name"].as_str().unwrap()
+    );
+    assert_eq!(
+        fails(&old, &format!("{restore} --merge --keyspaces shop {shop}"))
+            .await
+            .0,
+        6
+    );
+    run(&old, &format!("{restore} --merge {admin}")).await;
+    run(&old, &format!("{create} --tokens {admin}")).await;
+    run(&new, &format!("{restore} {admin}")).await;
+    for shell in [&old, &new] {
+        run(shell, &format!("get -k shop cart {shop}")).await;
+        let (_, said) = fails(shell, &format!("get -k shop cart {reader}")).await;
+        assert!(said.contains("revoked"), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_is_taken_on_each_node_that_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let nodes = cluster_with(2, |number, config| {
+        config.snapshot_dir = Some(folder.path().join(format!("n{number}-snapshots")));
+        let data = folder.path().join(number.to_string());
+        open_folder(&data, Family::CLUSTER).unwrap().into()
+    });
+    let mut nodes = nodes.await;
+    let (both, first) = (through(&nodes), through(&nodes[..1]));
+    for (shell, line, count) in [
+        (&both, "a", 2),
+        (&first, "b", 1),
+        (&first, "c --all", 2),
+        (&first, "d n1 n2", 2),
+    ] {
+        let taken = run(shell, &format!("snapshot {line}")).await;
+        assert_eq!(
+            taken["snapshots"].as_array().unwrap().len(),
+            count,
+            "{line}"
+        );
+    }
+    nodes[1].kill().await;
+    let (code, said) = fails(&first, "snapshot e --all").await;
+    assert!(code == 4 && said.contains("1 of 2 nodes"), "{said}");
+    assert!(folder.path().join("n1-snapshots/e").exists());
+}
