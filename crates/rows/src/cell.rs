@@ -1,0 +1,90 @@
+//! Spells bytes as a cell that a spreadsheet keeps as text.
+
+use std::borrow::Cow;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+
+const BASE64: &str = "base64:";
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+
+/// Returns the cell, with the quotes that CSV needs. It is not empty even if the bytes are.
+pub(crate) fn escape(bytes: &[u8]) -> Cow<'_, str> {
+    let text = match str::from_utf8(bytes) {
+        Ok(text) if !needs_base64(text) => text,
+        _ => return format!("{BASE64}{}", BASE64_STANDARD.encode(bytes)).into(),
+    };
+    let cell = if stays_text(text) {
+        Cow::from(text)
+    } else {
+        format!("'{text}").into()
+    };
+    if cell.contains([',', ';', '\t', '|', '"', '\n']) {
+        format!("\"{}\"", cell.replace('"', "\"\"")).into()
+    } else {
+        cell
+    }
+}
+
+/// Returns the bytes of a cell whose quotes have been removed.
+pub(crate) fn unescape(mut cell: String, column: &str) -> Result<Bytes, String> {
+    if let Some(encoded) = cell.strip_prefix(BASE64) {
+        return BASE64_STANDARD
+            .decode(encoded)
+            .map(Bytes::from)
+            .map_err(|_| {
+                format!(
+                    "the {column} is not valid base64; \
+                 write ' before text that begins with {BASE64}"
+                )
+            });
+    }
+    if cell.starts_with('\'') {
+        cell.remove(0);
+    }
+    Ok(cell.into())
+}
+
+fn needs_base64(text: &str) -> bool {
+    // A spreadsheet that splits at another delimiter ignores the quotes, and begins a cell there.
+    let is_formula = |part: &str| {
+        part.trim_start_matches([' ', '"', '\''])
+            .starts_with(['=', '+', '-', '@'])
+    };
+    text.contains(|c: char| c.is_control() && c != '\t' && c != '\n')
+        || text.split([';', '\t', '\n']).skip(1).any(is_formula)
+}
+
+fn stays_text(text: &str) -> bool {
+    let (word, rest) = text.split_at(
+        text.find(|c: char| !c.is_alphabetic())
+            .unwrap_or(text.len()),
+    );
+    let begins = |month: &&str| {
+        month
+            .get(..word.len())
+            .is_some_and(|start| start.eq_ignore_ascii_case(word))
+    };
+    let is_date =
+        word.len() >= 3 && MONTHS.iter().any(begins) && rest.contains(|c: char| c.is_ascii_digit());
+    let is_boolean = ["true", "false"]
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(text.trim_end()));
+    (!word.is_empty() || text.starts_with(['{', '[', '_']))
+        && !is_date
+        && !is_boolean
+        && !text.starts_with(BASE64)
+}

@@ -1,0 +1,159 @@
+//! Makes records of the columns or fields that the options name.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::{Expiry, Options, Record, Value};
+
+/// A cell of CSV, or a field of JSON.
+pub(crate) trait Field {
+    /// Returns the text that serves as a key, or `None` if the field cannot be one.
+    fn as_key(&self) -> Option<String>;
+    /// Returns the field as a value of its own.
+    fn as_value(&self) -> Result<Value, String>;
+    /// Appends the field as JSON.
+    fn write_json(&self, out: &mut Vec<u8>) -> serde_json::Result<()>;
+}
+
+/// The places of the columns that the options name.
+pub(crate) struct Columns {
+    key: usize,
+    sort: Option<usize>,
+    pub(crate) value: Option<usize>,
+}
+
+impl Columns {
+    pub(crate) fn new(names: &[String], key: &str, options: &Options) -> Result<Self, String> {
+        let place =
+            |name: &str, option| find(names, name).ok_or_else(|| missing(names, name, option));
+        Ok(Self {
+            key: place(key, "--key")?,
+            sort: options
+                .sort
+                .as_deref()
+                .map(|name| place(name, "--sort"))
+                .transpose()?,
+            value: options
+                .value
+                .as_deref()
+                .map(|name| place(name, "--value"))
+                .transpose()?,
+        })
+    }
+
+    /// Returns the record of a row, given as the name and the field of each column.
+    pub(crate) fn record(&self, names: &[String], fields: &[impl Field]) -> Result<Record, String> {
+        let key_of = |column: usize, what| {
+            let name = &names[column];
+            match fields[column].as_key().as_deref().map(str::trim) {
+                Some("") => Err(format!("the {what} {name:?} is empty; fill it in")),
+                Some(text) => Ok(Bytes::copy_from_slice(text.as_bytes())),
+                None => Err(format!("the {what} {name:?} must be a string or a number")),
+            }
+        };
+        let key = key_of(self.key, "key")?;
+        let sort = self
+            .sort
+            .map(|column| key_of(column, "sort key"))
+            .transpose()?;
+        let value = match self.value {
+            Some(column) => fields[column].as_value()?,
+            None => json_value(
+                self.object(names, fields)
+                    .map_err(|error| error.to_string())?,
+            ),
+        };
+        Ok(Record {
+            key,
+            sort,
+            values: vec![value],
+        })
+    }
+
+    fn object(&self, names: &[String], fields: &[impl Field]) -> serde_json::Result<Vec<u8>> {
+        let mut out = Vec::with_capacity(128);
+        out.push(b'{');
+        for (column, (name, field)) in names.iter().zip(fields).enumerate() {
+            if column == self.key || Some(column) == self.sort {
+                continue;
+            }
+            if out.len() > 1 {
+                out.push(b',');
+            }
+            serde_json::to_writer(&mut out, name)?;
+            out.push(b':');
+            field.write_json(&mut out)?;
+        }
+        out.push(b'}');
+        Ok(out)
+    }
+}
+
+pub(crate) fn text_value(text: String) -> Value {
+    Value {
+        bytes: text.into(),
+        ..Value::default()
+    }
+}
+
+pub(crate) fn json_value(json: Vec<u8>) -> Value {
+    Value {
+        bytes: json.into(),
+        content_type: Some("application/json".into()),
+        expiry: Expiry::Unstated,
+    }
+}
+
+/// Returns the place of a name: spelled exactly, or else trimmed and in any case.
+pub(crate) fn find(names: &[String], wanted: &str) -> Option<usize> {
+    names.iter().position(|name| name == wanted).or_else(|| {
+        let wanted = wanted.trim().to_lowercase();
+        names
+            .iter()
+            .position(|name| name.trim().to_lowercase() == wanted)
+    })
+}
+
+pub(crate) fn check_distinct(names: &[String]) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    match names.iter().find(|name| !seen.insert(*name)) {
+        Some(name) => Err(format!(
+            "the name {name:?} occurs twice; rename one of them"
+        )),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn missing(names: &[String], wanted: &str, option: &str) -> String {
+    format!(
+        "no column or field is named {wanted:?}; found {}; \
+         pass one of them to {option}",
+        list(names)
+    )
+}
+
+pub(crate) fn not_an_export(names: &[String]) -> String {
+    format!(
+        "the file is not in the format of an export; found {}; \
+         pass --key COLUMN to name the key",
+        list(names)
+    )
+}
+
+/// Lists names, cut so that a file of the wrong kind does not fill the screen.
+fn list(names: &[String]) -> String {
+    const SHOWN: usize = 40;
+    let quote = |name: &String| format!("{:?}", name.chars().take(80).collect::<String>());
+    let shown = names
+        .iter()
+        .take(SHOWN)
+        .map(quote)
+        .collect::<Vec<_>>()
+        .join(", ");
+    match names.len() {
+        0 => "none".into(),
+        1..=SHOWN => shown,
+        count => format!("{shown} and {} more", count - SHOWN),
+    }
+}

@@ -1,0 +1,30 @@
+//! The failures that end reading.
+
+use std::io;
+
+/// A failure that ends reading. A bad row is not one: see [`Row::record`](crate::Row::record).
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The input could not be read. The caller can open it again.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// An option is wrong. The caller can show the message, which has the remedy.
+    #[error("{0}")]
+    Options(String),
+    /// The file is wrong, or does not fit the options. The caller can show the message.
+    #[error("line {line}: {cause}")]
+    File {
+        /// The line of the file, from 1.
+        line: u64,
+        /// What is wrong, and the remedy.
+        cause: String,
+    },
+}
+
+impl Error {
+    pub(crate) fn at(line: u64, cause: impl Into<String>) -> Self {
+        let cause = cause.into();
+        Self::File { line, cause }
+    }
+}

@@ -1,0 +1,140 @@
+//! Reads the rows of JSON Lines.
+
+use std::{fmt, io::Read};
+
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::{
+    Error, Options, Record, Row, Value,
+    columns::{self, Columns, Field},
+    own_json,
+    source::Source,
+};
+
+/// Returns whether a first line is JSON. A title such as `[Draft]` is not.
+pub(crate) fn resembles(line: &str) -> bool {
+    let line = line.trim_start();
+    line.starts_with('{')
+        || line.starts_with('[')
+            && serde_json::from_str::<&RawValue>(line)
+                .err()
+                .is_none_or(|error| error.is_eof())
+        || line.starts_with("[{")
+}
+
+/// Returns the cause if the first line shows that no row of the file can be read.
+pub(crate) fn check_first(line: &str, options: &Options) -> Result<(), String> {
+    let line = line.trim();
+    if line.starts_with('[') {
+        return Err(
+            "the file is a JSON array, not JSON Lines; convert it with `jq -c '.[]'`".into(),
+        );
+    }
+    if !line.starts_with('{') {
+        return Err(
+            "the file is not JSON Lines; write one object a line, or pass --format csv".into(),
+        );
+    }
+    match (serde_json::from_str::<Object>(line), &options.key) {
+        (Err(error), _) if error.is_eof() && line.ends_with(['{', '[', ',']) => Err(
+            "the file is pretty-printed JSON, not JSON Lines; convert it with `jq -c .`, or an \
+             array with `jq -c '.[]'`"
+                .into(),
+        ),
+        (Ok(object), Some(key)) => Columns::new(&object.names, key, options).map(drop),
+        (Ok(object), None) if !own_json::resembles(&object.names) => {
+            Err(columns::not_an_export(&object.names))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn next<R: Read>(
+    source: &mut Source<R>,
+    options: &Options,
+) -> Result<Option<Row>, Error> {
+    let Some(line) = source.peek_filled()? else {
+        return Ok(None);
+    };
+    let (text, fault) = source.text(&line);
+    let record = fault.map_or_else(|| record(&text, options), Err);
+    let (line, text) = source.take(line.end, 1);
+    Ok(Some(Row { line, text, record }))
+}
+
+fn record(text: &str, options: &Options) -> Result<Record, String> {
+    if !text.trim_start().starts_with('{') {
+        return Err("the row is not a JSON object; write one object a line".into());
+    }
+    let Some(key) = &options.key else {
+        return own_json::record(text);
+    };
+    let Object { names, fields } = serde_json::from_str(text).map_err(describe)?;
+    columns::check_distinct(&names)?;
+    Columns::new(&names, key, options)?.record(&names, &fields)
+}
+
+/// Describes an error without the parser's line number, which is always 1.
+pub(crate) fn describe(error: serde_json::Error) -> String {
+    let cause = error
+        .to_string()
+        .replace(" at line 1 column ", " at column ");
+    if error.is_data() {
+        cause
+    } else {
+        format!("the row is not valid JSON: {cause}")
+    }
+}
+
+/// The fields of an object in their order, each with its exact text.
+#[derive(Default)]
+struct Object<'a> {
+    names: Vec<String>,
+    fields: Vec<&'a RawValue>,
+}
+
+impl<'de> Deserialize<'de> for Object<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Object<'de> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((name, field)) = map.next_entry()? {
+            self.names.push(name);
+            self.fields.push(field);
+        }
+        Ok(self)
+    }
+}
+
+impl Field for &RawValue {
+    fn as_key(&self) -> Option<String> {
+        match self.get().as_bytes() {
+            [b'-' | b'0'..=b'9', ..] => Some(self.get().to_owned()),
+            _ => serde_json::from_str(self.get()).ok(),
+        }
+    }
+
+    fn as_value(&self) -> Result<Value, String> {
+        if self.get().starts_with('"') {
+            serde_json::from_str(self.get())
+                .map(columns::text_value)
+                .map_err(describe)
+        } else {
+            Ok(columns::json_value(self.get().into()))
+        }
+    }
+
+    fn write_json(&self, out: &mut Vec<u8>) -> serde_json::Result<()> {
+        serde_json::to_writer(out, self)
+    }
+}

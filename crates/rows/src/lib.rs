@@ -1,0 +1,25 @@
+#![doc = include_str!("../README.md")]
+
+mod cell;
+mod columns;
+mod csv;
+mod decoder;
+mod error;
+mod json;
+mod options;
+mod own_csv;
+mod own_json;
+mod reader;
+mod record;
+mod source;
+mod split;
+mod writer;
+
+pub use error::Error;
+pub use options::{Format, Options};
+pub use reader::Reader;
+pub use record::{Expiry, Record, Row, Value};
+pub use writer::Writer;
+
+/// The byte-order mark, by which a spreadsheet recognises UTF-8.
+const BOM: &str = "\u{feff}";

@@ -1,0 +1,30 @@
+//! What the caller knows about a file.
+
+/// A file format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Format {
+    /// One JSON object a line.
+    #[default]
+    JsonLines,
+    /// A header, and rows of delimited cells.
+    Csv,
+}
+
+/// The options of a [`Reader`](crate::Reader). The default reads an export.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
+    /// The format; detected from the content if `None`.
+    pub format: Option<Format>,
+    /// The column or field of the key; `None` for the format of an export.
+    pub key: Option<String>,
+    /// The column or field of the sort key. Needs `key`.
+    pub sort: Option<String>,
+    /// The column or field of the value; all others as a JSON object if `None`. Needs `key`.
+    pub value: Option<String>,
+    /// The WHATWG label of the encoding; UTF-8 or UTF-16, as detected, if `None`.
+    pub encoding: Option<String>,
+    /// The ASCII delimiter of CSV; detected from the header if `None`.
+    pub delimiter: Option<u8>,
+}

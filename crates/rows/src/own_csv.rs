@@ -1,0 +1,148 @@
+//! The CSV of an export.
+
+use std::{
+    io::{self, Write},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use crate::{
+    Expiry, Record, Value,
+    cell::{escape, unescape},
+    columns::find,
+    split::Split,
+};
+
+pub(crate) const HEADER: &str = "key,sort,value,content_type,expires,sibling";
+/// The start of the year 10000, which RFC 3339 cannot spell.
+const END_OF_DATES_MS: u64 = 253_402_300_800_000;
+
+pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) -> io::Result<()> {
+    let optional = |bytes: Option<&[u8]>| {
+        bytes
+            .map(|bytes| escape(bytes).into_owned())
+            .unwrap_or_default()
+    };
+    let (key, sort) = (escape(&record.key), optional(record.sort.as_deref()));
+    for (sibling, value) in (1u64..).zip(values) {
+        let content = if value.bytes.is_empty() {
+            "".into()
+        } else {
+            escape(&value.bytes)
+        };
+        let content_type = optional(value.content_type.as_deref().map(str::as_bytes));
+        write!(out, "{key},{sort},{content},{content_type},")?;
+        match value.expiry {
+            Expiry::At(ms @ ..END_OF_DATES_MS) => {
+                let time = UNIX_EPOCH + Duration::from_millis(ms);
+                write!(out, "'{}", humantime::format_rfc3339_millis(time))?;
+            }
+            Expiry::At(ms) => write!(out, "'{ms}ms")?,
+            Expiry::Never | Expiry::Unstated => {}
+        }
+        write!(out, ",{sibling}\r\n")?;
+    }
+    Ok(())
+}
+
+/// The places of the columns of an export.
+pub(crate) struct OwnColumns {
+    key: usize,
+    sort: Option<usize>,
+    value: usize,
+    content_type: Option<usize>,
+    expires: Option<usize>,
+    sibling: Option<usize>,
+}
+
+impl OwnColumns {
+    /// Returns `None` if a required column is missing, or one is unknown.
+    pub(crate) fn new(names: &[String]) -> Option<Self> {
+        let known = HEADER
+            .split(',')
+            .filter_map(|name| find(names, name))
+            .count();
+        (known == names.len()).then_some(Self {
+            key: find(names, "key")?,
+            sort: find(names, "sort"),
+            value: find(names, "value")?,
+            content_type: find(names, "content_type"),
+            expires: find(names, "expires"),
+            sibling: find(names, "sibling"),
+        })
+    }
+
+    /// Returns whether a row belongs to the record that `first` begins.
+    pub(crate) fn is_sibling(&self, first: &Split, row: &Split) -> bool {
+        let same = |column| first.cells.get(column) == row.cells.get(column);
+        self.number(row) != "1" && same(self.key) && self.sort.is_none_or(same)
+    }
+
+    pub(crate) fn record(&self, siblings: Vec<Split>) -> Result<Record, String> {
+        let mut record = Record::default();
+        for (expected, mut row) in (1u64..).zip(siblings) {
+            if let Some(fault) = row.fault {
+                return Err(fault);
+            }
+            let number = self.number(&row);
+            if number.parse() != Ok(expected) {
+                return Err(format!(
+                    "the sibling is {number:?} where {expected} is due; \
+                     keep the rows of a key together, numbered from 1"
+                ));
+            }
+            let mut optional = |column: Option<usize>, name| {
+                let cell = column
+                    .map(|column| row.take(column))
+                    .filter(|cell| !cell.is_empty());
+                cell.map(|cell| unescape(cell, name)).transpose()
+            };
+            record.key = optional(Some(self.key), "key")?
+                .filter(|key| !key.is_empty())
+                .ok_or("the key is empty; fill it in")?;
+            record.sort = optional(self.sort, "sort key")?;
+            record.values.push(Value {
+                bytes: optional(Some(self.value), "value")?.unwrap_or_default(),
+                content_type: optional(self.content_type, "content type")?
+                    .map(|bytes| String::from_utf8(bytes.into()))
+                    .transpose()
+                    .map_err(|_| "the content type is not UTF-8; write it as text")?,
+                expiry: self
+                    .expires
+                    .map_or(Ok(Expiry::Unstated), |column| expiry(&row.take(column)))?,
+            });
+        }
+        Ok(record)
+    }
+
+    fn number<'a>(&self, row: &'a Split) -> &'a str {
+        let cell = self.sibling.and_then(|column| row.cells.get(column));
+        cell.map(|cell| bare(cell))
+            .filter(|number| !number.is_empty())
+            .unwrap_or("1")
+    }
+}
+
+fn bare(cell: &str) -> &str {
+    cell.trim().trim_start_matches('\'')
+}
+
+fn expiry(cell: &str) -> Result<Expiry, String> {
+    let text = bare(cell);
+    if text.is_empty() {
+        return Ok(Expiry::Never);
+    }
+    let date = || {
+        let time = humantime::parse_rfc3339(text).ok()?;
+        time.duration_since(UNIX_EPOCH)
+            .ok()?
+            .as_millis()
+            .try_into()
+            .ok()
+    };
+    let ms = text
+        .strip_suffix("ms")
+        .map_or_else(date, |ms| ms.parse().ok());
+    ms.map(Expiry::At).ok_or_else(|| {
+        format!("the expiry {text:?} is not a time in UTC; write it as 2030-01-31T12:00:00.000Z")
+    })
+}

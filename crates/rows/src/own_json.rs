@@ -1,0 +1,131 @@
+//! The JSON Lines of an export.
+
+use std::io::{self, Write};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer};
+
+use crate::{Expiry, Record, Value, json::describe};
+
+pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) -> io::Result<()> {
+    write_field(out, "{", "key", &record.key)?;
+    if let Some(sort) = &record.sort {
+        write_field(out, ",", "sort", sort)?;
+    }
+    let mut before = ",\"values\":[{";
+    for value in values {
+        write_field(out, before, "value", &value.bytes)?;
+        if let Some(content_type) = &value.content_type {
+            write_field(out, ",", "content_type", content_type.as_bytes())?;
+        }
+        match value.expiry {
+            Expiry::Unstated => {}
+            Expiry::Never => out.write_all(b",\"expires_ms\":null")?,
+            Expiry::At(ms) => write!(out, ",\"expires_ms\":{ms}")?,
+        }
+        before = "},{";
+    }
+    out.write_all(b"}]}\n")
+}
+
+fn write_field(out: &mut impl Write, before: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let Ok(text) = str::from_utf8(bytes) else {
+        return write!(
+            out,
+            "{before}\"{name}_base64\":\"{}\"",
+            BASE64_STANDARD.encode(bytes)
+        );
+    };
+    write!(out, "{before}\"{name}\":")?;
+    Ok(serde_json::to_writer(out, text)?)
+}
+
+/// A line, in the long or the short form. `serde(flatten)` would let unknown fields pass.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a JSON object")]
+struct Line {
+    key: Option<String>,
+    key_base64: Option<String>,
+    sort: Option<String>,
+    sort_base64: Option<String>,
+    values: Option<Vec<Sibling>>,
+    value: Option<String>,
+    value_base64: Option<String>,
+    content_type: Option<String>,
+    #[serde(default, deserialize_with = "expiry")]
+    expires_ms: Expiry,
+}
+
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields, expecting = "a JSON object")]
+struct Sibling {
+    value: Option<String>,
+    value_base64: Option<String>,
+    content_type: Option<String>,
+    #[serde(default, deserialize_with = "expiry")]
+    expires_ms: Expiry,
+}
+
+/// Returns whether the fields have a key and a value, as a line of an export has.
+pub(crate) fn resembles(names: &[String]) -> bool {
+    let has = |wanted: &[&str]| names.iter().any(|name| wanted.contains(&name.as_str()));
+    has(&["key", "key_base64"]) && has(&["values", "value", "value_base64"])
+}
+
+pub(crate) fn record(text: &str) -> Result<Record, String> {
+    let line: Line = serde_json::from_str(text).map_err(describe)?;
+    let short = Sibling {
+        value: line.value,
+        value_base64: line.value_base64,
+        content_type: line.content_type,
+        expires_ms: line.expires_ms,
+    };
+    let siblings = match line.values {
+        None => vec![short],
+        Some(_) if short != Sibling::default() => {
+            return Err("the row has a value's fields beside \"values\"; move them into it".into());
+        }
+        Some(values) if values.is_empty() => return Err("\"values\" is empty; add a value".into()),
+        Some(values) => values,
+    };
+    Ok(Record {
+        key: either(line.key, line.key_base64, "key")?
+            .filter(|key| !key.is_empty())
+            .ok_or("the key is empty; fill it in")?,
+        sort: either(line.sort, line.sort_base64, "sort")?,
+        values: siblings.into_iter().map(value).collect::<Result<_, _>>()?,
+    })
+}
+
+fn value(sibling: Sibling) -> Result<Value, String> {
+    Ok(Value {
+        bytes: either(sibling.value, sibling.value_base64, "value")?
+            .ok_or("the row has no \"value\"; add one")?,
+        content_type: sibling.content_type,
+        expiry: sibling.expires_ms,
+    })
+}
+
+fn either(
+    text: Option<String>,
+    base64: Option<String>,
+    name: &str,
+) -> Result<Option<Bytes>, String> {
+    match (text, base64) {
+        (text, None) => Ok(text.map(Bytes::from)),
+        (None, Some(encoded)) => match BASE64_STANDARD.decode(encoded) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(_) => Err(format!(
+                "\"{name}_base64\" is not valid base64; write text as \"{name}\""
+            )),
+        },
+        _ => Err(format!(
+            "the row has both \"{name}\" and \"{name}_base64\"; remove one"
+        )),
+    }
+}
+
+fn expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Expiry, D::Error> {
+    Ok(Option::deserialize(deserializer)?.map_or(Expiry::Never, Expiry::At))
+}

@@ -1,0 +1,120 @@
+//! Finds and counts the lines of the input.
+
+use std::{borrow::Cow, io::Read, ops::Range};
+
+use bytes::{Bytes, BytesMut};
+use encoding_rs::UTF_8;
+
+use crate::{BOM, Error, decoder::Decoder};
+
+pub(crate) const MAX_ROW_BYTES: usize = 256 << 20;
+const CTRL_Z: u8 = 0x1A;
+
+/// The input that has not been taken yet. Lines can be looked at before they are taken.
+pub(crate) struct Source<R> {
+    decoder: Decoder<R>,
+    buffer: BytesMut,
+    more: bool,
+    /// The number of the first line in the buffer.
+    pub(crate) line: u64,
+}
+
+/// The place of a line in the buffer.
+pub(crate) struct Line {
+    content: Range<usize>,
+    /// The offset after the line end.
+    pub(crate) end: usize,
+}
+
+impl<R: Read> Source<R> {
+    pub(crate) fn new(decoder: Decoder<R>) -> Self {
+        Self {
+            decoder,
+            buffer: BytesMut::new(),
+            more: true,
+            line: 1,
+        }
+    }
+
+    /// Returns the line that begins at an offset, or `None` at the end of the input.
+    pub(crate) fn peek(&mut self, start: usize) -> Result<Option<Line>, Error> {
+        let mut at = start;
+        loop {
+            let rest = &self.buffer[at..];
+            at += rest
+                .iter()
+                .position(|b| matches!(b, b'\n' | b'\r'))
+                .unwrap_or(rest.len());
+            if at > MAX_ROW_BYTES {
+                return Err(too_long(self.line));
+            }
+            let end = match self.buffer[at..] {
+                [] | [b'\r'] if self.more => {
+                    self.more = self.decoder.fill(&mut self.buffer)?;
+                    continue;
+                }
+                [] if at == start => return Ok(None),
+                // The last line gets a line end, so that rejected rows can be written in any order.
+                [] => {
+                    at -= usize::from(self.buffer[at - 1] == CTRL_Z);
+                    self.buffer.truncate(at);
+                    self.buffer.extend_from_slice(b"\n");
+                    at + 1
+                }
+                [b'\r', b'\n', ..] => at + 2,
+                _ => at + 1,
+            };
+            // Files that were joined have a byte-order mark before each part.
+            let marked = start == 0 && self.buffer.starts_with(BOM.as_bytes());
+            let content = if marked { BOM.len() } else { start }..at;
+            return Ok(Some(Line { content, end }));
+        }
+    }
+
+    /// Returns the text of a line without its end, and the cause if it is not properly encoded.
+    pub(crate) fn text(&self, line: &Line) -> (Cow<'_, str>, Option<String>) {
+        let bytes = &self.buffer[line.content.clone()];
+        if let Ok(text) = str::from_utf8(bytes) {
+            return (text.into(), None);
+        }
+        let encoding = self.decoder.encoding;
+        if self.decoder.is_fallback
+            && let Some(text) = encoding.decode_without_bom_handling_and_without_replacement(bytes)
+        {
+            return (text, None);
+        }
+        let remedy = if encoding == UTF_8 {
+            "pass the file's encoding, such as --encoding windows-1252"
+        } else {
+            "correct it, or pass another --encoding"
+        };
+        let cause = format!("the row is not valid {}; {remedy}", encoding.name());
+        (String::from_utf8_lossy(bytes), Some(cause))
+    }
+
+    /// Removes whole lines from the front. Returns the number of the first, and their text.
+    pub(crate) fn take(&mut self, end: usize, lines: u64) -> (u64, Bytes) {
+        let first = self.line;
+        self.line += lines;
+        (first, self.buffer.split_to(end).freeze())
+    }
+
+    /// Removes blank lines from the front, and returns the line after them.
+    pub(crate) fn peek_filled(&mut self) -> Result<Option<Line>, Error> {
+        while let Some(line) = self.peek(0)? {
+            let content = &self.buffer[line.content.clone()];
+            if !matches!(content.trim_ascii(), [] | [CTRL_Z]) {
+                return Ok(Some(line));
+            }
+            self.take(line.end, 1);
+        }
+        Ok(None)
+    }
+}
+
+pub(crate) fn too_long(line: u64) -> Error {
+    Error::at(
+        line,
+        "the row is longer than 256 MiB; look for a quote that is not closed",
+    )
+}

@@ -1,0 +1,127 @@
+//! Splits a row of CSV into cells.
+//!
+//! The usual CSV parsers accept any quoting, so that a stray quote joins rows without a sign.
+
+use std::{io::Read, mem};
+
+use crate::{Error, source::Source};
+
+const MAX_CELLS: usize = 65_536;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Dialect {
+    pub(crate) delimiter: char,
+    /// Whether the spaces after a delimiter are layout, not content.
+    pub(crate) spaced: bool,
+}
+
+/// The cells of one row.
+#[derive(Default)]
+pub(crate) struct Split {
+    pub(crate) cells: Vec<String>,
+    /// The cause for which the cells cannot be trusted.
+    pub(crate) fault: Option<String>,
+    /// The offset after the row.
+    pub(crate) end: usize,
+    pub(crate) lines: u64,
+    /// The beginning of a quoted cell that goes on in the next line.
+    open: Option<String>,
+}
+
+impl Split {
+    /// Splits the first row of the source, and leaves it there. It has no cells at the end.
+    pub(crate) fn peek<R: Read>(
+        source: &mut Source<R>,
+        dialect: Dialect,
+        max_lines: u64,
+    ) -> Result<Self, Error> {
+        let mut split = Self::default();
+        while split.lines < max_lines
+            && let Some(line) = source.peek(split.end)?
+        {
+            let (text, fault) = source.text(&line);
+            split.fault = split.fault.or(fault);
+            split.end = line.end;
+            split.lines += 1;
+            split.push_line(&text, dialect);
+            if split.open.is_none() {
+                return Ok(split);
+            }
+        }
+        if let Some(cell) = split.open.take() {
+            split.fail("opens a quote that is not closed; close or remove it");
+            split.cells.push(cell);
+        }
+        Ok(split)
+    }
+
+    pub(crate) fn is_blank(&self) -> bool {
+        self.fault.is_none() && self.cells.iter().all(|cell| cell.trim().is_empty())
+    }
+
+    fn push_line(&mut self, mut rest: &str, dialect: Dialect) {
+        let is_space = |c| c == ' ' && c != dialect.delimiter;
+        loop {
+            let unspaced = rest.trim_start_matches(is_space);
+            if self.open.is_none()
+                && let Some(inner) = unspaced.strip_prefix('"')
+            {
+                self.open = Some(String::new());
+                rest = inner;
+            }
+            let mut quoted = self.open.take();
+            if let Some(cell) = &mut quoted {
+                let Some(after) = read_quoted(rest, cell) else {
+                    self.open = quoted;
+                    return;
+                };
+                rest = after.trim_start_matches(is_space);
+            } else if dialect.spaced {
+                rest = unspaced;
+            }
+            let next = rest.split_once(dialect.delimiter);
+            let bare = next.map_or(rest, |(bare, _)| bare);
+            if quoted.is_some() && !bare.is_empty() {
+                self.fail("has a stray quote; write a quote inside a quoted cell twice");
+            }
+            if self.cells.len() < MAX_CELLS {
+                self.cells.push(quoted.unwrap_or_else(|| bare.to_owned()));
+            } else {
+                self.fail("is above the limit of 65,536 cells; check --delimiter");
+            }
+            match next {
+                Some((_, after)) => rest = after,
+                None => return,
+            }
+        }
+    }
+
+    fn fail(&mut self, cause: &str) {
+        let number = self.cells.len() + 1;
+        self.fault
+            .get_or_insert_with(|| format!("cell {number} {cause}"));
+    }
+
+    /// Moves a cell out of the row.
+    pub(crate) fn take(&mut self, column: usize) -> String {
+        self.cells
+            .get_mut(column)
+            .map(mem::take)
+            .unwrap_or_default()
+    }
+}
+
+/// Appends quoted text to a cell. Returns what follows the closing quote, if the line has one.
+fn read_quoted<'a>(mut rest: &'a str, cell: &mut String) -> Option<&'a str> {
+    while let Some((text, after)) = rest.split_once('"') {
+        cell.push_str(text);
+        let Some(after) = after.strip_prefix('"') else {
+            return Some(after);
+        };
+        cell.push('"');
+        rest = after;
+    }
+    cell.push_str(rest);
+    cell.push('\n');
+    None
+}

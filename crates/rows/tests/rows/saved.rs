@@ -1,0 +1,156 @@
+//! Files as people, Windows and spreadsheets save them.
+
+use std::io::{self, Read};
+
+use dynamokv_rows::{Options, Reader};
+
+use crate::{assert_begin, keyed, read, records, shown, utf16};
+
+const CLEAN: &str = "id,name,note\n007,Zoë,\"a\nb\"\n8,Al,\n";
+
+#[test]
+fn saved_variants_read_as_the_clean_file() {
+    let marked = format!("\u{feff}{CLEAN}");
+    let mut files = [
+        CLEAN,
+        &marked,
+        CLEAN.trim_end(),
+        &CLEAN.replace('\n', "\r\n"),
+        &CLEAN.replace('\n', "\r"),
+        &CLEAN.replace(',', ";"),
+        &CLEAN.replace(',', "\t"),
+        &CLEAN.replace(',', "|"),
+        &CLEAN.replace(',', ", "),
+        &CLEAN.replace("id", " ID "),
+        &format!("sep=:\n{}", CLEAN.replace(',', ":")),
+        &format!("[Draft] Staff, May\n\"5 inch\n\n{CLEAN}"),
+        &format!("{CLEAN},,\n\n{marked}\x1a").replacen("007,Zoë,\"a\nb\"\n8,Al,\n", "", 1),
+        "id;name;note;;\n007;Zoë;\"a\nb\";;\n;;;;\n8;Al;;;\x1a",
+    ]
+    .map(Vec::from)
+    .to_vec();
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        files.extend([utf16(CLEAN, order), utf16(&marked, order)]);
+    }
+    let expected = [
+        r#"007={"name":"Zoë","note":"a\nb"}"#,
+        r#"8={"name":"Al","note":""}"#,
+    ];
+    for file in files {
+        assert_eq!(
+            shown(&file, &keyed("id")),
+            expected,
+            "{}",
+            file.escape_ascii()
+        );
+    }
+}
+
+#[test]
+fn json_fields_keep_their_text() {
+    let file = r#"{"z":1.50,"id":12345678901234567890123,"s":" x ","a":[1, 2]}"#;
+    let mut options = keyed("id");
+    options.sort = Some("s".into());
+    assert_eq!(
+        shown(file, &options),
+        [r#"12345678901234567890123={"z":1.50,"a":[1, 2]}"#]
+    );
+    for (field, bytes, content_type) in
+        [("s", " x ", None), ("z", "1.50", Some("application/json"))]
+    {
+        options.value = Some(field.into());
+        let record = records(file.as_bytes(), &options).remove(0);
+        assert_eq!(record.sort.unwrap(), "x");
+        assert_eq!(record.values[0].bytes, bytes);
+        assert_eq!(record.values[0].content_type.as_deref(), content_type);
+    }
+}
+
+#[test]
+fn bad_rows_have_their_line_and_cause() {
+    let file = "Title\nid,a\n1,\"x\ny\"\n ,x\n2\n3,x,\n4,\"x\n5,\"y\"\n6,5\" disk\n7,\"x\n8,y\n";
+    let causes = [
+        "1=",
+        "5: the key",
+        "6: too few",
+        "7: too many",
+        "8: cell 2 has a stray",
+        "6=",
+        "11: cell 2 opens",
+    ];
+    assert_begin(&shown(file, &keyed("id")), &causes);
+    let mut file = utf16("id,a\n1,", u16::to_le_bytes);
+    file.extend([0x00, 0xD8]);
+    file.extend(utf16("\n2,x\n", u16::to_le_bytes));
+    assert_begin(
+        &shown(file, &keyed("id")),
+        &["2: the row is not valid UTF-16LE", "2="],
+    );
+}
+
+#[test]
+fn rejected_rows_can_be_read_again_with_their_encoding() {
+    let file = b"Title\n\nid;a\r\n1;x\r\n2;\x80\r\n";
+    let mut options = keyed("id");
+    let mut reader = Reader::new(&file[..], &options).unwrap();
+    assert_eq!(reader.skipped_lines(), 1);
+    let row = reader.nth(1).unwrap().unwrap();
+    assert!(row.record.unwrap_err().contains("--encoding windows-1252"));
+    let rejected = [reader.header(), row.text].concat();
+    assert_eq!(rejected, b"\xEF\xBB\xBFid;a\r\n2;\x80\r\n");
+    options.encoding = Some("windows-1252".into());
+    assert_eq!(shown(rejected, &options), [r#"2={"a":"€"}"#]);
+    assert_eq!(shown(file, &options)[1], r#"2={"a":"€"}"#);
+}
+
+#[test]
+fn errors_name_the_cause() {
+    for (file, cause) in [
+        (
+            &b"Title\nno;name\n1;x\n"[..],
+            r#"line 2: no column or field is named "id"; found "no", "name""#,
+        ),
+        (b"{\"no\":1}", r#"found "no""#),
+        (b"id,a,a\n", "occurs twice"),
+        (b"PK\x03\x04", "xlsx"),
+        (b"\x1f\x8b\x08", "gzip"),
+        (b"\x28\xb5\x2f\xfd", "zstd"),
+        (b"\xff\xfe\0\0i\0\0\0", "UTF-32"),
+        (b"[{\"id\":1}]", "jq -c '.[]'"),
+        (b"[\n  {\"id\":1}\n]", "jq -c '.[]'"),
+        (b"{\n  \"id\": 1\n}", "pretty-printed"),
+    ] {
+        let error = read(file, &keyed("id")).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    for file in [
+        "id,name\n1,x",
+        "key,value,note\n1,x,y",
+        r#"{"id":1,"name":"x"}"#,
+    ] {
+        let error = read(file.as_bytes(), &Options::default()).unwrap_err();
+        assert!(error.contains("--key COLUMN"), "{error}");
+    }
+}
+
+#[test]
+fn an_empty_input_has_no_rows() {
+    for file in ["", "\u{feff}", "\r\n \n", ";;\n", "\x1a", "id,a"] {
+        assert_eq!(read(file.as_bytes(), &keyed("id")), Ok(vec![]), "{file:?}");
+    }
+}
+
+#[test]
+fn an_endless_row_is_an_error() {
+    let error = read(b"id,a\n1,\"x\n".chain(io::repeat(b'x')), &keyed("id")).unwrap_err();
+    assert!(
+        error.starts_with("line 2: the row is longer than 256 MiB"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_reader_can_move_to_another_thread() {
+    let reader = Reader::new(CLEAN.as_bytes(), &keyed("id")).unwrap();
+    assert_eq!(std::thread::spawn(|| reader.count()).join().unwrap(), 2);
+}
