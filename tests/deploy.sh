@@ -10,6 +10,7 @@ skip() { echo "not checked: $1, there is no $2"; }
 
 compose=docker-compose.yml
 kubernetes=deploy/kubernetes/dynamokv.yaml
+cronjob=deploy/kubernetes/backup.yaml
 
 # What the files set are settings. Compose itself reads the names that stand in ${...}.
 sed 's/\${[^}]*}//g' "$compose" "$kubernetes" | grep -o 'DYNAMOKV_[A-Z_]*' | sort -u | while read -r variable; do
@@ -36,19 +37,21 @@ fi
 # The schemas come with the package.
 if python3 -m venv "$work/venv" >/dev/null 2>&1 && "$work/venv/bin/pip" install --quiet kubernetes-validate >/dev/null 2>&1; then
     for version in 1.30 1.35; do
-        "$work/venv/bin/kubernetes-validate" --strict --quiet --kubernetes-version "$version" "$kubernetes"
+        "$work/venv/bin/kubernetes-validate" --strict --quiet --kubernetes-version "$version" "$kubernetes" "$cronjob"
     done
-    echo "$kubernetes: passed"
+    echo "$kubernetes, $cronjob: passed"
 else
     skip "$kubernetes" "kubernetes-validate from PyPI"
 fi
 
 if command -v systemd-analyze >/dev/null; then
     # The program need not be installed.
-    sed 's,/usr/local/bin/dynamokv,/bin/true,' deploy/systemd/dynamokv.service >"$work/dynamokv.service"
-    said=$(systemd-analyze verify --man=no "$work/dynamokv.service" 2>&1) || fail "$said"
+    for unit in deploy/systemd/*; do
+        sed 's,/usr/local/bin/dynamokv,/bin/true,' "$unit" >"$work/${unit##*/}"
+    done
+    said=$(systemd-analyze verify --man=no "$work"/dynamokv* 2>&1) || fail "$said"
     [ -z "$said" ] || fail "$said"
-    echo "deploy/systemd/dynamokv.service: passed"
+    echo "deploy/systemd: passed"
 else
-    skip deploy/systemd/dynamokv.service systemd-analyze
+    skip deploy/systemd systemd-analyze
 fi

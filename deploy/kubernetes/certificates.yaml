@@ -55,3 +55,13 @@ spec:
   usages: [digital signature, client auth]
   privateKey: {algorithm: ECDSA, size: 256}
   issuerRef: {name: dynamokv}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: dynamokv-backup}
+spec:
+  secretName: dynamokv-backup
+  uris: ["dynamokv://backup/read"]
+  usages: [digital signature, client auth]
+  privateKey: {algorithm: ECDSA, size: 256}
+  issuerRef: {name: dynamokv}

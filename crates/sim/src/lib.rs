@@ -17,6 +17,7 @@
 //! ```
 
 mod admin;
+mod backups;
 mod courier;
 pub mod dice;
 pub mod disk;

@@ -228,6 +228,7 @@ impl Nemesis {
             | Fault::ManyPartitions
             | Fault::Expiry
             | Fault::Ranges
+            | Fault::Backups
             | Fault::LastWriter
             | Fault::Registers
             | Fault::Orders

@@ -120,6 +120,8 @@ pub enum Fault {
     SlowReads,
     /// At the end, values that expire fill the disks of the log engine, and nothing else makes room.
     SmallDisks,
+    /// An operator makes one backup after the other.
+    Backups,
 }
 
 impl Fault {
@@ -216,6 +218,7 @@ impl Fault {
                 Self::Orders,
                 Self::Ranges,
                 Self::LastWriter,
+                Self::Backups,
             ]
             .contains(&self)
         {

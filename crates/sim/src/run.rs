@@ -183,6 +183,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.orders.work() => {}
         () = beside.ranges.work() => {}
         () = beside.last_writer.work() => {}
+        () = crate::backups::work(world) => {}
         () = gauge => {}
     }
 }
@@ -363,9 +364,13 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let further_keys = counts.get(FURTHER_KEYS).copied().unwrap_or_default();
     let writes = plan.operations as u64;
     let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
+    let of_backups = u64::from(plan.has(Fault::Backups));
     vec![
         // A request and its retries, each with a read's or a write's tail behind it, until the deadline at the latest.
-        of(OPERATIONS, clients * OPERATIONS_A_CLIENT + of_ranges),
+        of(
+            OPERATIONS,
+            clients * OPERATIONS_A_CLIENT + of_ranges + of_backups,
+        ),
         // Markers fold by key: one for each target at most, removed nodes among them.
         of(HINTS, (keys + further_keys) * places * 2),
         of(SIBLINGS, writes.min(SIBLINGS_HARD)),

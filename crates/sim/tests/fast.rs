@@ -107,7 +107,9 @@ fn what_is_too_much_for_a_message_gets_through_in_the_end() {
 
 /// The plan of a seed that was found before the faults of files were there.
 fn as_found(seed: u64, operations: usize) -> Plan {
-    Plan::new(seed, operations).without(&Fault::FILES)
+    Plan::new(seed, operations)
+        .without(&Fault::FILES)
+        .without(&[Fault::Backups])
 }
 
 /// Seeds that once broke a promise, each with what was wrong.
@@ -299,7 +301,7 @@ fn a_write_in_progress_leaves_no_data_of_an_ended_incarnation() {
 /// The scrub left out registers, so a damaged one that no request met stayed for an hour.
 #[test]
 fn a_damaged_register_that_is_not_used_is_repaired() {
-    let mut plan = Plan::new(1756217586423278, 468);
+    let mut plan = Plan::new(1756217586423278, 468).without(&[Fault::Backups]);
     plan.keys = 9;
     let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -308,21 +310,30 @@ fn a_damaged_register_that_is_not_used_is_repaired() {
 /// The check counted from the grant, but an owner with a wrong clock counts from its first sight.
 #[test]
 fn a_lease_that_another_owner_granted_ends_a_ttl_after_it_was_seen() {
-    let report = elsewhere(Plan::new(1756229464496510, 500), false);
+    let report = elsewhere(
+        Plan::new(1756229464496510, 500).without(&[Fault::Backups]),
+        false,
+    );
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
 /// The missing file had the ring but not the mark of a member, so the node took itself for removed.
 #[test]
 fn a_member_that_has_lost_its_ring_with_a_file_starts() {
-    let report = elsewhere(Plan::new(1756252476070558, 500), false);
+    let report = elsewhere(
+        Plan::new(1756252476070558, 500).without(&[Fault::Backups]),
+        false,
+    );
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
 /// A repeat was on its way for longer than its receipt outlasted the window.
 #[test]
 fn a_slow_repeat_of_an_increment_is_applied_once() {
-    let report = elsewhere(Plan::new(1756252476072924, 409), false);
+    let report = elsewhere(
+        Plan::new(1756252476072924, 409).without(&[Fault::Backups]),
+        false,
+    );
     assert_eq!(report.violation, None, "{}", report.plan);
 }
 
@@ -330,6 +341,9 @@ fn a_slow_repeat_of_an_increment_is_applied_once() {
 /// the lease.
 #[test]
 fn an_owner_that_is_back_ends_its_leases_for_all_nodes() {
-    let report = elsewhere(Plan::new(1756252476072037, 500), false);
+    let report = elsewhere(
+        Plan::new(1756252476072037, 500).without(&[Fault::Backups]),
+        false,
+    );
     assert_eq!(report.violation, None, "{}", report.plan);
 }

@@ -53,6 +53,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::DeadRunKept, [1, 2, 3]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [1, 2, 3]),
+    (Bug::HintsNotScanned, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -152,6 +153,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
+        Bug::HintsNotScanned => &[Fault::Backups, Fault::Partition, Fault::Delay],
         Bug::CutLeftOut => &[Fault::LastWriter, Fault::Partition],
         Bug::ClockTrusted => &[Fault::LastWriter, Fault::ClockJump, Fault::ClockLeap],
         Bug::AttemptNotMarked => &[Fault::RepeatedRequests, Fault::Partition],
@@ -161,7 +163,12 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         _ => &[],
     };
     let mut plan = Plan::new(seed, 500)
-        .without(&[Fault::KeyspaceDrop, Fault::Orders, Fault::Upgrade])
+        .without(&[
+            Fault::KeyspaceDrop,
+            Fault::Orders,
+            Fault::Upgrade,
+            Fault::Backups,
+        ])
         .without(&Fault::FILES);
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log

@@ -169,8 +169,6 @@ bugs! {
     FailedDeletePassed = "failed-delete-passed",
     /// A read of records asks only the owners.
     HintsNotScanned = "hints-not-scanned",
-    /// A read of records asks the holders of hints after the owners.
-    HintsScannedLast = "hints-scanned-last",
 }
 
 thread_local! {

@@ -1,10 +1,12 @@
 //! Backups as an operator makes and restores them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::storage::{Family, open_folder};
+use dynamokv::storage::{Family, LogEngine, LogOptions};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -231,10 +233,12 @@ async fn interrupted_commands_go_on_through_a_join() {
     };
     interrupt().await;
     assert_eq!(shell.json(&restore).await["continued"], true);
-    assert_eq!(
+    // The name of a keyspace decides the order of its keys.
+    let (copy, original) = (
         export(&shell, "copy").await,
-        export(&shell, "default").await
+        export(&shell, "default").await,
     );
+    assert!(copy.lines().collect::<BTreeSet<_>>() == original.lines().collect());
     assert_eq!(exit(&shell.run(&restore).await), 6, "it has ended");
 
     run(&shell, "keyspace clear copy --yes").await;
@@ -337,7 +341,7 @@ async fn a_snapshot_is_taken_on_each_node_that_is_named() {
     let nodes = cluster_with(2, |number, config| {
         config.snapshot_dir = Some(folder.path().join(format!("n{number}-snapshots")));
         let data = folder.path().join(number.to_string());
-        open_folder(&data, Family::CLUSTER).unwrap().into()
+        Arc::new(LogEngine::open(&data, Family::CLUSTER, &LogOptions::default()).unwrap())
     });
     let mut nodes = nodes.await;
     let (both, first) = (through(&nodes), through(&nodes[..1]));

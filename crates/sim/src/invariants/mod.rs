@@ -21,6 +21,7 @@
 //! | `registers_are_linearizable` | the calls on a linearizable key have an order that respects real time |
 //! | `counters_are_exact` | a counter is the sum of the increments that were answered, and of some unknown ones |
 //! | `leases_last` | no lease ends before its ttl has passed |
+//! | `../backups.rs` | a backup has each key once, and the earlier values of the members that answer |
 //! | `../dropping.rs` | a dropped keyspace stays empty, and keeps what is written later |
 //! | `../expiry.rs` | expired values are not shown, and are deleted; no other value is |
 //! | `../filling.rs` | disks that values have filled take writes again after their expiry |

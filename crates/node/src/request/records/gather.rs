@@ -70,12 +70,8 @@ pub(super) async fn gather<T: Transport>(
     for node in members.difference(&view.live) {
         gathered.absent.insert(*node, AnswerKind::Down);
     }
-    let mut rounds = [Round::Holders, Round::FirstOwner, Round::OtherOwners];
-    if planted::is(Bug::HintsScannedLast) {
-        rounds.rotate_left(1);
-    }
     let mut scanned_owners = BTreeSet::new();
-    for round in rounds {
+    for round in [Round::Holders, Round::FirstOwner, Round::OtherOwners] {
         let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for id in gathered.reached(view, &partitions) {
             let owners = rings().flat_map(|ring| ring.owners_of(id));

@@ -1,0 +1,53 @@
+# A daily backup of the cluster of dynamokv.yaml to S3 (see docs/backup.md). It needs a secret:
+#
+#   kubectl create secret generic dynamokv-backup-place --from-literal=PLACE=s3://BUCKET/PATH \
+#     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=... --from-literal=AWS_REGION=...
+#
+# If the nodes use TLS, add DYNAMOKV_TLS_CERT=/certs/tls.crt to it; certificates.yaml has that certificate.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: dynamokv-backup
+spec:
+  schedule: "0 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      # The next attempt continues the backup.
+      backoffLimit: 5
+      template:
+        spec:
+          restartPolicy: OnFailure
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            seccompProfile: {type: RuntimeDefault}
+          # Old backups go only after the new one is complete.
+          initContainers:
+            - name: create
+              image: dynamokv
+              args: [backup, create, --to, $(PLACE)]
+              envFrom: &place
+                - secretRef: {name: dynamokv-backup-place}
+              env:
+                - {name: DYNAMOKV_NODES, value: "dynamokv-0.dynamokv:7070,dynamokv-1.dynamokv:7070,dynamokv-2.dynamokv:7070"}
+              resources: &resources
+                requests: {cpu: 100m, memory: 256Mi}
+                limits: {memory: 512Mi}
+              securityContext: &confined
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: certs, mountPath: /certs, readOnly: true}
+          containers:
+            - name: prune
+              image: dynamokv
+              args: [backup, prune, --from, $(PLACE), --keep, "14"]
+              envFrom: *place
+              resources: *resources
+              securityContext: *confined
+          volumes:
+            - {name: certs, secret: {secretName: dynamokv-backup, optional: true}}
