@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).parent.parent / "tests"))
-from processes import Cluster, cluster, running  # noqa: E402
+from processes import Cluster, cluster, running
 
 SMALL_KEYS = 200_000
 

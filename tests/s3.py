@@ -68,9 +68,6 @@ def refusal(node: Cluster, place: str, **variables: str) -> str:
 def check(node: Cluster, stored: Path) -> None:
     node.run("import", b"".join(b'{"key":"%d","value":"v"}\n' % n for n in range(500)))
     node.run("put large", random.Random(1).randbytes(4 << 20))
-    # The backups are on the second page of the listing.
-    for number in range(1_100):
-        (stored / f"0-foreign-{number}").touch()
     full = node.json(f"backup create --to {PLACE}")
     node.run("delete 7")
     later = node.json(f"backup create --to {PLACE}")
@@ -109,9 +106,12 @@ def main() -> None:
         folder = Path(work)
         stored = folder / "s3/bucket/backups"
         stored.mkdir(parents=True)
+        # The backups are on the second page of the listing.
+        for number in range(1_100):
+            (stored / f"0-foreign-{number}").touch()
         keys = "backup-id,backup-secret"
         serve = f"rclone serve s3 --addr {Proxy.upstream} --auth-key {keys}"
-        server = [*serve.split(), "--dir-cache-time=0s", str(folder / "s3")]
+        server = [*serve.split(), str(folder / "s3")]
         with (
             running(server, folder / "s3.log"),
             cluster(program, folder / "node", 1) as node,

@@ -1,4 +1,7 @@
 //! The files of records: their names, their bytes, and the order of their records.
+//!
+//! A file is packed and unpacked on the caller's thread, in about 20 ms. On a thread for blocking work
+//! its buffers would pile up: mimalloc reuses what another thread has freed only after 100 allocations.
 
 use std::collections::VecDeque;
 
@@ -8,7 +11,6 @@ use dynamokv_storage::ObjectKey;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::place::blocking;
 use crate::{Error, FORMAT, Manifest, Place, Result, Shard};
 
 /// What a file has of its records.
@@ -66,17 +68,12 @@ pub(crate) async fn save(
     name: &str,
     mut records: Vec<u8>,
 ) -> Result<u64> {
-    let line = first_line(backup, name);
-    let compressed = blocking(move || {
-        records.splice(..0, line.into_bytes());
-        let mut bytes = zstd::bulk::compress(&records, LEVEL)?;
-        let checksum = xxh3_128(&bytes).to_le_bytes();
-        bytes.extend(TRAILER.into_iter().chain(checksum));
-        Ok::<_, std::io::Error>(bytes)
-    });
-    let bytes = compressed
-        .await
-        .map_err(|error| Error::Record(error.to_string()))?;
+    records.splice(..0, first_line(backup, name).into_bytes());
+    let compressed = zstd::bulk::compress(&records, LEVEL);
+    let mut bytes = compressed.map_err(|error| Error::Record(error.to_string()))?;
+    drop(records);
+    let checksum = xxh3_128(&bytes).to_le_bytes();
+    bytes.extend(TRAILER.into_iter().chain(checksum));
     let size = bytes.len() as u64;
     place.put(name, bytes.into()).await.map(|()| size)
 }
@@ -85,9 +82,7 @@ pub(crate) async fn save(
 pub(crate) async fn load(place: &Place, backup: &str, name: &str) -> Result<Bytes> {
     let bytes = place.get(name).await?;
     let bytes = bytes.ok_or_else(|| place.damaged(name, "is missing"))?;
-    let line = first_line(backup, name);
-    let records = blocking(move || unpack(&bytes, &line)).await;
-    records.map_err(|reason| place.damaged(name, reason))
+    unpack(&bytes, &first_line(backup, name)).map_err(|reason| place.damaged(name, reason))
 }
 
 fn unpack(bytes: &[u8], line: &str) -> Result<Bytes, String> {
@@ -147,7 +142,10 @@ impl Files {
                     self.place
                         .damaged(&self.name, format!("is damaged: {reason}"))
                 };
-                let record = Record::decode_length_delimited(&mut self.rest);
+                // A copy, since a part would keep the whole file in memory.
+                let mut rest = &self.rest[..];
+                let record = Record::decode_length_delimited(&mut rest);
+                self.rest.advance(self.rest.len() - rest.len());
                 let record = record.map_err(|error| damaged(error.to_string()))?;
                 let position = position(&record).map_err(|error| damaged(error.to_string()))?;
                 self.next = Some((position, record));

@@ -1,13 +1,13 @@
 //! A path on a local or mounted disk.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::{fmt, process};
 
 use bytes::Bytes;
 
-use super::{Listing, blocking};
+use super::Listing;
 
 #[derive(Debug, Clone)]
 pub(super) struct Folder(PathBuf);
@@ -28,8 +28,18 @@ impl Folder {
     }
 
     pub(super) async fn get(&self) -> Result<Option<Bytes>, String> {
-        let read = self.run(|path| if_exists(fs::read(path))).await?;
-        Ok(read.map(Bytes::from))
+        let Some(found) = self.run(|path| if_exists(path.metadata())).await? else {
+            return Ok(None);
+        };
+        // Allocated on this thread, which frees it.
+        let mut bytes = Vec::new();
+        let reserved = bytes.try_reserve_exact(found.len() as usize);
+        reserved.map_err(|error| error.to_string())?;
+        let read = move |path: &Path| {
+            File::open(path)?.read_to_end(&mut bytes)?;
+            Ok(bytes.into())
+        };
+        self.run(|path| if_exists(read(path))).await
     }
 
     pub(super) async fn put(&self, bytes: Bytes) -> Result<(), String> {
@@ -83,7 +93,8 @@ impl Folder {
         work: impl FnOnce(&Path) -> io::Result<R> + Send + 'static,
     ) -> Result<R, String> {
         let path = self.0.clone();
-        let result = blocking(move || work(&path)).await;
+        let result = tokio::task::spawn_blocking(move || work(&path)).await;
+        let result = result.unwrap_or_else(|error| Err(error.into()));
         result.map_err(|error| error.to_string())
     }
 }

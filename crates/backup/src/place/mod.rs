@@ -121,13 +121,3 @@ impl fmt::Display for Place {
         with_store!(self, store => store.fmt(f))
     }
 }
-
-/// Runs work that blocks on a thread for that.
-pub(crate) async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime stops, and drops this task next.
-        Err(_) => std::future::pending().await,
-    }
-}
