@@ -24,6 +24,9 @@ pub enum Error {
     /// The place has backups of several clusters or keyspaces: name one.
     #[error("{0}")]
     Ambiguous(String),
+    /// The backup in this folder has no manifest yet: continue it, or name another.
+    #[error("{0} is unfinished")]
+    Unfinished(String),
     /// A file is missing, cut, changed or misplaced: use another copy or another backup.
     #[error("{path} {reason}")]
     Damaged {

@@ -51,11 +51,24 @@ impl Repository {
     }
 
     /// Deletes these backups, and the rest of those whose deletion was interrupted. Files of other
-    /// names stay.
+    /// names stay. First [verifies](crate::Backup::verify) the latest usable backup of each series that
+    /// loses a complete one.
     ///
     /// # Errors
-    /// [`Error::Access`]; the next call deletes the rest.
+    /// [`Error::Damaged`]: nothing is deleted. [`Error::Access`]: the next call deletes the rest.
     pub async fn prune(&self, names: &[String]) -> Result<()> {
+        let (lost, kept): (Vec<_>, Vec<_>) = self
+            .complete()
+            .partition(|(name, _)| names.iter().any(|other| other == name));
+        let mut unproved: Vec<_> = lost.into_iter().map(|(_, manifest)| manifest).collect();
+        for (name, manifest) in kept.into_iter().rev() {
+            if unproved.iter().any(|lost| lost.is_same_series(manifest))
+                && let Ok(backup) = self.choose(Some(name))
+            {
+                backup.verify(|_| ()).await?;
+                unproved.retain(|lost| !lost.is_same_series(manifest));
+            }
+        }
         for name in names.iter().chain(&self.pruned) {
             let place = self.place.child(name);
             if !self.pruned.contains(name) {
@@ -73,7 +86,7 @@ impl Repository {
             };
             let files = place.list().await?.files;
             place
-                .delete(files.into_iter().filter(is_ours).collect())
+                .delete(files.into_keys().filter(is_ours).collect())
                 .await?;
             place.delete(vec![PRUNED.to_owned()]).await?;
         }

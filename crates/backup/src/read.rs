@@ -35,8 +35,10 @@ impl Backup {
     /// # Errors
     /// [`Error::Damaged`](crate::Error::Damaged) names the first file that is not as it was written.
     pub async fn verify(&self, mut passed: impl FnMut(f64)) -> Result<()> {
-        let backups = std::iter::once(self).chain(self.base.as_deref());
-        let files = backups.flat_map(|backup| backup.names().map(move |name| (backup, name)));
+        let files = self.with_base().flat_map(|backup| {
+            let names = (0..SHARDS).flat_map(|shard| backup.names(shard));
+            names.map(move |name| (backup, name))
+        });
         let files: Vec<_> = files.collect();
         for (done, (backup, name)) in (1..).zip(&files) {
             file::load(&backup.place, &backup.manifest.name, name).await?;
@@ -45,28 +47,41 @@ impl Backup {
         Ok(())
     }
 
-    /// Checks that each of its own files exists, without reading it.
+    /// Checks that its files and those of the base exist and have their size, without reading them.
     ///
     /// # Errors
-    /// [`Error::Damaged`](crate::Error::Damaged) names one that is missing.
+    /// [`Error::Damaged`](crate::Error::Damaged) names what is missing or cut.
     pub async fn check_files(&self) -> Result<()> {
-        let present = self.place.list().await?.files;
-        match self.names().find(|name| !present.contains(name)) {
-            Some(name) => Err(self.place.damaged(&name, "is missing")),
-            None => Ok(()),
+        for backup in self.with_base() {
+            let (place, manifest) = (&backup.place, &backup.manifest);
+            let present = place.list().await?.files;
+            for (number, shard) in (0..).zip(&manifest.shards) {
+                let size = |name: String| {
+                    let size = present.get(&name);
+                    size.ok_or_else(|| place.damaged(&name, "is missing"))
+                };
+                let bytes: u64 = backup.names(number).map(size).sum::<Result<_>>()?;
+                if bytes != shard.stored_bytes {
+                    let reason = format!("have {bytes} bytes, not {}", shard.stored_bytes);
+                    return Err(place.damaged(&format!("{number:02}-*.zst"), reason));
+                }
+            }
         }
+        Ok(())
     }
 
     pub(crate) fn files(&self, shard: u32, kind: Kind) -> Files {
         Files::new(&self.place, &self.manifest, shard, kind)
     }
 
-    fn names(&self) -> impl Iterator<Item = String> {
+    fn with_base(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.base.as_deref())
+    }
+
+    fn names(&self, shard: u32) -> impl Iterator<Item = String> {
         let keys = self.manifest.base.is_none().then_some(Kind::Keys);
         let kinds = [Kind::Data].into_iter().chain(keys);
-        kinds.flat_map(move |kind| {
-            (0..SHARDS).flat_map(move |shard| kind.names(&self.manifest, shard))
-        })
+        kinds.flat_map(move |kind| kind.names(&self.manifest, shard))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The backups in a place.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
@@ -39,7 +39,7 @@ impl Repository {
         let (mut listing, mut named) = (place.list().await?, None);
         let is_backup = [MANIFEST, PLAN]
             .iter()
-            .any(|name| listing.files.contains(*name));
+            .any(|name| listing.files.contains_key(*name));
         let parent = place
             .parent()
             .filter(|(_, name)| is_backup || is_name(name));
@@ -96,7 +96,7 @@ impl Repository {
             })
     }
 
-    /// Returns the backup with this name, or else the latest one that is not unfinished.
+    /// Returns the backup with this name, or else the [latest](Self::latest) one.
     ///
     /// # Errors
     /// It does not exist, cannot be read or lacks its base. Without a name also
@@ -104,13 +104,12 @@ impl Repository {
     pub fn choose(&self, name: Option<&str>) -> Result<Backup> {
         let place = &self.place;
         let Some(name) = name else {
-            return self.choose(Some(self.latest()?));
+            return self.choose(Some(self.latest(&BTreeSet::new())?));
         };
         let manifest = match self.found.get(name) {
             Some(Found::Complete(manifest)) => Arc::clone(manifest),
             Some(Found::Unfinished(..)) => {
-                let reason = "is missing: the backup is unfinished";
-                return Err(place.child(name).damaged(MANIFEST, reason));
+                return Err(Error::Unfinished(place.child(name).to_string()));
             }
             Some(Found::Unreadable(error)) => return Err(error.clone()),
             None => return Err(Error::NotFound(format!("{place} has no backup {name:?}"))),
@@ -122,19 +121,36 @@ impl Repository {
         })
     }
 
-    fn latest(&self) -> Result<&str> {
-        let (place, mut complete) = (&self.place, self.complete().rev());
+    /// Returns the name of the latest backup that has the `wanted` keyspaces, or all if that is empty.
+    /// If none has, returns the latest of any keyspaces. An unfinished one is the last resort.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], [`Error::Ambiguous`]
+    pub fn latest(&self, wanted: &BTreeSet<String>) -> Result<&str> {
+        let has = |Manifest { selection, .. }: &Manifest| {
+            selection.is_empty() || !wanted.is_empty() && selection.is_superset(wanted)
+        };
+        let any_has = self.complete().any(|(_, manifest)| has(manifest));
+        let fits = |manifest: &Manifest| has(manifest) || !any_has;
+        let differ = |one: &Manifest, other: &Manifest| match any_has {
+            true => one.cluster_id != other.cluster_id,
+            false => !one.is_same_series(other),
+        };
+        let place = &self.place;
+        let mut complete = self.complete().rev().filter(|(_, manifest)| fits(manifest));
         if let Some((name, last)) = complete.next()
-            && let Some((other, _)) = complete.find(|(_, other)| !other.is_same_series(last))
+            && let Some((other, _)) = complete.find(|(_, other)| differ(other, last))
         {
             return Err(Error::Ambiguous(format!(
                 "{place} has backups of different clusters or keyspaces, such as {name} and {other}"
             )));
         }
         let all = self.all();
-        let ended = all
-            .iter()
-            .rfind(|(_, found)| !matches!(found, Found::Unfinished(..)));
+        let ended = all.iter().rfind(|(_, found)| match found {
+            Found::Complete(manifest) => fits(manifest),
+            Found::Unfinished(..) => false,
+            Found::Unreadable(_) => true,
+        });
         let (name, _) = ended
             .or(all.last())
             .ok_or_else(|| Error::NotFound(format!("{place} has no backup")))?;
@@ -204,7 +220,7 @@ async fn look(place: &Place) -> Result<Option<Found>> {
         return Ok(Some(Found::Complete(manifest.into())));
     }
     let files = place.list().await?.files;
-    if files.contains(PRUNED) || files.iter().all(|name| name.starts_with("plan.json.")) {
+    if files.contains_key(PRUNED) || files.keys().all(|name| name.starts_with("plan.json.")) {
         return Ok(None);
     }
     match manifest::load::<Manifest>(place, PLAN).await? {

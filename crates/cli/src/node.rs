@@ -130,12 +130,17 @@ impl Connect {
             return Ok(asked);
         };
         let members = asked.members().await?;
-        let Member { node, address, .. } = find(&members, target)?;
+        let Member {
+            node,
+            name,
+            address,
+            ..
+        } = find(&members, target)?;
         if asked.status().await?.node == *node {
             return Ok(asked);
         }
         let unreached = |reason| {
-            Error::NotDone(format!("cannot connect to {target} at {address}: {reason}"))
+            Error::NotDone(format!("cannot connect to {name} at {address}: {reason}"))
                 .with_hint("start it, or `dynamokv remove` it if it is gone for good")
         };
         let admin = self.admin_of(address).await.map_err(unreached)?;

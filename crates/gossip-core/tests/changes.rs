@@ -283,8 +283,10 @@ impl World {
     }
 
     fn restart(&mut self, id: u64) {
-        let disk = self.node(id).disk();
+        // No start ends the quarantine of a real node.
+        let (disk, quarantined) = (self.node(id).disk(), self.node(id).quarantined);
         self.start(id, disk);
+        self.node(id).quarantined = quarantined;
     }
 
     fn start(&mut self, id: u64, disk: Disk) {
@@ -500,6 +502,14 @@ proptest! {
         (0..900).for_each(|_| world.act(Operator::Mistaken));
         world.quiet();
     }
+}
+
+#[test]
+fn a_restored_proposer_that_restarts_does_not_propose_its_change_anew() {
+    let mut world = World::new(9_608_192_916_715_302_129);
+    (0..600).for_each(|_| world.act(Operator::Restoring));
+    world.quiet();
+    world.assert_done();
 }
 
 #[test]

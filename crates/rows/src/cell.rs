@@ -52,7 +52,11 @@ pub(crate) fn unescape(mut cell: String, column: &str) -> Result<Bytes, String> 
                 )
             });
     }
-    if cell.starts_with('\'') {
+    // Before other text, it is one of the value, as in `'tis`.
+    if cell
+        .strip_prefix('\'')
+        .is_some_and(|text| !stays_text(text))
+    {
         cell.remove(0);
     }
     Ok(cell.into())

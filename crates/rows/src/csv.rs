@@ -56,8 +56,9 @@ impl Table {
         let mut preamble = BOM.as_bytes().to_vec();
         let mut delimiter = options.delimiter.map(char::from);
         let mut skipped_lines = 0;
-        // The widest row is the likeliest header, and so the one to show if none has the key.
-        let mut widest: Option<(u64, Header, Split)> = None;
+        // The likeliest header, which is shown if no row has the key: the widest row, up to the first
+        // one that a later row fits.
+        let (mut widest, mut is_fitted): (Option<(u64, Header, Split)>, _) = (None, false);
         while skipped_lines <= MAX_TITLE_LINES
             && let Some(line) = source.peek_filled()?
         {
@@ -81,7 +82,9 @@ impl Table {
             }
             let (line, _) = source.take(line.end, 1);
             skipped_lines += u64::from(!header.names.is_empty());
-            if header.names.len() > widest.as_ref().map_or(0, |(_, other, _)| other.names.len()) {
+            let width = widest.as_ref().map_or(0, |(_, other, _)| other.names.len());
+            is_fitted |= width > 1 && header.cells.len() == width;
+            if !is_fitted && header.names.len() > width {
                 widest = Some((line, header, split));
             }
         }

@@ -77,11 +77,13 @@ impl Folder {
             let mut listing = Listing::default();
             for entry in if_exists(fs::read_dir(path))?.into_iter().flatten() {
                 let entry = entry?;
-                let names = match entry.path().is_dir() {
-                    true => &mut listing.folders,
-                    false => &mut listing.files,
-                };
-                names.extend(entry.file_name().into_string());
+                // Another command may have renamed it.
+                let found = if_exists(entry.path().metadata())?;
+                match (entry.file_name().into_string(), found) {
+                    (Ok(name), Some(found)) if found.is_dir() => drop(listing.folders.insert(name)),
+                    (Ok(name), Some(found)) => drop(listing.files.insert(name, found.len())),
+                    _ => {}
+                }
             }
             Ok(listing)
         })

@@ -4,7 +4,7 @@ mod folder;
 #[cfg(feature = "s3")]
 mod s3;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
@@ -26,7 +26,8 @@ enum Kind {
 /// What a place has, without what its folders have.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
-    pub(crate) files: BTreeSet<String>,
+    /// With their sizes.
+    pub(crate) files: BTreeMap<String, u64>,
     pub(crate) folders: BTreeSet<String>,
 }
 
@@ -50,6 +51,12 @@ impl Place {
     pub fn open(text: &str) -> Result<Self> {
         let kind = match text.split_once("://") {
             None if text.is_empty() => Err("name a folder, or s3://BUCKET/PATH".to_owned()),
+            None if text.to_ascii_lowercase().starts_with("s3:") => {
+                Err("a bucket is named as s3://BUCKET/PATH".to_owned())
+            }
+            None if text.starts_with('~') => {
+                Err("the shell has not replaced `~`; name the whole path".to_owned())
+            }
             None => Ok(Kind::Folder(Folder::new(text))),
             #[cfg(feature = "s3")]
             Some(("s3", path)) => s3::Path::open(path).map(Kind::S3),

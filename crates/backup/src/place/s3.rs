@@ -128,9 +128,10 @@ impl Path {
         let listed = self.store.list_with_delimiter(Some(&self.path)).await;
         let listed = listed.map_err(reason)?;
         let name = |path: &path::Path| path.filename().map(str::to_owned);
-        let files = listed.objects.iter().map(|object| &object.location);
+        let files = listed.objects.iter();
+        let files = files.filter_map(|object| Some((name(&object.location)?, object.size)));
         Ok(Listing {
-            files: files.filter_map(name).collect(),
+            files: files.collect(),
             folders: listed.common_prefixes.iter().filter_map(name).collect(),
         })
     }

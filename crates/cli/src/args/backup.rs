@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, value_parser};
 use dynamokv::storage::Keyspace;
 
 use super::data::ttl;
+use crate::error::Error;
 use crate::node::Connect;
 
 #[derive(Debug, Subcommand)]
@@ -19,7 +20,7 @@ pub(crate) enum BackupCommand {
     List(BackupPlace),
     /// Reads and checks every file of a backup
     Verify(ChosenBackup),
-    /// Deletes old backups
+    /// Deletes old backups, if the latest one is intact
     Prune(PruneArgs),
 }
 
@@ -62,6 +63,22 @@ pub(crate) struct Owners {
     /// nodes]
     #[arg(short, long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
     pub(crate) quorum: Option<u32>,
+}
+
+impl Owners {
+    /// Says what helps if too few owners have answered.
+    pub(crate) fn advise(&self, error: Error, again: &str) -> Error {
+        let other = match self.quorum {
+            Some(1) => "leave out the linearizable keyspaces, which need a majority",
+            _ => "accept a single owner with --quorum 1",
+        };
+        match error.is_not_done() {
+            true => error.with_hint(format!(
+                "start the nodes that are down, or {other}; {again}"
+            )),
+            false => error,
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -113,11 +130,15 @@ pub(crate) struct PruneArgs {
     #[command(flatten)]
     pub(crate) place: BackupPlace,
     /// Number of the latest backups of each cluster that stay, with the full ones that they need
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = at_least_one)]
     pub(crate) keep: NonZeroUsize,
     /// Only show what would be deleted
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+fn at_least_one(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "must be a number, at least 1")
 }
 
 fn keyspace(text: &str) -> Result<String, String> {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use dynamokv_rows::Format;
 
@@ -38,7 +39,7 @@ pub(crate) struct ExportArgs {
     #[arg(long)]
     pub(crate) prefix: Option<KeyBytes>,
     /// The file to write; it appears when it is complete [default: standard output]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(text_file))]
     pub(crate) to: Option<PathBuf>,
     /// Format of the file [default: csv if its name ends so, else jsonl]
     #[arg(long, value_enum)]
@@ -68,7 +69,7 @@ pub(crate) struct ImportArgs {
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
     /// An export, or with --key any file of CSV or JSON Lines; `-` is standard input
-    #[arg(default_value = "-")]
+    #[arg(default_value = "-", value_parser = PathBufValueParser::new().try_map(text_file))]
     pub(crate) file: PathBuf,
     /// The column or field that has the key; the rest of a row becomes a JSON object
     #[arg(long, value_name = "COLUMN")]
@@ -106,6 +107,17 @@ impl ImportArgs {
         (options.key, options.sort) = (self.key.clone(), self.sort.clone());
         (options.value, options.encoding) = (self.value.clone(), self.encoding.clone());
         options
+    }
+}
+
+fn text_file(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
+    if path.to_string_lossy().contains("://") {
+        Err("must be a file on this machine; a pipe reaches other places")
+    } else if ["xls", "xlsx", "ods"].iter().any(|known| ending == *known) {
+        Err("must be CSV or JSON Lines; a spreadsheet opens and saves CSV")
+    } else {
+        Ok(path)
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) use progress::Progress;
 use dynamokv_rpc::pb::Record;
 
 use crate::content::Content;
+use crate::error::{Error, Result};
 
 /// Names the key of a record in a message.
 pub(crate) fn key_of(record: &Record) -> String {
@@ -27,4 +28,13 @@ pub(crate) fn key_of(record: &Record) -> String {
             text(&record.sort)
         ),
     }
+}
+
+/// Fails for a keyspace without keys that was not created either, since its name is likely mistyped.
+pub(crate) fn check_empty_keyspace(name: &str, is_created: bool) -> Result<()> {
+    if is_created || name == "default" {
+        return Ok(());
+    }
+    let message = format!("keyspace {name:?} was not created, and has no keys");
+    Err(Error::NotFound(message).with_hint("`dynamokv keyspace list` shows the keyspaces"))
 }

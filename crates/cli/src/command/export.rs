@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::Token;
 use dynamokv_rows::{Expiry, Record, Value, Writer};
 use dynamokv_rpc::pb;
@@ -12,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::printed;
 use crate::args::ExportArgs;
-use crate::bulk::{Nodes, Pace, Pages, Progress};
+use crate::bulk::{Nodes, Pace, Pages, Progress, check_empty_keyspace};
 use crate::error::{Error, Result};
 use crate::output::{Destination, Screen, note};
 use crate::view::Exported;
@@ -45,11 +46,20 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
     let written = writing
         .await
         .map_err(|error| Error::Failed(error.to_string()))?;
-    let (records, lost) = (written.map_err(Error::io(&name))?, read?);
+    let records = written.map_err(Error::io(&name))?;
+    let lost = read.map_err(|error| args.owners.advise(error, "then repeat the command"))?;
+    let keyspace = args.keyspace.name.clone();
+    if records == 0 && args.prefix.is_none() {
+        let (name, settings) = (
+            KeyspaceSettings::name_of(&keyspace),
+            nodes.settings().await?,
+        );
+        let is_created = |setting: &pb::ClusterSetting| setting.set && setting.name == name;
+        check_empty_keyspace(&keyspace, settings.settings.iter().any(is_created))?;
+    }
     if let Some((partial, path)) = partial.zip(path) {
         partial.complete(path).map_err(Error::io(&name))?;
     }
-    let keyspace = args.keyspace.name.clone();
     if records == 0 {
         let which = if args.prefix.is_some() {
             " with this prefix"

@@ -136,7 +136,7 @@ pub(crate) struct BackupList {
 }
 
 impl BackupList {
-    pub(crate) fn new(repository: &Repository) -> Self {
+    pub(crate) fn new(repository: &Repository, mut problems: BTreeMap<&str, String>) -> Self {
         let shown = |(name, found): (&str, &Found)| {
             let (kind, shown) = match found {
                 Found::Complete(manifest) => (None, ShownBackup::of(manifest)),
@@ -146,10 +146,7 @@ impl BackupList {
             ShownBackup {
                 name: name.to_owned(),
                 kind: kind.unwrap_or(shown.kind),
-                problem: repository
-                    .choose(Some(name))
-                    .err()
-                    .map(|error| error.to_string()),
+                problem: problems.remove(name),
                 ..shown
             }
         };
@@ -198,6 +195,8 @@ impl View for BackupList {
 pub(crate) struct Pruned {
     pub(crate) deleted: Vec<String>,
     pub(crate) kept: usize,
+    #[serde(skip)]
+    pub(crate) keep: usize,
     pub(crate) dry_run: bool,
 }
 
@@ -214,7 +213,11 @@ impl View for Pruned {
         for name in &self.deleted {
             let _ = writeln!(text, "{verb} {name}");
         }
-        text + &counted(self.kept as u64, "backup stays\n", "backups stay\n")
+        text += &counted(self.kept as u64, "backup stays", "backups stay");
+        if self.kept > self.keep {
+            text += ": the latest of each cluster and choice of keyspaces, and their full ones";
+        }
+        text + "\n"
     }
 }
 
@@ -245,7 +248,7 @@ impl Tally {
         for (count, what) in [
             (self.replaced, "of them over other values"),
             (self.unchanged, "left as they were"),
-            (self.expired, "deleted or expired"),
+            (self.expired, "skipped as deleted or expired"),
             (self.rejected, "rejected"),
         ] {
             if count > 0 {

@@ -131,9 +131,10 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
     let nodes = nodes.await;
     let new = through(&nodes);
     run(&new, &format!("backup restore --from {place} --yes")).await;
-    for keyspace in ["default", "locks", "typo"] {
+    for keyspace in ["default", "locks"] {
         assert_eq!(export(&new, keyspace).await, export(&old, keyspace).await);
     }
+    assert_eq!(fails(&new, "export -k typo").await.0, 3);
     assert!(run(&new, "get -k locks held").await["version"].as_u64() > held);
     assert!(run(&new, "put -k locks gone eve").await["version"].as_u64() > released);
     let other_kind =
@@ -226,7 +227,7 @@ async fn interrupted_commands_go_on_through_a_join() {
             .spawn()
             .unwrap();
         eventually("a key is restored", async || {
-            !export(&shell, "copy").await.is_empty()
+            !shell.run(&["export", "-k", "copy"]).await.stdout.is_empty()
         })
         .await;
         slow.kill().await.unwrap();
@@ -248,12 +249,61 @@ async fn interrupted_commands_go_on_through_a_join() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_backup_writes_nothing() {
+async fn a_second_command_does_not_join_a_running_backup() {
+    let ((_folder, place), node) = (place(), single().await);
+    let shell = Dynamokv::through([node.address()]);
+    fill(&shell, 2_000, 500).await;
+    let slow = ["backup", "create", "--to", &place, "--rate", "0.05"];
+    let mut slow = shell.command(&slow).spawn().unwrap();
+    let folders = || fs::read_dir(&place).into_iter().flatten();
+    let has_begun =
+        async || folders().any(|folder| folder.unwrap().path().join("progress-00.json").exists());
+    eventually("a shard is complete", has_begun).await;
+    let made = run(&shell, &format!("backup create --to {place}")).await;
+    slow.kill().await.unwrap();
+    assert_eq!((&made["keys"], folders().count()), (&json!(2_000), 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
+    let ((folder, place), node) = (place(), single().await);
+    let shell = Dynamokv::through([node.address()]);
+    run(&shell, "put -k carts cart tea").await;
+    for line in [
+        "backup create --to s3:/bucket",
+        "backup create --to ~/backups",
+        "export --to s3://bucket/file",
+        "export --to carts.xlsx",
+    ] {
+        assert_eq!(fails(&shell, line).await.0, 2, "{line}");
+    }
+    let whole = run(&shell, &format!("backup create --to {place}")).await;
+    let typo = format!("backup create --to {place} --keyspaces cartz");
+    assert_eq!(fails(&shell, &typo).await.0, 3);
+    for choice in ["", " --keyspaces carts"] {
+        let restore = format!("backup restore --from {place} --merge --dry-run{choice}");
+        assert_eq!(run(&shell, &restore).await["backup"], whole);
+    }
+
+    let file = folder.path().join("carts.csv");
+    run(&shell, &format!("export -k carts --to {}", file.display())).await;
+    let typo = format!("export -k cartz --to {}", file.display());
+    assert_eq!(fails(&shell, &typo).await.0, 3);
+    assert!(fs::read_to_string(file).unwrap().contains("tea"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
     let ((_folder, place), node) = (place(), single().await);
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create default --strict").await;
     fill(&shell, 100, 1).await;
-    let made = run(&shell, &format!("backup create --to {place}")).await;
+    let (create, list) = (
+        format!("backup create --to {place}"),
+        format!("backup list --from {place}"),
+    );
+    run(&shell, &create).await;
+    let made = run(&shell, &format!("{create} --full")).await;
     let files = fs::read_dir(Path::new(&place).join(made["name"].as_str().unwrap())).unwrap();
     let files = files.map(|file| file.unwrap().path().to_str().unwrap().to_owned());
     let last = files
@@ -265,6 +315,13 @@ async fn a_damaged_backup_writes_nothing() {
     let (code, said) = fails(&shell, &restore).await;
     assert!(code == 1 && said.contains(&last), "{said}");
     assert_eq!(fails(&shell, "keyspace show copy").await.0, 3);
+
+    let prune = format!("backup prune --from {place} --keep 1");
+    assert_eq!(fails(&shell, &prune).await.0, 1);
+    let listed = &run(&shell, &list).await["backups"];
+    assert!(listed[0]["problem"].is_null() && listed[1]["problem"].is_string());
+    assert_eq!(run(&shell, &create).await["kind"], "full");
+    assert_eq!(run(&shell, &prune).await["kept"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

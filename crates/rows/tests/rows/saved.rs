@@ -134,6 +134,23 @@ fn errors_name_the_cause() {
 }
 
 #[test]
+fn a_mistyped_key_is_answered_with_the_header() {
+    for file in [
+        "id,name\n1,x\n2,too,many\n",
+        "Staff,,\nid,name,city\n1,x,\n2,y,\n",
+    ] {
+        let error = read(file.as_bytes(), &keyed("idd")).unwrap_err();
+        assert!(error.contains(r#""id", "name""#), "{error}");
+    }
+}
+
+#[test]
+fn an_apostrophe_stays_where_no_export_would_have_added_it() {
+    let rows = shown("key,value\na,'tis\nb,'42\n", &Options::default());
+    assert_eq!(rows, ["a='tis", "b=42"]);
+}
+
+#[test]
 fn an_empty_input_has_no_rows() {
     for file in ["", "\u{feff}", "\r\n \n", ";;\n", "\x1a", "id,a"] {
         assert_eq!(read(file.as_bytes(), &keyed("id")), Ok(vec![]), "{file:?}");

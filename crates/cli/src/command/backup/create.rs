@@ -11,7 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{active_since_ms, catalog, open_above};
 use crate::args::CreateBackupArgs;
-use crate::bulk::{Nodes, Pace, Pages, Progress, Services};
+use crate::bulk::{Nodes, Pace, Pages, Progress, Services, check_empty_keyspace};
 use crate::command::{now_ms, printed};
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
@@ -21,6 +21,9 @@ use crate::view::{Created, ShownBackup, span};
 const AT_ONCE: usize = 3;
 /// The metric is not worth a longer wait.
 const REPORT_TIME: Duration = Duration::from_secs(5);
+/// A command that runs saves its progress within this time.
+const SILENCE: Duration = Duration::from_secs(8);
+const AGAIN: &str = "the same command continues the backup";
 
 pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<()> {
     let repository = open_above(&args.to).await?;
@@ -38,7 +41,7 @@ pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<(
     pages
         .read(&request, Default::default(), None)
         .await
-        .map_err(advise)?;
+        .map_err(|error| args.owners.advise(error, AGAIN))?;
     let draft = draft(args, &repository, plan(args, &nodes).await?).await?;
 
     let copying = Copying {
@@ -53,33 +56,22 @@ pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<(
         .buffered(at_once)
         .try_collect()
         .await
-        .map_err(advise)?;
+        .map_err(|error| args.owners.advise(error, AGAIN))?;
     drop(copying);
     check_keyspaces(draft.plan(), &nodes).await?;
     let shards = shards
         .try_into()
         .map_err(|_| Error::Failed("a shard is missing".to_owned()))?;
     let manifest = draft.finish(shards, now_ms()?).await?;
-    for (name, usage) in manifest.usage() {
-        if usage.keys == 0 && !manifest.catalog.keyspaces.contains_key(&name) {
-            note(&format!(
-                "warning: keyspace {name:?} was not created, and has no keys"
-            ));
-        }
-    }
     if manifest.selection.is_empty() {
         report(&nodes, &manifest).await?;
     }
-    printed(screen.show(&Created(ShownBackup::of(&manifest))))
-}
-
-fn advise(error: Error) -> Error {
-    match error.is_not_done() {
-        true => error.with_hint(
-            "start the nodes that are down, or accept a single owner with --quorum 1; the same command continues the backup",
-        ),
-        false => error,
-    }
+    printed(screen.show(&Created(ShownBackup::of(&manifest))))?;
+    // Only now, so that the other keyspaces have their backup.
+    let is_created = |name| manifest.catalog.keyspaces.contains_key(name);
+    let usage = manifest.usage();
+    let mut empty = usage.iter().filter(|(_, usage)| usage.keys == 0);
+    empty.try_for_each(|(name, _)| check_empty_keyspace(name, is_created(name)))
 }
 
 /// Describes a backup that begins now.
@@ -122,6 +114,7 @@ async fn draft(args: &CreateBackupArgs, repository: &Repository, plan: Manifest)
         && !(args.full && begun.base.is_some())
         && begun.catalog.tokens.is_some() == args.tokens
         && begun.catalog.keyspaces == plan.catalog.keyspaces
+        && (args.resume || !is_running(&args.to, name, *saved_ms).await?)
     {
         let draft = repository.resume(name, random).await?;
         let age = span(plan.began_ms.saturating_sub(begun.began_ms));
@@ -138,6 +131,29 @@ async fn draft(args: &CreateBackupArgs, repository: &Repository, plan: Manifest)
     }
     let base = base(args, repository, &plan).await;
     Ok(repository.begin(plan, base, random).await?)
+}
+
+/// Returns whether another command still works on an unfinished backup, which began too early for this
+/// one. A place has no locks, so this watches its progress.
+async fn is_running(place: &str, name: &str, saved_ms: u64) -> Result<bool> {
+    let silent = Duration::from_millis(now_ms()?.saturating_sub(saved_ms));
+    let seconds = SILENCE.saturating_sub(silent).as_secs();
+    if seconds > 0 {
+        note(&format!(
+            "waiting up to {seconds} s to see whether {name} is still being written"
+        ));
+    }
+    for _ in 0..seconds {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let repository = open_above(place).await?;
+        let is_same = |(other, found): &(&str, &Found)| {
+            *other == name && matches!(found, Found::Unfinished(_, ms) if *ms == saved_ms)
+        };
+        if !repository.all().iter().any(is_same) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the full backup from which the new one may differ.

@@ -5,6 +5,7 @@ mod create;
 mod plan;
 mod restore;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dynamokv_backup::{Backup, Found, Place, Repository};
@@ -26,7 +27,7 @@ pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<(
         BackupCommand::Restore(args) => restore::restore(args, screen).await,
         BackupCommand::List(place) => list(place, screen).await,
         BackupCommand::Verify(chosen) => {
-            let (_, backup) = choose(chosen).await?;
+            let (_, backup) = choose(chosen, &BTreeSet::new()).await?;
             verify(&backup, screen).await?;
             printed(screen.show(&Intact(ShownBackup::of(backup.manifest()))))
         }
@@ -36,18 +37,30 @@ pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<(
 
 async fn list(place: &BackupPlace, screen: &Screen) -> Result<()> {
     let repository = open(place).await?;
-    printed(screen.show(&BackupList::new(&repository)))
+    let mut problems = BTreeMap::new();
+    for (name, _) in repository.all() {
+        let checked = async { repository.choose(Some(name))?.check_files().await };
+        problems.extend(checked.await.err().map(|error| (name, error.to_string())));
+    }
+    printed(screen.show(&BackupList::new(&repository, problems)))
 }
 
 async fn prune(args: &PruneArgs, screen: &Screen) -> Result<()> {
     let repository = open(&args.place).await?;
     let deleted = repository.obsolete(args.keep, active_since_ms()?)?;
     if !args.dry_run {
-        repository.prune(&deleted).await?;
+        let pruned = repository.prune(&deleted).await;
+        pruned.map_err(|error| match error {
+            dynamokv_backup::Error::Damaged { .. } => Error::Failed(error.to_string()).with_hint(
+                "nothing is deleted; make an intact backup with `dynamokv backup create --full`, and prune again",
+            ),
+            error => error.into(),
+        })?;
     }
     printed(screen.show(&Pruned {
         kept: repository.all().len() - deleted.len(),
         deleted,
+        keep: args.keep.get(),
         dry_run: args.dry_run,
     }))
 }
@@ -69,10 +82,13 @@ async fn open_above(place: &str) -> Result<Repository> {
     }
 }
 
-async fn choose(chosen: &ChosenBackup) -> Result<(Repository, Backup)> {
+async fn choose(chosen: &ChosenBackup, wanted: &BTreeSet<String>) -> Result<(Repository, Backup)> {
     let (repository, folder) = Repository::open(Place::open(&chosen.place.from)?).await?;
     let name = chosen.backup.as_ref().or(folder.as_ref());
-    let backup = repository.choose(name.map(|name| name.trim_end_matches('/')))?;
+    let backup = repository.choose(Some(match name {
+        Some(name) => name.trim_end_matches('/'),
+        None => repository.latest(wanted)?,
+    }))?;
     if let (None, Some((last, Found::Unfinished(..)))) = (name, repository.all().last()) {
         note(&format!("warning: the later backup {last} is unfinished"));
     }
@@ -104,6 +120,9 @@ impl From<dynamokv_backup::Error> for Error {
             ),
             Cause::Ambiguous(_) => Self::Usage(message)
                 .with_hint("name one with --backup; `dynamokv backup list` shows all"),
+            Cause::Unfinished(_) => Self::Failed(message).with_hint(
+                "continue it with `dynamokv backup create --resume`, or name another backup with --backup",
+            ),
             Cause::Damaged { .. } => Self::Failed(message).with_hint(
                 "copy the file again, name another backup with --backup, or make one with `dynamokv backup create --full --anew`",
             ),

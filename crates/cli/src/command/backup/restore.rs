@@ -27,7 +27,8 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
 const REFUSALS_SHOWN: u64 = 20;
 
 pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result<()> {
-    let (repository, backup) = choose(&args.chosen).await?;
+    let wanted = args.keyspaces.iter().map(|(old, _)| old.clone()).collect();
+    let (repository, backup) = choose(&args.chosen, &wanted).await?;
     let (manifest, nodes) = (backup.manifest(), Nodes::connect(&args.connect).await?);
     let present = catalog::read(&nodes).await?;
     let mut targets = plan::targets(args, manifest, &present, nodes.status.replicas)?;
@@ -56,7 +57,14 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
     if args.dry_run || screen.format == Format::Table {
         printed(screen.show(&shown))?;
     }
-    plan::warn_of_settings(&targets, manifest, &present);
+    let fills = |target: &plan::Target| target.mode == RestoreMode::Fill;
+    if reached.is_none() {
+        plan::warn_of_settings(&targets, manifest, &present);
+    } else if targets.values().any(fills) {
+        note(
+            "warning: a key that clients have written since the interruption gets the backup's value as a sibling; --overwrite replaces it instead",
+        );
+    }
     if args.dry_run {
         return Ok(());
     } else if !args.yes {

@@ -196,9 +196,9 @@ impl Page<'_> {
                 let floor = &mut self.scanned.version_floor;
                 *floor = listed.accepted.max(*floor);
                 let (hash, bytes) = (xxh3_128(&listed.key), listed.key.len());
-                if self.has_reached(key) && self.add(key, hash, bytes, Bytes::new).is_break() {
-                    return Ok(());
-                } else if key.token().0 > self.scan.last_token {
+                let is_full =
+                    self.has_reached(key) && self.add(key, hash, bytes, Bytes::new).is_break();
+                if is_full || key.token().0 > self.scan.last_token {
                     return Ok(());
                 }
             }
