@@ -1,4 +1,4 @@
-.PHONY: demo test setup verify verify-all accept fix
+.PHONY: demo test test-console setup verify verify-all accept fix
 
 # A C++ compiler that compiles RocksDB in less than half of the time.
 unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
@@ -10,6 +10,13 @@ demo:
 # Every test of every crate, those across processes too. Goes on after a failure, and lists all at the end.
 test: setup
 	$(unity) scripts/run_tests.py
+
+# The scripts of the console, and its pages in a browser. The example is there for cargo to take the features of the tests.
+test-console:
+	@./scripts/setup.sh chromium
+	@./scripts/setup.sh npm
+	cargo build --workspace --no-default-features --bin dynamokv --example node
+	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
 
 # What RocksDB's build needs, installed only where it is missing.
 setup:

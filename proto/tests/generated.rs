@@ -15,10 +15,11 @@ const CLIENTS: [&str; 3] = [
     "dynamokv/v1/records.proto",
 ];
 /// What only nodes and their command line use, in `dynamokv-rpc`.
-const NODES: [&str; 6] = [
+const NODES: [&str; 7] = [
     "dynamokv/v1/backups.proto",
     "dynamokv/v1/gossip.proto",
     "dynamokv/v1/keyspaces.proto",
+    "dynamokv/v1/monitor.proto",
     "dynamokv/v1/peer.proto",
     "dynamokv/v1/raw.proto",
     "dynamokv/v1/workers.proto",

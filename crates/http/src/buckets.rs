@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -26,6 +27,21 @@ impl Buckets {
             sum: AtomicU64::new(0),
             per_unit,
         }
+    }
+
+    /// Creates 19 buckets for durations, from 100 µs to 26 s; each is twice as wide as the last.
+    pub fn of_durations() -> Self {
+        Self::new((0..19).map(|nth| 100 << nth), 1e6)
+    }
+
+    /// Counts a duration in buckets [for those](Self::of_durations).
+    pub fn observe_duration(&self, took: Duration) {
+        self.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    /// Returns the count of each bucket.
+    pub fn counts(&self) -> impl Iterator<Item = u64> {
+        self.counts.iter().map(|(_, count)| count.load(Relaxed))
     }
 
     /// Counts a number.

@@ -14,23 +14,29 @@ use dynamokv_api::{ErrorKind, Failure, Reason, RequestId};
 use dynamokv_proto::request_id;
 use dynamokv_security::{Need, TlsMode, audit};
 use dynamokv_serve::{Codec, Connection, Limit, Session};
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 
-use crate::AllowedHosts;
 use crate::activity::Activity;
 use crate::problem::Problem;
 use crate::repeat;
 use crate::stream::Stream;
 use crate::unread_body::UnreadBody;
+use crate::{AllowedHosts, Site};
 
 pub(crate) struct Http {
     pub(crate) routes: Router,
-    pub(crate) hosts: AllowedHosts,
+    pub(crate) front: Front,
+}
+
+/// What keeps the pages of other hosts from a port.
+pub(crate) enum Front {
+    Hosts(AllowedHosts),
+    Site(Arc<dyn Site>),
 }
 
 impl Codec for Http {
@@ -43,7 +49,11 @@ impl Codec for Http {
             let under_way = activity.begin();
             let request = request.map(UnreadBody::of);
             let rest = request.body().clone();
-            authorized(&session, &self.hosts, &routes, request).map(|answer| {
+            let answer = match &self.front {
+                Front::Hosts(hosts) => authorized(&session, Some(hosts), &routes, request),
+                Front::Site(site) => of_site(&session, site.as_ref(), &routes, request),
+            };
+            answer.map(|answer| {
                 rest.discard(under_way);
                 answer.map(without_caching)
             })
@@ -63,6 +73,22 @@ impl Codec for Http {
     }
 }
 
+fn of_site(
+    session: &Session,
+    site: &dyn Site,
+    routes: &TowerToHyperService<Router>,
+    request: Request<UnreadBody>,
+) -> BoxFuture<'static, Result<Response, Infallible>> {
+    let headers = site.headers(request.headers());
+    let answer = match site.answer(request.method(), request.uri(), request.headers()) {
+        Some(answer) => std::future::ready(Ok(answer)).boxed(),
+        None => authorized(session, None, routes, request),
+    };
+    answer
+        .map_ok(|answer| (headers, answer).into_response())
+        .boxed()
+}
+
 /// Probes and the description of the interface are open to everyone.
 const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
 
@@ -70,7 +96,7 @@ const OPEN: [&str; 3] = ["/livez", "/readyz", "/openapi.json"];
 /// extensions; keys are checked where they are served.
 fn authorized(
     session: &Session,
-    hosts: &AllowedHosts,
+    hosts: Option<&AllowedHosts>,
     routes: &TowerToHyperService<Router>,
     mut request: Request<UnreadBody>,
 ) -> BoxFuture<'static, Result<Response, Infallible>> {
@@ -86,7 +112,7 @@ fn authorized(
     };
     if need != Need::Nothing
         && session.guard().clients != TlsMode::Required
-        && let Err(reason) = hosts.check(request.headers())
+        && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(request.headers()))
     {
         let (method, id) = named();
         let id = id.as_ref().map(RequestId::as_str);

@@ -40,19 +40,21 @@ impl AllowedHosts {
                             add its name to `allowed-hosts` if that is meant");
             }
         }
-        if !self.0.is_empty()
-            && let Some(host) = text(HOST).map(host_of)
-            && !self.lists(host)
-            // No page can point these at another machine.
-            && !host.eq_ignore_ascii_case("localhost")
-            && host.parse::<IpAddr>().is_err()
-        {
+        if !self.0.is_empty() && text(HOST).is_some_and(|host| !self.knows(host)) {
             return Err("host: this name is not in `allowed-hosts`");
         }
         Ok(())
     }
 
-    fn lists(&self, host: &str) -> bool {
+    /// Returns whether `host` or `host:port` has one of the names, `localhost` or an IP address.
+    pub fn knows(&self, address: &str) -> bool {
+        let host = host_of(address);
+        // No page can point the last two at another machine.
+        self.lists(host) || host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+    }
+
+    /// Returns whether a host is one of the names.
+    pub fn lists(&self, host: &str) -> bool {
         self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
 }

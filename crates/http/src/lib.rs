@@ -29,6 +29,7 @@ mod request_ids;
 mod requests;
 mod serve;
 mod siblings;
+mod site;
 mod stream;
 mod unread_body;
 mod unsupported;
@@ -42,5 +43,6 @@ pub use hosts::AllowedHosts;
 pub use metrics::{Label, Metric, Page};
 pub use requests::{MethodRequests, Requests};
 pub use serve::Server;
+pub use site::Site;
 
 pub use axum::Router;

@@ -139,12 +139,25 @@ impl Page<'_> {
         self.family(of, values.map(|(labels, value)| (labels, value.clone())))
     }
 
+    /// Writes [`Buckets`] for each set of labels.
+    ///
+    /// # Errors
+    /// Fails if the format cannot express it.
+    pub fn labelled_buckets<'v, const N: usize>(
+        &mut self,
+        of: &Metric,
+        values: impl IntoIterator<Item = ([Label<'v>; N], &'v Buckets)>,
+    ) -> fmt::Result {
+        let values = values.into_iter();
+        self.family(of, values.map(|(labels, value)| (labels, Shown(value))))
+    }
+
     fn metric(&mut self, of: &Metric, metric: &impl EncodeMetric) -> fmt::Result {
         let encoder = self.0.encode_descriptor(of.name, of.help, None, of.kind)?;
         metric.encode(encoder)
     }
 
-    pub(crate) fn family<'v, const N: usize, M: EncodeMetric>(
+    fn family<'v, const N: usize, M: EncodeMetric>(
         &mut self,
         of: &Metric,
         values: impl Iterator<Item = ([Label<'v>; N], M)>,

@@ -7,7 +7,7 @@ use dynamokv_api::{Method, Outcome};
 use dynamokv_proto::pb::ErrorKind;
 use prometheus_client::metrics::counter::Counter;
 
-use crate::buckets::{Buckets, Shown};
+use crate::buckets::Buckets;
 use crate::metrics::{Metric, Page};
 
 /// Counters and latencies of requests by operation. Recording a request costs a few atomic
@@ -31,7 +31,7 @@ impl<const N: usize> Requests<N> {
         let row = |name| Row {
             name,
             outcomes: Default::default(),
-            micros: Buckets::new((0..BUCKETS).map(|nth| MICROS_MIN << nth), 1e6),
+            micros: Buckets::of_durations(),
         };
         Self {
             rows: operations.map(row),
@@ -43,8 +43,7 @@ impl<const N: usize> Requests<N> {
         let Some(row) = self.rows.get(operation) else {
             return;
         };
-        row.micros
-            .observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        row.micros.observe_duration(took);
         if let Some(counter) = row.outcomes.get(outcome_index(failed)) {
             counter.inc();
         }
@@ -64,9 +63,9 @@ impl<const N: usize> Requests<N> {
         });
         page.counters(counts, cells)?;
         let rows = self.rows.iter();
-        page.family(
+        page.labelled_buckets(
             seconds,
-            rows.map(|row| ([("operation", row.name)], Shown(&row.micros))),
+            rows.map(|row| ([("operation", row.name)], &row.micros)),
         )
     }
 }
@@ -125,10 +124,6 @@ const OUTCOMES: [&str; 9] = [
     "internal",
     "denied",
 ];
-
-/// 19 buckets from 100 µs to 26 s; each is twice as wide as the last.
-const MICROS_MIN: u64 = 100;
-const BUCKETS: u32 = 19;
 
 #[cfg(test)]
 mod tests {

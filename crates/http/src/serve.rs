@@ -9,8 +9,8 @@ use dynamokv_security::Guard;
 use dynamokv_serve::{PauseDetector, Running};
 use tokio::net::TcpListener;
 
-use crate::AllowedHosts;
-use crate::codec::Http;
+use crate::codec::{Front, Http};
+use crate::{AllowedHosts, Site};
 
 /// A running HTTP server. Dropping it closes all connections.
 pub struct Server {
@@ -75,12 +75,36 @@ impl Server {
         guard: Arc<Guard>,
         hosts: AllowedHosts,
     ) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
+        let server = dynamokv_serve::Server::new(connections_max).close_after_pauses(pauses);
+        let (listener, front) = (TcpListener::bind(address).await?, Front::Hosts(hosts));
+        Self::spawn(server.guard(guard), listener, Http { routes, front })
+    }
+
+    /// Serves browsers on a listener. `site` sees each request first, and `guard` those for `routes`.
+    /// Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if the listener has no address.
+    pub fn start_site(
+        listener: TcpListener,
+        (site, routes): (Arc<dyn Site>, Router),
+        connections_max: usize,
+        guard: Arc<Guard>,
+    ) -> io::Result<Self> {
+        let (server, front) = (
+            dynamokv_serve::Server::new(connections_max),
+            Front::Site(site),
+        );
+        Self::spawn(server.guard(guard), listener, Http { routes, front })
+    }
+
+    fn spawn(
+        server: dynamokv_serve::Server,
+        listener: TcpListener,
+        http: Http,
+    ) -> io::Result<Self> {
         let address = listener.local_addr()?.to_string();
-        let server = dynamokv_serve::Server::new(connections_max)
-            .close_after_pauses(pauses)
-            .guard(guard);
-        let running = Running::spawn(|stop| server.serve(listener, Http { routes, hosts }, stop));
+        let running = Running::spawn(|stop| server.serve(listener, http, stop));
         Ok(Self { address, running })
     }
 

@@ -92,6 +92,11 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
 impl<T: Transport> Service<T> {
     async fn counted(&self, call: Call) -> Result<Reply, RequestError> {
         let (method, began) = (call.method(), Instant::now());
+        let label = self
+            .gate
+            .requests
+            .traffic
+            .label(call.keyspace().as_str(), true);
         let reply = self.gate.run(call).await;
         // Of a response, the metrics count only the siblings of a read.
         let outcome = match &reply {
@@ -103,7 +108,9 @@ impl<T: Transport> Service<T> {
             Ok(_) => Ok(Keys::new(Vec::new(), None).into()),
             Err(error) => Err(error.into()),
         };
-        self.gate.requests.note(method, &outcome, began.elapsed());
+        self.gate
+            .requests
+            .note(label, method, &outcome, began.elapsed());
         reply
     }
 }

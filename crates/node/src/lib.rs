@@ -6,6 +6,7 @@
 mod agenda; // the tombstones that are due soon
 mod blocking; // runs work that reads the disk outside of the runtime
 mod config; // settings of a node
+mod largest; // the largest keys
 mod lost; // keys of which no replica has a readable copy
 mod metrics; // names of the metrics, and counters of requests
 mod problems; // what does not work, and items that are retried
@@ -31,6 +32,7 @@ mod catalog; // entries that a majority has confirmed, on every member
 mod quotas; // limits the keys, bytes and requests of keyspaces
 mod recipients; // sends entries to the nodes that must have them
 
+mod activity; // events, recent load and counted data, for the console
 mod cluster_settings; // settings, keyspaces and tokens: what the catalog means
 mod hint_delivery; // sends hints to their targets
 mod observers; // passes changes of the store to hash trees, quotas and the agenda

@@ -42,8 +42,8 @@ impl Observer for Observers {
         self.trees.clear(range);
     }
 
-    fn resized(&self, key: &ObjectKey, change: Usage) {
-        self.quotas.resized(key, change);
+    fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {
+        self.quotas.resized(key, before, after);
     }
 
     fn deleted(&self, key: &ObjectKey, hash: StateHash) {

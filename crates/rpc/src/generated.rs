@@ -1214,6 +1214,741 @@ pub mod keyspaces_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Says what the caller has already.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadActivityRequest {
+    /// Samples up to this `time_ms` are left out.
+    #[prost(uint64, tag = "1")]
+    pub samples_after_ms: u64,
+    /// Events up to this `number` are left out, unless the node has no event with that number yet.
+    #[prost(uint64, tag = "2")]
+    pub events_after: u64,
+}
+/// The state and the history of a node. Times are milliseconds since the Unix epoch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadActivityResponse {
+    /// The node id.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The name of the cluster.
+    #[prost(string, tag = "2")]
+    pub cluster_name: ::prost::alloc::string::String,
+    /// The release.
+    #[prost(string, tag = "3")]
+    pub version: ::prost::alloc::string::String,
+    /// Milliseconds since the start.
+    #[prost(uint64, tag = "4")]
+    pub uptime_ms: u64,
+    /// The time of day, corrected by the other members.
+    #[prost(uint64, tag = "5")]
+    pub now_ms: u64,
+    /// Current problems, the most severe first.
+    #[prost(message, repeated, tag = "6")]
+    pub problems: ::prost::alloc::vec::Vec<::dynamokv_proto::pb::Problem>,
+    /// Number of hints that it keeps, by the id of their target, as last counted.
+    #[prost(map = "string, uint64", tag = "7")]
+    pub hints: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// One for every 5 s of the last hour since its start, the oldest first.
+    #[prost(message, repeated, tag = "8")]
+    pub samples: ::prost::alloc::vec::Vec<Sample>,
+    /// Of its last 1,000 events, the oldest first.
+    #[prost(message, repeated, tag = "9")]
+    pub events: ::prost::alloc::vec::Vec<ClusterEvent>,
+    /// Transfers to the node, without their streams, while they run.
+    #[prost(message, optional, tag = "10")]
+    pub transfers: ::core::option::Option<::dynamokv_proto::pb::TransfersResponse>,
+    /// The name of the last complete backup of all keyspaces; empty before the first.
+    #[prost(string, tag = "11")]
+    pub backup: ::prost::alloc::string::String,
+    /// When that backup began.
+    #[prost(uint64, tag = "12")]
+    pub backup_began_ms: u64,
+}
+/// The load of a node during 5 s.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Sample {
+    /// Their end, a multiple of 5,000.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
+    /// The requests of clients.
+    #[prost(message, optional, tag = "2")]
+    pub traffic: ::core::option::Option<Traffic>,
+    /// Hints that it kept.
+    #[prost(uint64, tag = "3")]
+    pub hints: u64,
+}
+/// Requests that a node has received from clients, each number by the second.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Traffic {
+    /// Reads, ranges and listings.
+    #[prost(double, tag = "1")]
+    pub reads: f64,
+    /// Writes and deletes.
+    #[prost(double, tag = "2")]
+    pub writes: f64,
+    /// Those of both that have failed. A condition that does not hold is no failure.
+    #[prost(double, tag = "3")]
+    pub errors: f64,
+    /// By duration: the first entry is of those up to 100 µs, and each further one ends at twice the
+    /// time. Zeros at the end are left out.
+    #[prost(double, repeated, tag = "4")]
+    pub durations: ::prost::alloc::vec::Vec<f64>,
+}
+/// Something that has happened, as one node has seen it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterEvent {
+    /// Counts the events of the node, over all its starts, from 1 on.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// When it happened.
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    /// `start`, `down`, `back`, `join`, `leave`, `order`, `problem` or `resolved`.
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    /// The id of the node that it is about; empty for an order.
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    /// What happened, for people.
+    #[prost(string, tag = "5")]
+    pub text: ::prost::alloc::string::String,
+    /// For an order: the identity that gave it, or else its address.
+    #[prost(string, tag = "6")]
+    pub by: ::prost::alloc::string::String,
+}
+/// No parameters.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadUsageRequest {}
+/// What causes the load and the data of a node. Rates are averages of about the last half minute.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadUsageResponse {
+    /// Those with requests or data, ascending by name. `*` has the requests for keyspaces beyond the
+    /// first 100.
+    #[prost(message, repeated, tag = "1")]
+    pub keyspaces: ::prost::alloc::vec::Vec<KeyspaceUsage>,
+    /// The part of the ring whose data the keyspaces have, 0 to 1. It is 0 before the first count.
+    #[prost(double, tag = "2")]
+    pub counted_share: f64,
+    /// Keys with many requests. Their amount is requests by the second, estimated from a sample.
+    #[prost(message, repeated, tag = "3")]
+    pub hottest: ::prost::alloc::vec::Vec<RankedKey>,
+    /// Keys and items with much data. Their amount is the bytes of key and values.
+    #[prost(message, repeated, tag = "4")]
+    pub largest: ::prost::alloc::vec::Vec<RankedKey>,
+}
+/// The load and the data of a keyspace on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyspaceUsage {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its requests.
+    #[prost(message, optional, tag = "2")]
+    pub traffic: ::core::option::Option<Traffic>,
+    /// Keys and items that have a value.
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    /// Bytes of their keys and values.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+/// A key that stands out.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RankedKey {
+    /// Its keyspace.
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The sort key of an item; otherwise empty. Requests for items count for their key.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+    /// What it is ranked by.
+    #[prost(double, tag = "4")]
+    pub amount: f64,
+}
+/// A key or an item.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCopyRequest {
+    /// Empty means `default`.
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The sort key of an item; otherwise empty.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+}
+/// The copy of one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadCopyResponse {
+    /// Its concurrent values.
+    #[prost(message, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<ValueStart>,
+    /// The writes that it has seen, as an encoded causal context.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub seen: ::prost::bytes::Bytes,
+}
+/// The beginning of a value.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ValueStart {
+    /// Its first 256 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Its whole size.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// When it was written, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+}
+/// No parameters.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyRequest {}
+/// The caller.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyResponse {
+    /// Its name and roles, separated by spaces; empty if the node lets it do everything without one.
+    #[prost(string, tag = "1")]
+    pub identity: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod monitor_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Serves the console, `dynamokv top` and `dynamokv events`. Each answer is of one node alone. A caller
+    /// needs an identity, and learns only of the keys that it may read.
+    #[derive(Debug, Clone)]
+    pub struct MonitorClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl MonitorClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> MonitorClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MonitorClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MonitorClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the state of the node, its load of the last hour, and its events.
+        pub async fn read_activity(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadActivityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/dynamokv.v1.Monitor/ReadActivity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("dynamokv.v1.Monitor", "ReadActivity"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns its load and data by keyspace, and its hottest and largest keys. For a minute after a
+        /// call the node counts its data, at a limited rate.
+        pub async fn read_usage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadUsageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadUsageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/dynamokv.v1.Monitor/ReadUsage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("dynamokv.v1.Monitor", "ReadUsage"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Describes its own copy of a key or an item, without asking other nodes.
+        pub async fn read_copy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadCopyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadCopyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/dynamokv.v1.Monitor/ReadCopy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("dynamokv.v1.Monitor", "ReadCopy"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns whom the node takes the caller for.
+        pub async fn identify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::IdentifyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::IdentifyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/dynamokv.v1.Monitor/Identify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("dynamokv.v1.Monitor", "Identify"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod monitor_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MonitorServer.
+    #[async_trait]
+    pub trait Monitor: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the state of the node, its load of the last hour, and its events.
+        async fn read_activity(
+            &self,
+            request: tonic::Request<super::ReadActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadActivityResponse>,
+            tonic::Status,
+        >;
+        /// Returns its load and data by keyspace, and its hottest and largest keys. For a minute after a
+        /// call the node counts its data, at a limited rate.
+        async fn read_usage(
+            &self,
+            request: tonic::Request<super::ReadUsageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadUsageResponse>,
+            tonic::Status,
+        >;
+        /// Describes its own copy of a key or an item, without asking other nodes.
+        async fn read_copy(
+            &self,
+            request: tonic::Request<super::ReadCopyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadCopyResponse>,
+            tonic::Status,
+        >;
+        /// Returns whom the node takes the caller for.
+        async fn identify(
+            &self,
+            request: tonic::Request<super::IdentifyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::IdentifyResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Serves the console, `dynamokv top` and `dynamokv events`. Each answer is of one node alone. A caller
+    /// needs an identity, and learns only of the keys that it may read.
+    #[derive(Debug)]
+    pub struct MonitorServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MonitorServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MonitorServer<T>
+    where
+        T: Monitor,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/dynamokv.v1.Monitor/ReadActivity" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadActivitySvc<T: Monitor>(pub Arc<T>);
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::ReadActivityRequest>
+                    for ReadActivitySvc<T> {
+                        type Response = super::ReadActivityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadActivityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::read_activity(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadActivitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynamokv.v1.Monitor/ReadUsage" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadUsageSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::ReadUsageRequest>
+                    for ReadUsageSvc<T> {
+                        type Response = super::ReadUsageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadUsageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::read_usage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadUsageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynamokv.v1.Monitor/ReadCopy" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadCopySvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::ReadCopyRequest>
+                    for ReadCopySvc<T> {
+                        type Response = super::ReadCopyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadCopyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::read_copy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadCopySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynamokv.v1.Monitor/Identify" => {
+                    #[allow(non_camel_case_types)]
+                    struct IdentifySvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::IdentifyRequest>
+                    for IdentifySvc<T> {
+                        type Response = super::IdentifyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::IdentifyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::identify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = IdentifySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MonitorServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "dynamokv.v1.Monitor";
+    impl<T> tonic::server::NamedService for MonitorServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// The cluster state that the sender knows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fence {

@@ -9,6 +9,7 @@ mod deprecated;
 mod envelope;
 mod items;
 mod keys;
+mod monitor_service;
 #[doc(hidden)]
 pub mod objects;
 pub mod pb;
@@ -28,6 +29,7 @@ pub use deprecated::*;
 pub use envelope::{Envelope, WrongNode};
 pub use items::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
 pub use keys::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
+pub use monitor_service::MonitorService;
 pub use peers::{AddressBook, Peers, PeersConfig};
 pub use record_service::RecordService;
 pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerConfig};

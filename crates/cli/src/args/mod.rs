@@ -4,6 +4,7 @@ mod backup;
 mod bench;
 mod certs;
 mod change;
+mod console;
 mod data;
 mod folder;
 mod key;
@@ -24,6 +25,7 @@ pub(crate) use change::{
     ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, SetPlaceArgs,
     SetReplicasArgs, SettingsArgs,
 };
+pub(crate) use console::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 pub(crate) use data::{
     DeleteArgs, GetArgs, IncrementArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs,
     Repeat, SettleArgs, TouchArgs,
@@ -113,6 +115,14 @@ pub(crate) enum Command {
     Exchanges(NodeOrAll),
     /// Shows the background workers of a node, with their progress and last errors
     Workers(NodeOrAll),
+    /// Shows the load and the data of each keyspace, and the hottest and the largest keys
+    Top(TopArgs),
+    /// Shows what has happened: starts, failures, joins, orders and problems
+    Events(EventsArgs),
+    /// Serves the console of a cluster to a browser on this machine
+    Console(ConsoleArgs),
+    /// Starts five nodes in a temporary folder, and a console with buttons that break them
+    Playground(PageArgs),
     /// Backs up the cluster to a folder or to S3, and restores that into any cluster
     #[command(subcommand)]
     Backup(BackupCommand),

@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod certs;
 mod change;
+mod console;
 mod data;
 mod delete_items;
 mod drop_keyspace;
@@ -15,6 +16,7 @@ mod keyspace;
 mod linearizable;
 mod look;
 mod order;
+mod playground;
 mod serve;
 mod shell;
 mod snapshot;
@@ -52,6 +54,10 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Hints(args) => look::hints(&args, screen).await,
         Command::Exchanges(args) => look::exchanges(&args, screen).await,
         Command::Workers(args) => look::workers(&args, screen).await,
+        Command::Top(args) => console::top(&args, screen).await,
+        Command::Events(args) => console::events(&args, screen).await,
+        Command::Console(args) => console::console(&args).await,
+        Command::Playground(args) => playground::playground(&args).await,
         Command::Transfers(args) => watch::transfers(&args, screen).await,
         Command::Snapshot(args) => snapshot::snapshot(&args, screen).await,
         Command::Backup(command) => backup::backup(&command, screen).await,

@@ -160,6 +160,6 @@ fn listen_hint(reason: &std::io::Error) -> &'static str {
 }
 
 /// A closed output must not stop the node.
-fn print_line(line: &str) {
+pub(super) fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::time::{Duration, UNIX_EPOCH};
 
 use dynamokv_backup::{Found, Manifest, Repository};
 use serde::Serialize;
 
-use super::{bytes, counted};
+use super::{bytes, counted, utc};
 use crate::bulk::Loaded;
 use crate::output::{Ink, Tone, View, lines};
 
@@ -58,12 +57,6 @@ impl ShownBackup {
             lost: shards.iter().map(|shard| shard.lost).sum(),
             problem: None,
         }
-    }
-
-    fn began(&self) -> String {
-        let time = UNIX_EPOCH + Duration::from_millis(self.began_ms);
-        let text = humantime::format_rfc3339_seconds(time).to_string();
-        text.replace('T', " ").replace('Z', " UTC")
     }
 
     fn size(&self) -> String {
@@ -294,7 +287,7 @@ impl View for Restoration {
         let mut text = format!(
             "backup {} of {}: {}\n",
             backup.name,
-            backup.began(),
+            utc(backup.began_ms),
             backup.summary()
         );
         let again = if self.continued {

@@ -1,5 +1,6 @@
 //! Views: format the responses of nodes. All functions are pure.
 
+mod activity;
 mod backup;
 mod change;
 mod dropped;
@@ -21,6 +22,7 @@ mod transfers;
 mod value;
 mod workers;
 
+pub(crate) use activity::{ShownEvents, ShownTop};
 pub(crate) use backup::{
     BackupList, Created, Exported, Imported, Intact, Pruned, Restoration, RestoredKeyspace,
     ShownBackup, Tally,
@@ -44,7 +46,7 @@ pub(crate) use value::{Keys, Read, Wrote};
 pub(crate) use workers::Workers;
 
 use std::fmt::Write as _;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use dynamokv_rpc::pb::{Member, NodeStatus};
 use indicatif::{BinaryBytes, HumanDuration};
@@ -141,6 +143,15 @@ pub(crate) fn span(ms: u64) -> String {
         return format!("{ms} ms");
     }
     HumanDuration(Duration::from_millis(ms)).to_string()
+}
+
+/// Shows milliseconds since the Unix epoch.
+fn utc(ms: u64) -> String {
+    /// The format ends with the year 9999.
+    const MS_MAX: u64 = 253_402_300_799_000;
+    let time = UNIX_EPOCH + Duration::from_millis(ms.min(MS_MAX));
+    let text = humantime::format_rfc3339_seconds(time).to_string();
+    text.replace('T', " ").replace('Z', " UTC")
 }
 
 fn percent(share: f64) -> String {

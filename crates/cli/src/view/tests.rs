@@ -512,6 +512,8 @@ fn examples() -> Vec<(String, String)> {
     examples.extend(both("keyspace drop", &dropped()));
     examples.extend(both("settings", &settings()));
     examples.extend(both("verify", &verified()));
+    examples.extend(both("top", &super::ShownTop::example()));
+    examples.extend(both("events", &super::ShownEvents::example()));
     examples.extend(both("backup restore", &super::Restoration::example()));
     let [listed, _] = both("backup list", &super::BackupList::example());
     examples.push(listed);

@@ -14,10 +14,11 @@ const NAME_BYTES_MAX: usize = 256;
 const CHECKPOINT_BYTES_MAX: usize = 1 << 20;
 const CHECKPOINT_KEPT_S: u64 = 30 * 24 * 3_600;
 
-/// Returns when the last complete backup of all keyspaces began, in milliseconds since the Unix epoch.
-pub(crate) fn last_began_ms(features: &Features) -> Option<u64> {
+/// Returns the name of the last complete backup of all keyspaces, and when it began, in milliseconds
+/// since the Unix epoch.
+pub(crate) fn last(features: &Features) -> Option<(String, u64)> {
     let entry = features.catalog.entry(&LAST.to_string());
-    entry.value.map(|_| entry.rank)
+    entry.value.map(|name| (name, entry.rank))
 }
 
 /// Records a complete backup, which began `age_ms` ago.

@@ -105,6 +105,7 @@ impl NodeConfig {
             ("advertise", self.advertise.as_mut()),
             ("admin-listen", self.admin_listen.as_mut()),
             ("http-listen", self.http_listen.as_mut()),
+            ("console-listen", self.console_listen.as_mut()),
         ];
         let own = own
             .into_iter()

@@ -93,6 +93,8 @@ pub struct NodeConfig {
     /// Address at which keys are served by plain HTTP, `host:port`, as by a gateway. If unset there
     /// is no such port.
     pub http_listen: Option<String>,
+    /// Address of the console for browsers, `host:port`. If unset there is no such port.
+    pub console_listen: Option<String>,
     /// Failure zone. The replicas of a key are in different zones if there are enough.
     pub zone: String,
     /// Share of the data relative to other nodes. 100 is an ordinary node.
@@ -121,7 +123,7 @@ pub struct NodeConfig {
     pub tls_roles: Vec<String>,
     /// Host names under which the HTTP ports are reached, beside `localhost` and IP addresses. If
     /// set, a port that does not require identities refuses other names, as a page in a browser
-    /// would use them.
+    /// would use them. The console always does.
     pub allowed_hosts: Vec<String>,
     /// State that ports beyond this machine are open to everyone on purpose. There is no warning
     /// then.
@@ -283,6 +285,7 @@ impl Default for NodeConfig {
             listen: "127.0.0.1:7070".to_owned(),
             advertise: None,
             admin_listen: None,
+            console_listen: None,
             http_listen: None,
             tls_cert: None,
             tls_key: None,
@@ -312,7 +315,7 @@ impl Default for NodeConfig {
             require_catch_up: false,
             zone: "default".to_owned(),
             weight: NonZeroU32::MIN.saturating_add(99),
-            log: "warn".to_owned(),
+            log: "warn,dynamokv::events=info".to_owned(),
             log_json: false,
             connect_timeout_ms: 500,
             gossip_interval_ms: 1_000,

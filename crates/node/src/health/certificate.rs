@@ -42,6 +42,7 @@ pub(super) fn open_ports<T: Transport>(health: &HealthChecks<T>) -> Vec<(&'stati
         ("listen", Some(&config.listen), true),
         ("http-listen", config.http_listen.as_ref(), false),
         ("admin-listen", config.admin_listen.as_ref(), false),
+        ("console-listen", config.console_listen.as_ref(), false),
     ];
     ports
         .into_iter()

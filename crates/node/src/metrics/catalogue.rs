@@ -27,6 +27,11 @@ metrics! {
 
     REQUESTS: Counter "requests" "Client requests received by this node, by operation and outcome"
     REQUEST_SECONDS: Histogram "request_duration_seconds" "Duration of client requests in seconds, by operation"
+    KEYSPACE_REQUESTS: Counter "keyspace_requests" "Client requests by keyspace and operation; `*` is all keyspaces beyond the first 100"
+    KEYSPACE_ERRORS: Counter "keyspace_errors" "Failed client requests by keyspace, without conditions that do not hold"
+    KEYSPACE_SECONDS: Histogram "keyspace_request_duration_seconds" "Duration of client requests in seconds, by keyspace"
+    HOTTEST: Gauge "hottest_key_requests_per_second" "Recent requests of the hottest key, with its keyspace; `dynamokv top` names it"
+    LARGEST: Gauge "largest_key_bytes" "Size of the largest key written since the start or found by `dynamokv top`, with its keyspace"
     QUORUM_FAILURES: Counter "quorum_failures" "Requests without a quorum, by operation and reason"
     QUORUM_MISSING: Counter "quorum_missing_replies" "Replicas that did not count towards a missed quorum, by reason"
     READ_SIBLINGS: Histogram "read_siblings" "Siblings per key read"

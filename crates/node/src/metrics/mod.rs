@@ -2,6 +2,9 @@
 //! are read from the parts of the node when a [`scrape`](crate::scrape) asks for them.
 
 pub(crate) mod catalogue;
+mod hottest;
 mod requests;
+mod traffic;
 
 pub(crate) use self::requests::Requests;
+pub(crate) use self::traffic::{Counts, Label};

@@ -3,11 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use dynamokv_api::{AnswerKind, Failure, Method, Outcome, Reason, Response};
+use dynamokv_api::{AnswerKind, Failure, Method, Operation, Outcome, Reason, Request, Response};
 use dynamokv_http::{Buckets, MethodRequests, Page};
 use prometheus_client::metrics::counter::Counter;
 
 use super::catalogue as metric;
+use super::hottest::Hottest;
+use super::traffic::{Label, Traffic};
 
 /// The counters of one node. Each request costs a few atomic additions.
 #[derive(Debug)]
@@ -16,6 +18,8 @@ pub(crate) struct Requests {
     failures: [[Counter; REASONS.len()]; Method::ALL.len()],
     missing: [Counter; MISSING.len()],
     siblings: Buckets,
+    pub(crate) traffic: Traffic,
+    pub(crate) hottest: Hottest,
 }
 
 impl Default for Requests {
@@ -25,14 +29,28 @@ impl Default for Requests {
             failures: Default::default(),
             missing: Default::default(),
             siblings: Buckets::new(SIBLINGS, 1.0),
+            traffic: Traffic::default(),
+            hottest: Hottest::default(),
         }
     }
 }
 
 impl Requests {
+    /// Counts the key of a request, and returns the label for its outcome. A caller without the role
+    /// leaves no names here.
+    pub(crate) fn arrived(&self, request: &Request, is_authorized: bool) -> Label {
+        let (keyspace, key) = (request.keyspace(), &request.key);
+        let is_key = !matches!(request.operation, Operation::ListKeys(_));
+        if is_authorized && is_key && key.len() + keyspace.len() <= HOT_BYTES_MAX {
+            self.hottest.note(keyspace, key);
+        }
+        self.traffic.label(keyspace, is_authorized)
+    }
+
     /// Counts a request.
-    pub(crate) fn note(&self, method: Method, outcome: &Outcome, took: Duration) {
+    pub(crate) fn note(&self, label: Label, method: Method, outcome: &Outcome, took: Duration) {
         self.all.note(method, outcome, took);
+        self.traffic.note(label, method, outcome, took);
         match outcome {
             Ok(Response::Values(read)) if method == Method::Get => {
                 self.siblings.observe(read.siblings.into());
@@ -60,6 +78,7 @@ impl Requests {
     pub(crate) fn write(&self, page: &mut Page<'_>) -> fmt::Result {
         self.all
             .write(page, &metric::REQUESTS, &metric::REQUEST_SECONDS)?;
+        self.traffic.write(page)?;
         let failures = self.failures().map(|(operation, reason, count)| {
             ([("operation", operation), ("reason", reason)], count)
         });
@@ -125,6 +144,9 @@ const REASONS: [&str; 5] = [
 ];
 const MISSING: [&str; 3] = ["down", "silent", "failed"];
 
+/// Requests are counted before they are checked. Beyond this, they are invalid.
+const HOT_BYTES_MAX: usize = dynamokv_storage::KEY_BYTES_MAX + 64;
+
 const SIBLINGS: [u64; 9] = [0, 1, 2, 4, 8, 16, 32, 64, 256];
 
 #[cfg(test)]
@@ -154,7 +176,12 @@ mod tests {
             (Method::Delete, Error::ContextRequired),
             (Method::Put, Error::NotMember),
         ] {
-            requests.note(method, &Err(error.into()), took);
+            requests.note(
+                requests.traffic.label("carts", true),
+                method,
+                &Err(error.into()),
+                took,
+            );
         }
 
         let seen = |cells: Vec<(&'static str, &'static str, u64)>| -> Vec<_> {

@@ -132,6 +132,7 @@ pub(super) fn assemble<T: Transport>(
         anti_entropy,
         tombstone_gc,
         health,
+        activity: Default::default(),
         drops: Default::default(),
         tickets: Default::default(),
         expired: 0.into(),

@@ -3,9 +3,10 @@
 //! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
 //! the state that was saved before and starts gossip, and [`assembly`] hands each part what it
 //! uses. [`process`] runs a node until a signal stops it, and [`standalone`] a raw store without a
-//! cluster. [`tasks`] lists the background workers.
+//! cluster. [`tasks`] lists the background workers, and [`console`] serves browsers.
 
 mod assembly;
+mod console;
 pub(crate) mod parts;
 pub(crate) mod process;
 pub(crate) mod standalone;
@@ -107,7 +108,7 @@ impl NodeBuilder {
         let (guard, security) = self.config.load_security()?;
         let (listener, local) = listen(&self.config.listen).await?;
         let peers = self.config.peers();
-        let connect = |book| Peers::secured(Arc::new(book), peers, security);
+        let connect = |book| Peers::secured(Arc::new(book), peers, security.clone());
         let config = self.config.clone();
         let mut node = self.serve((engine, memory), (listener, guard), local, connect)?;
         let pauses = Arc::clone(node.parts.pauses());
@@ -122,6 +123,10 @@ impl NodeBuilder {
             let guard = (node.parts.guard(), config.hosts()?);
             let max = config.connections_max;
             node.http = Some(serve_http(address, routes, max, Some(pauses), guard).await?);
+        }
+        if let Some(address) = &config.console_listen {
+            let own = (node.address.as_str(), security);
+            node.console = Some(console::serve(address, &config, &node.parts, own).await?);
         }
         if let Some(address) = &config.admin_listen {
             let routes = dynamokv_http::operators(Scrape {
@@ -208,6 +213,7 @@ impl NodeBuilder {
             server,
             http: None,
             admin: None,
+            console: None,
         })
     }
 }
@@ -243,6 +249,7 @@ pub struct Node {
     server: RunningServer,
     http: Option<HttpServer>,
     admin: Option<HttpServer>,
+    console: Option<HttpServer>,
 }
 
 impl Node {
@@ -276,6 +283,11 @@ impl Node {
         self.http.as_ref().map(HttpServer::address)
     }
 
+    /// The address of the console, if there is one.
+    pub fn console_address(&self) -> Option<&str> {
+        self.console.as_ref().map(HttpServer::address)
+    }
+
     /// The node without its listeners.
     pub fn parts(&self) -> &Parts<Peers> {
         &self.parts
@@ -307,7 +319,10 @@ impl Node {
 
     async fn stop(mut self) -> Result<(), Error> {
         self.parts.announce_stop().await;
-        if let Some(http) = self.http.take() {
+        for http in [self.console.take(), self.http.take()]
+            .into_iter()
+            .flatten()
+        {
             http.stop(HTTP_GRACE).await;
         }
         self.server.stop().await;

@@ -87,6 +87,14 @@ async fn member(
         say(&format!(
             "node {name} listens on {address}{admin} (cluster {cluster}, {engine})"
         ));
+        if let Some(address) = node.console_address() {
+            let scheme = if config.tls_cert.is_some() {
+                "https"
+            } else {
+                "http"
+            };
+            say(&format!("its console is at {scheme}://{address}"));
+        }
         let knows_none = node
             .parts()
             .gossip()

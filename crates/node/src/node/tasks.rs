@@ -23,7 +23,7 @@ use crate::service::Service;
 use crate::transport::Transport;
 use crate::workers::{Ended, Rules, Worker};
 use crate::{
-    Error, catalog, cluster_settings, expiry, health, hint_delivery, quotas, tombstone_gc,
+    Error, activity, catalog, cluster_settings, expiry, health, hint_delivery, quotas, tombstone_gc,
 };
 
 /// Why the node stops. The first reason counts.
@@ -131,6 +131,9 @@ pub(super) fn spawn<T: Transport>(
             keyspace_creation::run(&n.core, &n.core.features, &n.core.registers, &w);
         "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
         "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
+        "activity", LOCAL: activity::run(&n.core, &n.activity, (&n.gate.requests, &n.hints), &w);
+        "survey", LOCAL:
+            activity::survey::run(&n.core, &n.activity.survey, &n.core.features.quotas, &w);
     }
 }
 

@@ -232,6 +232,11 @@ impl Problem {
         self.kind.effect() == Effect::NotReady
     }
 
+    /// Describes the problem without its details.
+    pub(crate) fn what(&self) -> String {
+        self.about(self.kind.what())
+    }
+
     /// Describes what an operator can do.
     pub(crate) fn help(&self) -> String {
         self.about(self.kind.help())
@@ -250,7 +255,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = self.about(self.kind.what());
+        let what = self.what();
         // Omitted if the description names it already, or if it is empty.
         let subject = Some(&self.label).filter(|_| !self.kind.what().contains("NODE"));
         let details = subject.into_iter().chain([&self.reason]);
@@ -336,14 +341,8 @@ impl Problems {
 
     /// Removes all problems of a kind whose subject `keeps` rejects.
     pub(crate) fn retain(&self, kind: Kind, keeps: impl Fn(&str) -> bool) {
-        self.known.lock().retain(|(of, subject), known| {
-            let stays = *of != kind || keeps(subject);
-            if !stays && known.is_logged {
-                let lasted = known.since.elapsed();
-                tracing::info!(problem = kind.name(), %subject, ?lasted, "works again");
-            }
-            stays
-        });
+        let mut known = self.known.lock();
+        known.retain(|(of, subject), _| *of != kind || keeps(subject));
     }
 
     /// Returns the problems that have outlasted their grace time, the worst first.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::RateLimiter;
@@ -61,12 +62,7 @@ pub(super) async fn count_owned<T: Transport>(
         }
     }
     missing.dedup();
-    let mut reader = Reader {
-        store: &base.store,
-        pace: RateLimiter::new(base.config.exchange_bytes_per_second),
-        step_bytes: 0,
-        worker,
-    };
+    let mut reader = Reader::new(base, worker);
     for (done, &range) in missing.iter().enumerate() {
         // The tallies follow all changes from the moment of the reader's snapshot.
         let lacking = tallies.iter().filter(|(_, tally)| !tally.lock().has(range));
@@ -74,7 +70,7 @@ pub(super) async fn count_owned<T: Transport>(
         for (_, tally) in &lacking {
             tally.lock().insert(range);
         }
-        let counted = reader.count(range).await;
+        let counted = reader.count(range, |_, _| ()).await;
         for (name, tally) in lacking {
             let mut tally = tally.lock();
             match &counted {
@@ -92,17 +88,37 @@ pub(super) async fn count_owned<T: Transport>(
 }
 
 /// Reads partitions in steps, at a limited rate.
-struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     store: &'a ObjectStore,
     pace: RateLimiter,
     step_bytes: usize,
     worker: &'a Worker,
+    busy: Duration,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    pub(crate) fn new<T>(base: &'a Base<T>, worker: &'a Worker) -> Self {
+        Self {
+            store: &base.store,
+            pace: RateLimiter::new(base.config.exchange_bytes_per_second),
+            step_bytes: 0,
+            worker,
+            busy: Duration::ZERO,
+        }
+    }
+
+    /// Returns the time of its work, without the pauses.
+    pub(crate) fn busy(&self) -> Duration {
+        self.busy
+    }
+
     /// Returns the usage by keyspace. Ordinary keys are read at one moment. Linearizable ones are read
-    /// step by step, so the few that change meanwhile may count twice.
-    async fn count(&mut self, range: TokenRange) -> Result<BTreeMap<Keyspace, Usage>, Error> {
+    /// step by step, so the few that change meanwhile may count twice. `each` gets every key.
+    pub(crate) async fn count(
+        &mut self,
+        range: TokenRange,
+        each: impl Fn(&ObjectKey, Usage),
+    ) -> Result<BTreeMap<Keyspace, Usage>, Error> {
         let mut sums = BTreeMap::<Keyspace, Usage>::new();
         let snapshot = self.store.snapshot();
         self.step_bytes += OVERHEAD_BYTES;
@@ -110,8 +126,9 @@ impl Reader<'_> {
             let mut after = None;
             loop {
                 self.pause_after_step().await;
-                let from = after.take();
+                let (from, began) = (after.take(), Instant::now());
                 let visit = |key: ObjectKey, usage, bytes| {
+                    each(&key, usage);
                     *sums.entry(key.keyspace().clone()).or_default() += usage;
                     self.step_bytes += bytes + OVERHEAD_BYTES;
                     if self.step_bytes < STEP_BYTES {
@@ -125,6 +142,7 @@ impl Reader<'_> {
                 } else {
                     walk_ordinary(&snapshot, range, from.as_ref(), visit)?;
                 }
+                self.busy += began.elapsed();
                 if after.is_none() {
                     break;
                 }

@@ -23,6 +23,7 @@ use self::rate::Rate;
 use self::tally::Tally;
 use crate::base::Base;
 use crate::keyspaces::Map;
+use crate::largest::Largest;
 use crate::transport::Transport;
 use crate::workers::{Ended, Worker};
 
@@ -31,6 +32,7 @@ use crate::workers::{Ended, Worker};
 pub(crate) struct Quotas {
     tallies: ArcSwap<Map<Keyspace, Arc<Mutex<Tally>>>>,
     rates: ArcSwap<Map<Keyspace, Arc<Mutex<Rate>>>>,
+    pub(crate) largest: Largest,
     /// The text of this node's last reports.
     pub(crate) reports: Mutex<String>,
     /// Wake the two workers after a change of the settings.
@@ -80,9 +82,13 @@ impl Quotas {
     }
 
     /// Notes that the stored data of a key has grown or shrunk.
-    pub(crate) fn resized(&self, key: &ObjectKey, change: Usage) {
+    pub(crate) fn resized(&self, key: &ObjectKey, before: Usage, after: Usage) {
+        if before == after {
+            return;
+        }
+        self.largest.note(key, before.bytes, after.bytes);
         if let Some(tally) = self.tallies.load().get(key.keyspace()) {
-            tally.lock().change(key.token(), change);
+            tally.lock().change(key.token(), after - before);
         }
     }
 

@@ -121,7 +121,7 @@ fn carry_out<T: Transport>(
             registers
                 .features
                 .quotas
-                .resized(&key, usage(&response.slot) - before);
+                .resized(&key, before, usage(&response.slot));
             registers.ballots.see(response.slot.promised);
             if response.is_outbid || response.slot.accepted == ballot {
                 response.slot.register = Register::default();

@@ -79,8 +79,9 @@ type Batched = Vec<Option<(Open, KeyspaceSettings)>>;
 
 impl<T: Transport> Sorter<'_, T> {
     fn sort(&mut self, index: usize, request: Request) -> Option<GetRequest> {
-        let (gate, arrival) = (self.gate, Arrival::of(&request, self.now));
-        let authorized = self.caller.authorize(&request);
+        let (gate, authorized) = (self.gate, self.caller.authorize(&request));
+        let label = gate.requests.arrived(&request, authorized.is_ok());
+        let arrival = Arrival::of(&request, label, self.now);
         let parsed = authorized.and_then(|()| parse(request, gate.core.config.value_bytes_max));
         let (call, responder) = match parsed {
             Ok(parsed) => parsed,

@@ -41,7 +41,7 @@ use dynamokv_rpc::objects::{Call, Reply};
 use tokio::time::Instant;
 
 use crate::data_path::DataPath;
-use crate::metrics::Requests;
+use crate::metrics::{Label, Requests};
 use crate::transport::Transport;
 
 /// Checks and serves the requests of clients.
@@ -65,8 +65,12 @@ impl<T: Transport> Gate<T> {
         if let Err(failure) = &mut outcome {
             self.name_nodes(failure);
         }
-        self.requests
-            .note(arrival.method, &outcome, arrival.at.elapsed());
+        self.requests.note(
+            arrival.label,
+            arrival.method,
+            &outcome,
+            arrival.at.elapsed(),
+        );
         if let Err(failure) = &mut outcome
             && arrival.is_repeat
             && matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded)
@@ -102,15 +106,17 @@ impl<T: Transport> Store for Gate<T> {
 #[derive(Clone, Copy)]
 struct Arrival {
     method: Method,
+    label: Label,
     at: Instant,
     is_repeat: bool,
 }
 
 impl Arrival {
-    fn of(request: &Request, at: Instant) -> Self {
+    fn of(request: &Request, label: Label, at: Instant) -> Self {
         let is_repeat = matches!(&request.operation, Operation::Write(write) if write.age.is_some() || write.settle);
         Self {
             method: request.method(),
+            label,
             at,
             is_repeat,
         }

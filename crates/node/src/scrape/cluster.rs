@@ -24,7 +24,7 @@ pub(super) fn write<T: Transport>(page: &mut Page<'_>, service: &Service<T>) -> 
     wall_clock(page, base)?;
     ring(page, base)?;
     let age_ms =
-        backups::last_began_ms(&base.features).map(|ms| base.clock.now_ms().saturating_sub(ms));
+        backups::last(&base.features).map(|(_, ms)| base.clock.now_ms().saturating_sub(ms));
     page.gauges(
         &metric::BACKUP_AGE,
         age_ms.map(|ms| ([], ms as f64 / 1_000.0)),

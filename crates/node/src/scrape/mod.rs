@@ -45,6 +45,14 @@ impl<T: Transport> AdminTarget for Scrape<T> {
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
         self.node(page)?;
         self.service.gate.requests.write(page)?;
+        let (hottest, largest) = (self.service.hottest(), self.service.largest());
+        for (metric, keys) in [(metric::HOTTEST, hottest), (metric::LARGEST, largest)] {
+            let first = keys.first();
+            page.gauges(
+                &metric,
+                first.map(|key| ([("keyspace", &*key.keyspace)], key.amount)),
+            )?;
+        }
         let operations = self.service.core.coordinator.drain().len();
         page.gauge(&metric::OPERATIONS, operations)?;
         self.load(page)?;

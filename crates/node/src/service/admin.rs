@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::{Membership, ReplicaState};
 use dynamokv_gossip::{KEY_REMOVE, Status, TEXT_BYTES_MAX};
 use dynamokv_handoff::Held;
 use dynamokv_ring::{NodeId, Zone};
 use dynamokv_rpc::{AdminError, AdminService, local_copy, pb};
+use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
 use super::admin_format::{
@@ -156,19 +157,7 @@ impl<T: Transport> AdminService for Service<T> {
         request: pb::ReadLocalRequest,
     ) -> Result<pb::ReadLocalResponse, AdminError> {
         let named = object_key(&request.keyspace, request.key)?;
-        let present = self.core.keyspaces.present(named.keyspace());
-        let key = named.clone().moved_to(present);
-        let copy = if self.core.keyspaces.get(key.keyspace()).linearizable {
-            registers::local::own_copy(&self.core.registers, &key)
-                .map_err(|error| error.to_string())
-        } else {
-            self.core
-                .replica
-                .own_copy(&key)
-                .map_err(|error| error.to_string())
-        };
-        let copy = copy.map_err(AdminError::Failed)?;
-        Ok(local_copy(&named, &copy))
+        Ok(local_copy(&named, &self.own_copy(named.clone())?))
     }
 
     async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
@@ -346,6 +335,21 @@ impl<T: Transport> AdminService for Service<T> {
 }
 
 impl<T: Transport> Service<T> {
+    /// Reads this node's copy of a key in the present incarnation of its keyspace.
+    pub(super) fn own_copy(&self, key: ObjectKey) -> Result<ReplicaState, AdminError> {
+        let core = &self.core;
+        let present = core.keyspaces.present(key.keyspace());
+        let key = key.moved_to(present);
+        let copy = if core.keyspaces.get(key.keyspace()).linearizable {
+            registers::local::own_copy(&core.registers, &key).map_err(|error| error.to_string())
+        } else {
+            core.replica
+                .own_copy(&key)
+                .map_err(|error| error.to_string())
+        };
+        copy.map_err(AdminError::Failed)
+    }
+
     fn held(&self) -> Result<BTreeMap<NodeId, Held>, AdminError> {
         let hints = &self.hints;
         let targets = hints.targets().into_iter();

@@ -1,6 +1,6 @@
 //! Services of a node: for clients (`topology`, and the gate of [`request`](crate::request)), for
-//! other nodes (`peer`), for operators (`admin` and what it uses), and for backups (`records`). Their
-//! gRPC side is in `dynamokv_rpc`.
+//! other nodes (`peer`), for operators (`admin` and what it uses), for backups (`records`), and for
+//! the console (`monitor`). Their gRPC side is in `dynamokv_rpc`.
 //!
 //! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
 //! are then refused.
@@ -12,6 +12,7 @@ mod admin_tokens;
 mod exchanges;
 mod keyspace_count;
 mod keyspace_size;
+mod monitor;
 mod peer;
 mod preview;
 mod records;
@@ -30,6 +31,7 @@ use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::activity::Activity;
 use crate::anti_entropy::AntiEntropy;
 use crate::data_path::DataPath;
 use crate::health::{self, HealthChecks, file_descriptors};
@@ -48,6 +50,7 @@ pub struct Service<T> {
     pub(crate) anti_entropy: Arc<AntiEntropy<T>>,
     pub(crate) tombstone_gc: TombstoneGc<T>,
     pub(crate) health: HealthChecks<T>,
+    pub(crate) activity: Activity,
     pub(crate) drops: admin_settings::RecentDrops,
     /// Held while the restart ticket of another node is read and changed.
     pub(crate) tickets: Mutex<()>,
@@ -86,6 +89,7 @@ impl<T: Transport> Service<T> {
             .peer(Arc::clone(&self))
             .admin(Arc::clone(&self))
             .records(Arc::clone(&self))
+            .monitor(Arc::clone(&self))
             .workers(move || workers.iter().map(|worker| worker.report()).collect());
         let readiness = follow_health(self, builder.health());
         RunningServer::spawn(builder, listener, readiness)

@@ -10,15 +10,8 @@ use super::order::Orders;
 use crate::{AdminError, AdminService, pb, status, status_of};
 
 pub(super) struct Handler<S> {
-    service: Arc<S>,
-    orders: Orders,
-}
-
-impl<S> Handler<S> {
-    pub(super) fn new(service: Arc<S>) -> Self {
-        let orders = Orders::default();
-        Self { service, orders }
-    }
+    pub(super) service: Arc<S>,
+    pub(super) orders: Orders,
 }
 
 macro_rules! admin {

@@ -20,6 +20,7 @@ use crate::pb::admin_server::SERVICE_NAME as OPERATORS;
 use crate::pb::backups_server::SERVICE_NAME as BACKUPS;
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
+use crate::pb::monitor_server::SERVICE_NAME as MONITOR;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
 use crate::pb::workers_server::SERVICE_NAME as WORKERS;
 use crate::{RequestId, status_of};
@@ -54,7 +55,7 @@ fn need(path: &str) -> Need {
     let method = || path.rsplit('/').next().unwrap_or_default();
     if serves(path, PEERS) {
         Need::Role(Role::Node)
-    } else if serves_clients(path) || serves(path, WORKERS) {
+    } else if serves_clients(path) || serves(path, WORKERS) || serves(path, MONITOR) {
         Need::Identity
     } else if serves(path, KEYSPACES) {
         Need::Role(Role::Maintain)

@@ -11,6 +11,7 @@ mod keys;
 mod keyspaces;
 mod kv;
 mod load;
+mod monitor;
 mod order;
 mod peer;
 mod pipeline;
@@ -38,7 +39,7 @@ use crate::pb::{
     self, admin_server::AdminServer, dynamo_rpc_server::DynamoRpcServer, kv_server::KvServer,
     raw_kv_server::RawKvServer,
 };
-use crate::{AdminService, Error, PeerService, RecordService, Result};
+use crate::{AdminService, Error, MonitorService, PeerService, RecordService, Result};
 
 pub use self::health::Health;
 pub use self::kv::KvFrontEnd;
@@ -110,6 +111,7 @@ pub struct ServerBuilder {
     health: Health,
     server: Server,
     http_address: Option<String>,
+    witness: order::Witness,
 }
 
 /// Completes when the connection of a stream is to end. The stream then ends, because it would
@@ -147,6 +149,7 @@ impl ServerBuilder {
             health: Health::default(),
             server,
             http_address: None,
+            witness: order::Witness::default(),
             config,
         }
     }
@@ -189,8 +192,9 @@ impl ServerBuilder {
     #[must_use]
     pub fn admin(mut self, service: Arc<impl AdminService>) -> Self {
         let keyspaces = keyspaces::Handler(Arc::clone(&service));
+        let orders = order::Orders::new(&self.witness);
         self.routes
-            .add_service(AdminServer::new(admin::Handler::new(service)))
+            .add_service(AdminServer::new(admin::Handler { service, orders }))
             .add_service(pb::keyspaces_server::KeyspacesServer::new(keyspaces));
         self.services.extend([
             pb::admin_server::SERVICE_NAME,
@@ -204,7 +208,7 @@ impl ServerBuilder {
     pub fn records(mut self, service: Arc<impl RecordService>) -> Self {
         // Each replica accepts siblings up to the limit, so their join may have several times as much.
         let limit = self.config.client_message_bytes_max() + 4 * Part::BYTES_MAX;
-        let orders = order::Orders::default();
+        let orders = order::Orders::new(&self.witness);
         let handler = Arc::new(records::Handler { service, orders });
         let records = pb::records_server::RecordsServer::from_arc(Arc::clone(&handler));
         let backups = pb::backups_server::BackupsServer::from_arc(handler);
@@ -215,6 +219,19 @@ impl ServerBuilder {
             pb::records_server::SERVICE_NAME,
             pb::backups_server::SERVICE_NAME,
         ]);
+        self
+    }
+
+    /// Serves `Monitor`, and tells the service of the orders that this server runs. The limit of
+    /// requests does not apply.
+    #[must_use]
+    pub fn monitor(mut self, service: Arc<impl MonitorService>) -> Self {
+        let handler = monitor::Handler(Arc::clone(&service));
+        self.witness
+            .get_or_init(|| Box::new(move |by, text| service.order_ended(by, text)));
+        self.routes
+            .add_service(pb::monitor_server::MonitorServer::new(handler));
+        self.services.push(pb::monitor_server::SERVICE_NAME);
         self
     }
 

@@ -1,4 +1,6 @@
-//! Runs the orders of operators to their end, and records them in the audit log.
+//! Runs the orders of operators to their end, and records them in the audit log and as events.
+
+use std::sync::{Arc, OnceLock};
 
 use dynamokv_security::{Access, Caller, Role, audit_order, serial_number};
 use parking_lot::Mutex;
@@ -15,6 +17,8 @@ pub(super) trait Order: Send + 'static {
     type Response: Send + 'static;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str;
+    /// Whether it is an event of the cluster.
+    const IS_EVENT: bool = true;
 
     /// Returns each subject of the order, with what is to become of it.
     fn changes(&self) -> Vec<(String, String)>;
@@ -31,10 +35,22 @@ pub(super) trait Order: Send + 'static {
 }
 
 /// The orders in progress. They outlive the calls that gave them, and end with the server.
-#[derive(Default)]
-pub(super) struct Orders(Mutex<JoinSet<()>>);
+pub(super) struct Orders {
+    running: Mutex<JoinSet<()>>,
+    witness: Witness,
+}
+
+/// Learns who gave an order that has ended, and what it was.
+pub(super) type Witness = Arc<OnceLock<Box<dyn Fn(&str, String) + Send + Sync>>>;
 
 impl Orders {
+    pub(super) fn new(witness: &Witness) -> Self {
+        Self {
+            running: Mutex::default(),
+            witness: Arc::clone(witness),
+        }
+    }
+
     pub(super) async fn run<O: Order, F>(
         &self,
         request: Request<O>,
@@ -54,6 +70,7 @@ impl Orders {
             method: format!("/{}/{}", O::SERVICE, O::METHOD),
             changes: order.changes(),
             outcome: UNKNOWN.to_owned(),
+            witness: None,
         };
         if let Some(identity) = access.identity().filter(|of| !of.has(Role::Operate))
             && let Some(part) = order.beyond_maintenance()
@@ -74,6 +91,8 @@ impl Orders {
                 record.outcome.clone(),
             )));
         }
+        // Only now: refused callers must not push the events out.
+        record.witness = O::IS_EVENT.then(|| Arc::clone(&self.witness));
         let (answer, answered) = oneshot::channel();
         let work = access.scope(serve(order));
         let work = async move {
@@ -91,7 +110,7 @@ impl Orders {
 
     fn spawn(&self, id: Option<RequestId>, work: impl Future<Output = ()> + Send + 'static) {
         let work = work.in_current_span();
-        let mut running = self.0.lock();
+        let mut running = self.running.lock();
         // A task that has ended keeps its memory until it is joined.
         while running.try_join_next().is_some() {}
         match id {
@@ -109,6 +128,7 @@ struct Record {
     method: String,
     changes: Vec<(String, String)>,
     outcome: String,
+    witness: Option<Witness>,
 }
 
 impl Record {
@@ -116,7 +136,24 @@ impl Record {
         if let (Ok(Some(named)), Some((subject, _))) = (&result, self.changes.first_mut()) {
             subject.clone_from(named);
         }
-        self.outcome = result.map_or_else(ToString::to_string, |_| "done".to_owned());
+        self.outcome = result.map_or_else(ToString::to_string, |_| DONE.to_owned());
+    }
+
+    /// Describes the order for every caller. Only operators may learn of tokens.
+    fn event(&self) -> String {
+        let show = |(subject, change): &(String, String)| match subject.split('/').next() {
+            Some("token") => format!("a token: {}", change.split(' ').next().unwrap_or_default()),
+            _ if subject == THIS_NODE => format!("this node: {change}"),
+            _ => format!("{}: {change}", subject.replacen('/', " ", 1)),
+        };
+        let mut changes: Vec<String> = self.changes.iter().map(show).collect();
+        changes.dedup();
+        let failed = if self.outcome == DONE {
+            ""
+        } else {
+            " (failed)"
+        };
+        changes.join("; ") + failed
     }
 }
 
@@ -124,6 +161,10 @@ impl Drop for Record {
     fn drop(&mut self) {
         let request = self.request.as_ref().map(RequestId::as_str);
         let (caller, identity) = (&self.caller, self.identity.as_deref());
+        if let Some(tell) = self.witness.as_ref().and_then(|witness| witness.get()) {
+            let address = caller.address().map(|address| address.ip().to_string());
+            tell(identity.or(address.as_deref()).unwrap_or("-"), self.event());
+        }
         // One event each: in a text that is shortened, one change could hide another.
         for (subject, change) in &self.changes {
             let change = Some((subject.as_str(), change.as_str()));
@@ -230,6 +271,7 @@ impl Order for pb::CreateTokenRequest {
 impl Order for pb::TokensRequest {
     type Response = pb::TokensResponse;
     const METHOD: &str = "Tokens";
+    const IS_EVENT: bool = false;
 
     fn changes(&self) -> Vec<(String, String)> {
         one("token", "list")
@@ -247,4 +289,5 @@ impl Order for pb::RevokeTokenRequest {
 
 /// The subject of an order about the node that writes the event.
 const THIS_NODE: &str = "node";
+const DONE: &str = "done";
 const UNKNOWN: &str = "unknown: the node stopped or failed during the order";

@@ -110,6 +110,7 @@ impl Order for pb::ReadTokensRequest {
     type Response = pb::ReadTokensResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "ReadTokens";
+    const IS_EVENT: bool = false;
 
     fn changes(&self) -> Vec<(String, String)> {
         one("token", "list with hashes")
@@ -142,6 +143,7 @@ impl Order for pb::CheckpointRequest {
     type Response = pb::CheckpointResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "Checkpoint";
+    const IS_EVENT: bool = false;
 
     fn changes(&self) -> Vec<(String, String)> {
         let subject = format!("restore/{:016x}", self.restore);

@@ -35,7 +35,8 @@ struct StagedJoin {
     /// `None` if there is nothing to write.
     staged: Option<Staged>,
     change: Change,
-    growth: Usage,
+    /// Before and after.
+    usage: (Usage, Usage),
     claim: Claim,
     changed: bool,
     hash: StateHash,
@@ -65,7 +66,7 @@ impl ObjectStore {
         markers(batch.set_claim(join.claim));
         let seq = self.note_written(join.staged, self.write_some(batch))?;
         self.notify_observer(join.change);
-        self.notify_resized(key, join.growth);
+        self.notify_resized(key, join.usage);
         Ok(Joined {
             changed: join.changed,
             hash: join.hash,
@@ -132,7 +133,7 @@ impl ObjectStore {
         let seq = self.note_written(staged, self.write_some(batch))?;
         for ((key, _), join) in entries.iter().zip(&joins) {
             self.notify_observer(join.change);
-            self.notify_resized(key, join.growth);
+            self.notify_resized(key, join.usage);
         }
         Ok(seq)
     }
@@ -189,7 +190,7 @@ impl ObjectStore {
                 old: previous,
                 new: Some(hash),
             },
-            growth: Usage::of(key, &state) - usage_before,
+            usage: (usage_before, Usage::of(key, &state)),
             claim,
             changed,
             hash,

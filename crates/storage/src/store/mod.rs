@@ -506,11 +506,11 @@ impl ObjectStore {
         }
     }
 
-    fn notify_resized(&self, key: &ObjectKey, change: Usage) {
+    fn notify_resized(&self, key: &ObjectKey, (before, after): (Usage, Usage)) {
         if let Some(observer) = &self.observer
-            && change != Usage::default()
+            && before != after
         {
-            observer.resized(key, change);
+            observer.resized_from(key, before, after);
         }
     }
 

@@ -18,6 +18,11 @@ pub trait Observer: Send + Sync + 'static {
     /// A put or a join has changed the usage of a key. Records that are deleted are not reported.
     fn resized(&self, _key: &ObjectKey, _change: Usage) {}
 
+    /// As [`resized`](Self::resized), with the usage before and after. By default it calls that.
+    fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {
+        self.resized(key, after - before);
+    }
+
     /// A put or a join is about to leave only tombstones of a key, in a state with this hash. The
     /// write may still fail.
     fn deleted(&self, _key: &ObjectKey, _hash: StateHash) {}
@@ -49,6 +54,10 @@ impl<O: Observer> Observer for std::sync::Arc<O> {
 
     fn resized(&self, key: &ObjectKey, change: Usage) {
         self.as_ref().resized(key, change);
+    }
+
+    fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {
+        self.as_ref().resized_from(key, before, after);
     }
 
     fn deleted(&self, key: &ObjectKey, hash: StateHash) {

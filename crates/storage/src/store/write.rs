@@ -197,7 +197,7 @@ impl ObjectStore {
             old: previous,
             new: Some(hash),
         });
-        self.notify_resized(key, Usage::of(key, &state) - usage_before);
+        self.notify_resized(key, (usage_before, Usage::of(key, &state)));
         Ok(Applied {
             dot,
             delta,

@@ -1,0 +1,97 @@
+//! A cluster to play with: five nodes in this process, and a console with buttons that break it.
+
+mod load;
+mod network;
+mod nodes;
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use dynamokv_client::ClientSecurity;
+use dynamokv_console::Cluster;
+use serde_json::{Value, json};
+
+use self::nodes::Nodes;
+use super::connected;
+use super::console::{failed, listen, of_client, open, stop_signal};
+use super::serve::print_line;
+use crate::args::PageArgs;
+use crate::error::{Error, Result};
+use crate::node::Connect;
+
+pub(super) async fn playground(args: &PageArgs) -> Result<()> {
+    let mut stop = stop_signal()?;
+    dynamokv::raise_open_files_limit();
+    let folder = tempfile::Builder::new()
+        .prefix("dynamokv-playground-")
+        .tempdir();
+    let folder = folder.map_err(Error::io("a temporary folder"))?;
+    let nodes = Arc::new(Nodes::new(folder.path()));
+    let ended = tokio::select! {
+        asked = stop.received() => asked.map_err(failed),
+        ended = play(args, &nodes) => ended,
+    };
+    // No node may write while the folder is deleted.
+    nodes.stop().await;
+    ended.and(folder.close().map_err(Error::io("the temporary folder")))
+}
+
+/// Runs until it is dropped.
+async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
+    let listener = listen(args).await?;
+    let started = nodes.found().await?;
+    for node in &started {
+        print_line(&format!(
+            "node {} listens on {} (zone {})",
+            node.name, node.address, node.zone
+        ));
+    }
+    let addresses: Vec<String> = started.into_iter().map(|node| node.address).collect();
+    load::fill(nodes).await?;
+    print_line(&format!(
+        "for other terminals: export DYNAMOKV_NODES={}",
+        addresses.join(",")
+    ));
+    let client = connected(&Connect::to(addresses.clone(), ClientSecurity::default())).await?;
+    let routes = Router::new()
+        .route("/playground", get(state))
+        .route("/playground/{*action}", post(act))
+        .with_state(Arc::clone(nodes));
+    let console = of_client(Cluster::new(addresses, ClientSecurity::default()), client);
+    let _server = open(console.with_playground(routes), listener, args, "")?;
+    load::run(nodes).await;
+    Ok(())
+}
+
+async fn state(State(nodes): State<Arc<Nodes>>) -> Json<Value> {
+    Json(json!({ "nodes": nodes.all() }))
+}
+
+/// Answers with a sentence that tells what to look at.
+async fn act(
+    State(nodes): State<Arc<Nodes>>,
+    Path(action): Path<String>,
+) -> (StatusCode, Json<Value>) {
+    // A task, so that a page that is closed leaves no action half done.
+    let acting = tokio::spawn(async move {
+        match action.split_once('/').unwrap_or((&action, "")) {
+            ("kill", name) => nodes.kill(name).await,
+            ("start", name) => nodes.restart(name).await,
+            ("add", _) => nodes.add().await,
+            ("cut", _) => nodes.cut(),
+            ("heal", _) => Ok(nodes.heal()),
+            ("write", _) => load::write_on_both_sides(&nodes).await,
+            _ => Err(Error::Usage(format!("there is no action {action:?}"))),
+        }
+    });
+    match acting.await.unwrap_or_else(|error| Err(failed(error))) {
+        Ok(said) => (StatusCode::OK, Json(json!({ "said": said }))),
+        Err(error) => (
+            StatusCode::CONFLICT,
+            Json(json!({ "detail": error.to_string() })),
+        ),
+    }
+}

@@ -1,0 +1,237 @@
+//! Starts, kills and separates the nodes of the playground.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv::rpc::Peers;
+use dynamokv::storage::Error as StorageError;
+use dynamokv::{EngineKind, Node, NodeConfig, Service};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::network::{CutOff, Plug};
+use crate::command::console::failed;
+use crate::error::{Error, Result};
+
+const FIRST: usize = 5;
+const NODES_MAX: usize = 12;
+const ZONES: [&str; 3] = ["a", "b", "c"];
+/// Five times as often as by default, so that nobody waits for a crash to be noticed.
+const GOSSIP_INTERVAL_MS: u64 = 200;
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(20);
+
+pub(super) struct Nodes {
+    folder: PathBuf,
+    slots: Mutex<Vec<(Shown, Option<Node>)>>,
+    cut_off: CutOff,
+    /// Held while a node starts. True once the playground ends.
+    has_ended: tokio::sync::Mutex<bool>,
+}
+
+/// A node, as the page shows it.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Shown {
+    pub(super) name: String,
+    pub(super) address: String,
+    pub(super) zone: &'static str,
+    is_running: bool,
+    pub(super) is_cut_off: bool,
+}
+
+impl Nodes {
+    pub(super) fn new(folder: &Path) -> Self {
+        Self {
+            folder: folder.to_owned(),
+            slots: Mutex::default(),
+            cut_off: CutOff::default(),
+            has_ended: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Starts the first nodes, and waits until all are members.
+    pub(super) async fn found(&self) -> Result<Vec<Shown>> {
+        for _ in 0..FIRST {
+            self.add().await?;
+        }
+        let is_settled = |node: &Node| {
+            let view = node.parts().view();
+            view.current.members().len() == FIRST && view.next.is_none() && node.parts().is_ready()
+        };
+        let began = Instant::now();
+        while !self
+            .slots
+            .lock()
+            .iter()
+            .flat_map(|(_, node)| node)
+            .all(is_settled)
+        {
+            if began.elapsed() > PATIENCE {
+                return Err(failed(
+                    "the nodes have not formed a cluster within a minute",
+                ));
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(self.all())
+    }
+
+    pub(super) fn all(&self) -> Vec<Shown> {
+        let mut slots = self.slots.lock();
+        let show = |(shown, node): &mut (Shown, Option<Node>)| {
+            // It has left or was removed, by an order from a terminal.
+            node.take_if(|node| node.ended().now_or_never().is_some());
+            Shown {
+                is_running: node.is_some(),
+                is_cut_off: self.cut_off.lock().contains(&shown.address),
+                ..shown.clone()
+            }
+        };
+        slots.iter_mut().map(show).collect()
+    }
+
+    /// Returns the nodes that serve requests.
+    pub(super) fn serving(&self) -> Vec<(Shown, Arc<Service<Peers>>)> {
+        let all = self.all();
+        let slots = self.slots.lock();
+        let serving = all
+            .into_iter()
+            .zip(slots.iter())
+            .filter_map(|(shown, (_, node))| {
+                let parts = node.as_ref()?.parts();
+                parts.is_ready().then(|| (shown, parts.service()))
+            });
+        serving.collect()
+    }
+
+    pub(super) async fn add(&self) -> Result<String> {
+        let has_ended = self.has_ended.lock().await;
+        let number = self.slots.lock().len();
+        if number >= NODES_MAX || *has_ended {
+            return Err(failed(format!(
+                "the playground has at most {NODES_MAX} nodes"
+            )));
+        }
+        let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr());
+        let shown = Shown {
+            name: format!("n{}", number + 1),
+            address: free.map_err(Error::io("a free port"))?.to_string(),
+            zone: ZONES[number % ZONES.len()],
+            is_running: true,
+            is_cut_off: false,
+        };
+        let node = self.start(&shown).await?;
+        let said = format!(
+            "{} asks to join. Changes shows its progress, or what it waits for.",
+            shown.name
+        );
+        self.slots.lock().push((shown, Some(node)));
+        Ok(said)
+    }
+
+    pub(super) async fn kill(&self, name: &str) -> Result<String> {
+        let _starting = self.has_ended.lock().await;
+        let (at, mut slots) = (self.find(name)?, self.slots.lock());
+        let others = slots
+            .iter()
+            .filter(|(shown, node)| shown.name != name && node.is_some());
+        if others.count() == 0 {
+            return Err(failed(
+                "the last node must stay, for there to be anything to see",
+            ));
+        }
+        slots[at].1 = None;
+        Ok(format!(
+            "{name} is killed. The others keep its writes as hints, which pile up."
+        ))
+    }
+
+    pub(super) async fn restart(&self, name: &str) -> Result<String> {
+        let has_ended = self.has_ended.lock().await;
+        let at = self.find(name)?;
+        let shown = self.all().swap_remove(at);
+        if !shown.is_running && !*has_ended {
+            let node = self.start(&shown).await?;
+            self.slots.lock()[at].1 = Some(node);
+        }
+        Ok(format!("{name} runs again. Its hints drain."))
+    }
+
+    /// Cuts the smaller half of the running nodes off.
+    pub(super) fn cut(&self) -> Result<String> {
+        let running: Vec<Shown> = self
+            .all()
+            .into_iter()
+            .filter(|node| node.is_running)
+            .collect();
+        let (stay, go) = running.split_at(running.len().div_ceil(2));
+        if go.is_empty() {
+            return Err(failed("a cut needs two running nodes"));
+        }
+        *self.cut_off.lock() = go.iter().map(|node| node.address.clone()).collect();
+        let [stay, go] =
+            [stay, go].map(|side| Vec::from_iter(side.iter().map(|node| &*node.name)).join(", "));
+        Ok(format!(
+            "The network is cut between {stay} and {go}. Now write on both sides."
+        ))
+    }
+
+    pub(super) fn heal(&self) -> String {
+        self.cut_off.lock().clear();
+        "The network is whole again. What was written on both sides becomes siblings.".to_owned()
+    }
+
+    pub(super) async fn stop(&self) {
+        *self.has_ended.lock().await = true;
+        let slots = std::mem::take(&mut *self.slots.lock());
+        // The data is deleted anyway.
+        join_all(
+            slots
+                .into_iter()
+                .filter_map(|(_, node)| Some(node?.shutdown())),
+        )
+        .await;
+    }
+
+    fn find(&self, name: &str) -> Result<usize> {
+        let at = self
+            .slots
+            .lock()
+            .iter()
+            .position(|(shown, _)| shown.name == name);
+        at.ok_or_else(|| Error::NotFound(format!("there is no node {name:?}")))
+    }
+
+    async fn start(&self, shown: &Shown) -> Result<Node> {
+        let mut config = NodeConfig::default();
+        let others = self.all().into_iter().filter(|other| other.is_running);
+        config.seeds = others.map(|other| other.address).collect();
+        config.bootstrap = config.seeds.is_empty();
+        (config.cluster, config.name) = ("playground".to_owned(), shown.name.clone());
+        (config.listen, config.zone) = (shown.address.clone(), shown.zone.to_owned());
+        (config.engine, config.data_dir) = (EngineKind::Log, self.folder.join(&shown.name));
+        config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
+        let (own, cut_off) = (shown.address.clone(), Arc::clone(&self.cut_off));
+        let (plug, began) = (Plug { own, cut_off }, Instant::now());
+        loop {
+            match Node::builder(config.clone()).start_over(plug.clone()).await {
+                // The tasks of a killed node take a moment to end.
+                Err(
+                    dynamokv::Error::Listen { .. }
+                    | dynamokv::Error::Storage(StorageError::InUse { .. })
+                    | dynamokv::Error::DataDir {
+                        reason: StorageError::InUse { .. },
+                        ..
+                    },
+                ) if began.elapsed() < PATIENCE / 6 => sleep(PAUSE).await,
+                started => {
+                    return started.map_err(|error| failed(format!("{}: {error}", shown.name)));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+// Calls the console, or that of another member once it has died.
+
+/** @import { Loaded, Name, Outcome, Viewer } from "./types.js" */
+
+const TIMEOUT_MS = 8000;
+
+/** An answer that tells of a failure. */
+export class Refusal extends Error {
+  /**
+   * @param {number} status
+   * @param {string} detail
+   */
+  constructor(status, detail) {
+    super(detail);
+    this.status = status;
+  }
+}
+
+/** The consoles to call, the one that has answered last first. */
+let hosts = [location.host];
+
+export function host() {
+  return hosts[0] ?? location.host;
+}
+
+/** @param {Viewer} viewer The one at the load of the page, whose policy allows just its spares. */
+export function addSpares(viewer) {
+  hosts = [...new Set([...hosts, ...viewer.spares])];
+}
+
+/** @param {string | null} token It lasts as long as the tab. */
+export function setToken(token) {
+  if (token) sessionStorage.setItem("token", token);
+  else sessionStorage.removeItem("token");
+}
+
+export function hasToken() {
+  return sessionStorage.getItem("token") !== null;
+}
+
+/** Moves the secret of `dynamokv console` out of the address. */
+export function takeSecret() {
+  const secret = /^#secret=(.*)/.exec(location.hash)?.[1];
+  if (secret === undefined) return;
+  sessionStorage.setItem("secret", secret);
+  history.replaceState(null, "", "#/");
+}
+
+/**
+ * @param {string} to
+ * @param {string} path
+ * @param {object} [body] With one, the request is a POST.
+ */
+function send(to, path, body) {
+  const headers = new Headers({ "x-dynamokv-console": sessionStorage.getItem("secret") ?? "page" });
+  const token = sessionStorage.getItem("token");
+  if (token) headers.set("authorization", `Bearer ${token}`);
+  if (body) headers.set("content-type", "application/json");
+  return fetch(`${location.protocol}//${to}${path}`, {
+    method: body ? "POST" : "GET",
+    body: body ? JSON.stringify(body) : null,
+    headers,
+    credentials: "include",
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  });
+}
+
+/**
+ * @template T
+ * @param {string} path
+ * @param {object} [body] A request with one is not repeated, since it may have been applied.
+ * @returns {Promise<T>}
+ */
+export async function call(path, body) {
+  for (const to of body ? [host()] : hosts) {
+    const response = await send(to, path, body).catch(() => null);
+    if (!response) continue;
+    hosts = [...new Set([to, ...hosts])];
+    if (!response.headers.get("content-type")?.includes("json")) {
+      throw new Refusal(response.status, await response.text());
+    }
+    const answer = /** @type {T & { detail?: string }} */ (await /** @type {Promise<unknown>} */ (response.json()));
+    if (!response.ok) throw new Refusal(response.status, answer.detail ?? response.statusText);
+    return answer;
+  }
+  throw new Error(body ? "the console has not answered, so the outcome is unknown" : "the console does not answer");
+}
+
+/**
+ * Runs one operation of a batch, whose fields take any key.
+ * @param {Name} name
+ * @param {object} operation
+ */
+export async function operate({ keyspace, key, sort }, operation) {
+  const operations = [{ key_base64: key, sort_base64: sort || undefined, ...operation }];
+  /** @type {{ results: [Outcome] }} */
+  const { results } = await call(`/v1/keyspaces/${encodeURIComponent(keyspace)}/batch`, { operations });
+  const [outcome] = results;
+  if (outcome.problem) throw new Refusal(outcome.status, outcome.problem.detail);
+  return outcome;
+}
+
+/**
+ * Keeps an answer or its failure.
+ * @template T
+ * @param {Loaded<T>} loaded
+ * @param {Promise<T>} answer
+ */
+export async function load(loaded, answer) {
+  try {
+    loaded.value = await answer;
+    loaded.error = undefined;
+  } catch (error) {
+    loaded.error = error instanceof Error ? error : new Error(String(error));
+  }
+}

@@ -1,0 +1,96 @@
+// Lists the keys of a keyspace, those that have items, or the items of one key.
+
+/** @import { Child, Loaded, Page } from "./types.js" */
+import { call, load } from "./api.js";
+import { fromBase64, fromPercent, label, toBase64, toPercent, utf8 } from "./bytes.js";
+import { keyForm } from "./data.js";
+import { h, redraw, submitted } from "./dom.js";
+import { counted } from "./format.js";
+import { address, card, empty, field, keyLink, note, when } from "./parts.js";
+
+/** @typedef {{ keys?: string[], items?: { sort: string }[], cursor?: string }} Answer */
+
+/** A listing that is read page by page. It does not change while it is looked at. */
+class Listing {
+  /** @type {Loaded<{ names: Uint8Array[], cursor: string | undefined }>} */
+  pages = {};
+
+  /** @param {string} path It ends with a query. */
+  constructor(path) {
+    this.path = path;
+  }
+
+  async next() {
+    const { names = [], cursor = "" } = this.pages.value ?? {};
+    /** @type {Promise<Answer>} */
+    const answer = call(`${this.path}&limit=100${cursor && `&cursor=${cursor}`}`);
+    const longer = answer.then(({ keys, items, cursor }) => {
+      const page = keys ?? items?.map((item) => item.sort) ?? [];
+      return { names: [...names, ...page.map(fromPercent)], cursor };
+    });
+    await load(this.pages, longer);
+    redraw();
+  }
+
+  /** Reads the first page, until it has come. */
+  async begin() {
+    if (!this.pages.value) await this.next();
+  }
+
+  /**
+   * @param {(name: Uint8Array) => Child} link
+   * @param {string} none
+   */
+  view(link, none) {
+    return when(this.pages, ({ names, cursor }) => [
+      names.length > 0 ? h("ul.keys", {}, names.map((name) => h("li", {}, link(name)))) : !cursor && empty(none),
+      cursor ? h("button", { onclick: () => this.next() }, "Show more") : names.length > 0 && note(counted(names.length, "in all", "in all")),
+    ]);
+  }
+}
+
+/**
+ * @param {URLSearchParams} fields
+ * @returns {Page}
+ */
+export function browse(fields) {
+  const [keyspace, prefix, key] = [fields.get("keyspace") ?? "default", fields.get("prefix") ?? "", fields.get("key")];
+  const base = `/v1/keyspaces/${encodeURIComponent(keyspace)}`;
+  const crumbs = h("p.crumbs", {}, h("a", { href: "#/data" }, "Data"), key !== null && [" › ", h("a", { href: address("browse", { keyspace }) }, keyspace)]);
+  if (key !== null) {
+    const items = new Listing(`${base}/items/?key=${toPercent(fromBase64(key))}`);
+    const link = (/** @type {Uint8Array} */ sort) => keyLink({ keyspace, key, sort: toBase64(sort) }, label(sort));
+    const title = label(fromBase64(key));
+    return {
+      title,
+      load: () => items.begin(),
+      view: () => [crumbs.cloneNode(true), h("h1.key", {}, title), card("Items", note("by sort key"), items.view(link, "This key has no items."))],
+    };
+  }
+  const query = `?prefix=${toPercent(utf8(prefix))}`;
+  const [keys, parents] = [new Listing(`${base}/keys${query}`), new Listing(`${base}/items${query}`)];
+  const onsubmit = submitted((of) => (location.hash = address("browse", { keyspace, prefix: of("prefix") })));
+  const ofKey = (/** @type {Uint8Array} */ name) => keyLink({ keyspace, key: toBase64(name), sort: "" });
+  const ofItems = (/** @type {Uint8Array} */ name) => h("a.key", { href: address("browse", { keyspace, key: toBase64(name) }) }, label(name));
+  let hasAsked = false;
+  return {
+    title: keyspace,
+    async load() {
+      // A linearizable keyspace has no items, and refuses the question.
+      await Promise.all([keys.begin(), hasAsked || parents.begin()]);
+      hasAsked = keys.pages.value !== undefined;
+    },
+    view: () => [
+      crumbs.cloneNode(true),
+      h("h1", {}, keyspace),
+      card(
+        "Keys",
+        note("in the order of the ring"),
+        h("form.row", { onsubmit }, field("Keys that begin with", h("input", { name: "prefix", value: prefix })), h("button", {}, "List")),
+        keys.view(ofKey, prefix ? "No key begins with this." : "This keyspace has no plain keys."),
+      ),
+      Boolean(parents.pages.value?.names.length) && card("Keys with items", null, parents.view(ofItems, "")),
+      card("Open or write a key", null, keyForm(keyspace)),
+    ],
+  };
+}

@@ -1,0 +1,162 @@
+// The page of membership changes, background work and backups.
+
+/** @import { Change, Child, Cluster, Loaded, Member, Page, Preview, Worker } from "./types.js" */
+import { call, load } from "./api.js";
+import { h, redraw, reload, submitted, valueOf } from "./dom.js";
+import { count, counted, quoted, size, span, time } from "./format.js";
+import { Window, badge, bar, card, choice, commands, empty, field, names, note, stateBadge, table, when } from "./parts.js";
+import { isAway, swatch } from "./ring.js";
+
+const STAGES = ["announced", "writes go to both rings", "data is moved", "reads use the new ring", "writes use the new ring", "finished"];
+
+/**
+ * A bar for each node: the partitions that it keeps, gains and loses.
+ * @type {(cluster: Cluster, preview: Preview, window: Window) => Child}
+ */
+function moves(cluster, { moves, bytes, keys, warnings, nodes }, window) {
+  const most = Math.max(1, ...nodes.map((node) => node.partitions + node.gains));
+  const row = (/** @type {Preview["nodes"][0]} */ { node, partitions, gains, losses }) => [
+    h("b.tight", {}, cluster.members.find((member) => member.id === node)?.name ?? "the new node"),
+    h("div.wide", {}, bar([[(partitions - losses) / most, "faint"], [losses / most, "c2"], [gains / most, "c1"]])),
+    gains > 0 ? `+${count(gains)}` : "",
+    losses > 0 ? `−${count(losses)}` : "",
+    count(partitions + gains - losses),
+  ];
+  const sorted = [...nodes].sort((one, other) => other.gains - other.losses - (one.gains - one.losses));
+  const ends = [...sorted.filter((node) => node.losses === node.partitions), ...sorted.filter((node) => node.losses !== node.partitions)];
+  return [
+    h("p", {}, h("b", {}, `${counted(moves, "copy", "copies")} of partitions move`), `: about ${size(bytes)} in ${counted(keys, "key")}.`),
+    warnings.map((warning) => h("p", {}, badge("warn", "warning"), " ", commands(warning))),
+    h("p.legend", {}, [["faint", "kept"], ["c2", "given away"], ["c1", "received"]].map(([kind = "", text]) => h("span", {}, swatch(kind), text))),
+    window.show(ends, (some) => table("What moves", ["Node", "Partitions", ">Gains", ">Loses", ">Then has"], some.map(row))),
+  ];
+}
+
+/** @type {(cluster: Cluster, change: Change) => string} */
+function summary(cluster, { joining, leaving, removing, altered }) {
+  /** @type {[string[], string, string][]} */
+  const parts = [[joining, "joins", "join"], [leaving, "leaves", "leave"], [removing, "is removed", "are removed"], [altered, "changes its place", "change their places"]];
+  const said = parts.filter(([ids]) => ids.length > 0).map(([ids, one, many]) => `${names(cluster, ids)} ${ids.length === 1 ? one : many}`);
+  return said.join("; ") || "The number of copies changes";
+}
+
+/** @type {(cluster: Cluster, change: Change, window: Window) => Child} */
+function progress(cluster, change, window) {
+  const stageOf = (/** @type {Member} */ { mark }) => (mark?.startsWith(`${change.number}/`) ? Number(mark.split("/").at(-1)) : 0);
+  const involved = cluster.members.filter(({ id, partitions }) => !change.removing.includes(id) && (partitions > 0 || change.joining.includes(id)));
+  const reached = Math.min(...involved.map(stageOf));
+  const away = involved.filter(isAway);
+  const row = (/** @type {Member} */ member) => {
+    const { transfers } = member;
+    return [
+      h("b", {}, member.name),
+      stateBadge(member),
+      STAGES[stageOf(member) - 1] ?? "has not begun",
+      transfers
+        ? [`${count(transfers.complete)} of ${counted(transfers.partitions, "partition")}, ${size(transfers.bytes)} at ${size(transfers.bytes_per_second)}/s`, bar([[transfers.complete / transfers.partitions, "c1"]])]
+        : "–",
+    ];
+  };
+  const last = [...involved].sort((one, other) => stageOf(one) - stageOf(other) || Number(!one.transfers) - Number(!other.transfers));
+  const [first] = away;
+  return [
+    h("p.lead", {}, `${summary(cluster, change)}.`),
+    first
+      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}: every member must take part. `), commands(first.state === "down" ? `Start ${first.name} again, or \`dynamokv remove ${quoted(first.name)}\` if it is gone for good.` : "Mend the network between the nodes."))
+      : h("p", {}, change.blocked_by.length > 0 ? `It waits for ${names(cluster, change.blocked_by)}.` : change.duty && `It waits until ${change.duty}.`),
+    h("ol.stages", {}, STAGES.map((stage, at) => h(`li.${at < reached ? "past" : ""}`, { "aria-current": at === reached && "step" }, stage))),
+    window.show(last, (some) => table("Progress", ["Node", "State", "Stage", "Receives"], some.map(row))),
+  ];
+}
+
+/** @type {(name: string, members: Member[], chosen?: string, onchange?: (event: Event) => void) => Element} */
+function memberField(name, members, chosen, onchange) {
+  const options = members.map((member) => h("option", { value: member.id, selected: member.id === chosen }, member.name));
+  return field(name, h("select", { name: "node", onchange }, options));
+}
+
+/** @param {Worker} worker */
+function workerRow({ name, state, done, total, unit, errors, last_error, last_error_ms_ago }) {
+  return [
+    h("span.tight", {}, name),
+    badge(state === "backoff" || state === "suspended" ? "warn" : "plain", state),
+    unit && h("span.tight", {}, total === null ? `${count(done)} ${unit}` : `${count(done)} of ${count(total)} ${unit}`),
+    count(errors),
+    last_error !== null && h("span.prose", {}, last_error, " ", note(`${span(last_error_ms_ago ?? 0)} ago`)),
+  ];
+}
+
+/** @param {Cluster} cluster */
+function backup({ backup, now_ms }) {
+  if (!backup) return empty(commands("There is none of all keyspaces. `dynamokv backup create --to FOLDER` makes one."));
+  return h("p", {}, h("code", {}, backup.name), ` began ${span(now_ms - backup.began_ms)} ago, at ${time(backup.began_ms)}.`);
+}
+
+/** @returns {Page} */
+export function changes() {
+  /** @type {{ open: Loaded<Preview>, planned?: Loaded<Preview>, workers: Loaded<Worker[]> }} */
+  const loaded = { open: {}, workers: {} };
+  let [kind, command, previewed, node] = ["join", "", "", ""];
+  const windows = { nodes: new Window(12), open: new Window(12), planned: new Window(12), workers: new Window(8), pending: new Window(5) };
+
+  /** @param {Cluster} cluster */
+  function planner(cluster) {
+    const onsubmit = submitted(async (of) => {
+      const name = quoted(names(cluster, [of("node")]));
+      const isJoin = kind === "join";
+      const query = new URLSearchParams(isJoin ? { zone: of("zone"), weight: of("weight") } : { [kind]: of("node") });
+      command = isJoin ? `join --seed ${quoted(cluster.members[0]?.address ?? "")} --zone ${quoted(of("zone"))} --weight ${of("weight")}` : `${kind} ${name}`;
+      await load((loaded.planned = {}), call(`/api/preview?${query.toString()}`));
+      redraw();
+    });
+    const ofJoin = [
+      field("Zone", h("input", { name: "zone", value: cluster.members[0]?.zone, required: true })),
+      field("Weight", h("input", { name: "weight", type: "number", min: 1, max: 4294967295, value: 100, required: true })),
+    ];
+    const choose = (/** @type {string} */ chosen) => ([kind, loaded.planned] = [chosen, undefined]);
+    return card(
+      "What would move?",
+      choice("Change", ["join", "leave", "remove"], kind, choose),
+      h("form.row", { onsubmit }, kind === "join" ? ofJoin : memberField("Node", cluster.members), h("button.primary", {}, "Preview")),
+      loaded.planned && when(loaded.planned, (preview) => [moves(cluster, preview, windows.planned), h("p", {}, "This changes nothing. To do it: ", h("code", {}, `dynamokv ${command}`))]),
+    );
+  }
+
+  /** @param {Event} event */
+  function chooseNode(event) {
+    [node, loaded.workers] = [valueOf(event), {}];
+    reload();
+  }
+
+  return {
+    title: "Changes",
+    async load({ members, change }) {
+      if (!members.some((member) => member.id === node)) node = (members.find((member) => member.state === "up") ?? members[0])?.id ?? "";
+      await load(loaded.workers, call(`/api/workers?node=${node}`));
+      const open = change ? JSON.stringify([change.number, change.joining, change.removing]) : "";
+      if (open && (open !== previewed || loaded.open.error)) await load((loaded.open = {}), call("/api/preview"));
+      previewed = open;
+    },
+    view(cluster) {
+      const { change, pending } = cluster;
+      const wish = (/** @type {Cluster["pending"][0]} */ { node, wish, waits_for }) =>
+        h("p.stale", {}, h("b", {}, `${names(cluster, [node])} asks to ${wish}. `), commands(`It waits for ${waits_for}.`));
+      const rank = (/** @type {Worker} */ worker) => Number(worker.errors > 0) * 2 + Number(worker.done > 0);
+      const workers = (/** @type {Worker[]} */ all) =>
+        windows.workers.show([...all].sort((one, other) => rank(other) - rank(one)), (some) => table("Workers", ["Worker", "State", "Progress", ">Errors", "Last error"], some.map(workerRow)));
+      return [
+        h("h1", {}, "Changes"),
+        card(
+          "In progress",
+          change && note(`change ${count(change.number)}`),
+          change ? progress(cluster, change, windows.nodes) : pending.length === 0 && empty("The members are not changing."),
+          windows.pending.show(pending, (some) => some.map(wish)),
+          change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, preview, windows.open))),
+        ),
+        planner(cluster),
+        card("Last backup", null, backup(cluster)),
+        card("Workers", memberField("On node", cluster.members, node, chooseNode), when(loaded.workers, workers)),
+      ];
+    },
+  };
+}

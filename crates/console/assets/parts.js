@@ -1,0 +1,150 @@
+// What several pages are made of.
+
+/** @import { Child, Cluster, Loaded, Member, Name } from "./types.js" */
+import { fromBase64, label } from "./bytes.js";
+import { h, redraw, svg } from "./dom.js";
+import { count, list } from "./format.js";
+
+/** @type {(title: string, aside: Child, ...content: Child[]) => Element} */
+export function card(title, aside, ...content) {
+  return h("section.card", { "data-key": title }, h("div.head", {}, h("h2", {}, title), aside), content);
+}
+
+/** @param {Child} text */
+export function empty(text) {
+  return h("p.empty", {}, text);
+}
+
+/** @param {Child} text */
+export function note(text) {
+  return h("span.note", {}, text);
+}
+
+/** @param {Error | undefined} error */
+export function failure(error) {
+  return error && h("p.failure", { role: "alert", "data-key": "failure" }, commands(error.message));
+}
+
+/**
+ * Shows an answer, that it is awaited, or why it has not come.
+ * @template T
+ * @param {Loaded<T>} loaded
+ * @param {(value: T) => Child} view
+ * @returns {Child}
+ */
+export function when({ value, error }, view) {
+  return [failure(error), value === undefined ? !error && empty("Loading…") : view(value)];
+}
+
+/** @param {string} text Commands are in backticks. */
+export function commands(text) {
+  return text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
+}
+
+/**
+ * @param {"good" | "warn" | "bad" | "plain"} tone
+ * @param {string} text
+ */
+export function badge(tone, text) {
+  return h(`span.badge.${tone}`, {}, text);
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} columns Those of numbers begin with `>`.
+ * @param {Child[][]} rows
+ */
+export function table(name, columns, rows) {
+  const kind = (/** @type {number} */ at) => (columns[at]?.startsWith(">") ? ".number" : "");
+  const head = columns.map((column, at) => h(`th${kind(at)}`, { scope: "col" }, column.replace(">", "")));
+  const body = rows.map((row) => h("tr", {}, row.map((cell, at) => h(`td${kind(at)}`, {}, cell))));
+  const content = h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
+  return h("div.scroll", { tabindex: 0, role: "group", "aria-label": name }, content);
+}
+
+/** Shows the beginning of a long list, and more on demand. */
+export class Window {
+  /** @param {number} step */
+  constructor(step) {
+    this.step = step;
+    this.most = step;
+  }
+
+  /**
+   * @template T
+   * @param {T[]} all
+   * @param {(shown: T[]) => Child} view
+   * @returns {Child}
+   */
+  show(all, view) {
+    const onclick = () => {
+      this.most += 4 * this.step;
+      redraw();
+    };
+    const more = all.length > this.most && h("button", { onclick }, `Show more of ${count(all.length)}`);
+    return [view(all.slice(0, this.most)), more];
+  }
+}
+
+/** @param {[share: number, kind: string][]} parts Side by side; the shares are of the whole width. */
+export function bar(parts) {
+  let x = 0;
+  const rects = parts.map(([share, kind]) => {
+    const width = Math.max(0, Math.min(100 - x, share * 100));
+    return svg("rect", { class: kind, x: `${(x += width) - width}%`, width: `${width}%`, height: "100%" });
+  });
+  return svg("svg", { class: "bar", "aria-hidden": "true" }, rects);
+}
+
+/**
+ * Buttons of which one is chosen.
+ * @template {string} T
+ * @param {string} name
+ * @param {readonly T[]} options
+ * @param {T} chosen
+ * @param {(option: T) => void} choose
+ */
+export function choice(name, options, chosen, choose) {
+  const button = (/** @type {T} */ option) => {
+    const onclick = () => {
+      choose(option);
+      redraw();
+    };
+    return h("button", { type: "button", "aria-pressed": String(option === chosen), onclick }, option);
+  };
+  return h("div.choice", { role: "group", "aria-label": name }, options.map(button));
+}
+
+/** @type {(name: string, input: Element) => Element} */
+export function field(name, input) {
+  return h("label", { "data-key": name }, h("span", {}, name), input);
+}
+
+/** @type {(page: string, fields: Record<string, string>) => string} */
+export function address(page, fields) {
+  const given = Object.entries(fields).filter(([, value]) => value);
+  return `#/${page}?${new URLSearchParams(given).toString()}`;
+}
+
+/** @param {Name} name */
+export function keyText({ key, sort }) {
+  return [key, sort].filter(Boolean).map((part) => label(fromBase64(part))).join(" › ");
+}
+
+/** @param {Name} name */
+export function keyLink({ keyspace, key, sort }, text = keyText({ keyspace, key, sort })) {
+  return h("a.key", { href: address("key", { keyspace, key, sort }) }, text);
+}
+
+/** @type {(cluster: Cluster, ids: string[]) => string} */
+export function names(cluster, ids) {
+  return list(ids.map((id) => cluster.members.find((member) => member.id === id)?.name ?? id));
+}
+
+/** @param {Member} member */
+export function stateBadge({ state, status }) {
+  if (state === "down") return badge("bad", "down");
+  if (state === "cut") return badge("bad", "cut off");
+  if (state === "silent") return badge("warn", "no answer");
+  return badge(status === "up" ? "good" : "warn", status);
+}

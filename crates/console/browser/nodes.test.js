@@ -1,0 +1,172 @@
+import assert from "node:assert/strict";
+import { get } from "node:http";
+import test from "node:test";
+import { World, eventually, run } from "./support.js";
+
+const HOSTILE = '<script>alert(1)</script><img src=x onerror="alert(2)">';
+
+test("a page goes on when its node is killed", async (t) => {
+  const world = new World(t);
+  const n1 = await world.node("n1", "--bootstrap");
+  const { page, inspect } = await world.open(n1.url.replace("127.0.0.1", "localhost"));
+  const see = (text) => page.getByText(text).first().waitFor();
+  await see("there are too few members");
+  await inspect("overview-problem");
+  const reloaded = page.waitForEvent("load");
+  const n2 = await world.node("n2", "--seed", n1.address);
+  await world.node("n3", "--seed", n1.address);
+  await reloaded;
+  await see("All 3 nodes are up");
+  await n1.kill();
+  await see("n1 is down; each key still has 2 of 3 owners.");
+  await see(/through 127\.0\.0\.1:\d+/);
+
+  await page.getByRole("link", { name: "Data" }).click();
+  await page.getByLabel("Key", { exact: true }).fill("cart");
+  await page.keyboard.press("Enter");
+  await see("This key has no value.");
+  await page.getByLabel("New value").fill("tea");
+  await page.getByRole("button", { name: "Write" }).click();
+  await see("Written.");
+  assert.equal(await run("get", "cart", "--node", n2.address), "tea");
+  assert.match(n2.said.log, /n1 is down/);
+});
+
+test("users' bytes stay text, and a write replaces only what was seen", async (t) => {
+  const world = new World(t);
+  const node = await world.node("n1", "--single", "--zone", "<b>zone</b>");
+  const cli = (...args) => run(...args, "--node", node.address);
+  await cli("keyspace", "create", "locks", "--kind", "linearizable", "--keys-max", "10");
+  for (const keyspace of ["default", "locks"]) await cli("put", "-k", keyspace, HOSTILE, HOSTILE, "--ttl", "1h");
+  await cli("put", "..", "hello", "--sort", "a+b/%");
+  const { page, inspect } = await world.open(node.url);
+  const see = (text) => page.getByText(text).first().waitFor();
+  const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  await see("zone <b>zone</b>");
+  await see("keyspace locks: create");
+
+  await go("Data");
+  await see("1 of 10");
+  await go("default");
+  await see("Keys with items");
+  await inspect("browse");
+  await go("..");
+  await go("a+b/%");
+  await see("hello");
+  await press("hex");
+  await see("68 65 6c 6c 6f");
+  await press("Delete…");
+  await press("Yes, delete it");
+  await see("This key has no value.");
+  await inspect("key-empty");
+
+  for (const [keyspace, outcome] of [["default", "2 siblings"], ["locks", /version/]]) {
+    await go("Data");
+    await go(keyspace);
+    await page.getByRole("heading", { name: keyspace }).waitFor();
+    await go(HOSTILE);
+    assert.equal(await page.getByRole("group", { name: "Value", exact: true }).innerText(), HOSTILE);
+    await page.getByLabel("New value").fill("mine");
+    await cli("put", "-k", keyspace, HOSTILE, "theirs", "--ttl", "1h");
+    await see("The key has changed since you began.");
+    await press("Write");
+    await see(outcome);
+    await inspect(`key-${keyspace}`);
+    assert.match(await cli("get", "-k", keyspace, HOSTILE, "-o", "json"), /theirs/);
+  }
+  await press("Replace that too");
+  await press("Write");
+  await see("Written.");
+  await see("expires in 59 min");
+  assert.equal(await cli("get", "-k", "locks", HOSTILE), "mine");
+
+  const status = (path, headers) => new Promise((done) => get(node.url + path, { headers }, (answer) => done(answer.resume().statusCode)));
+  const proof = { "x-dynamokv-console": "page" };
+  assert.equal(await status("/api/cluster", proof), 200);
+  assert.equal(await status("/", { host: "other.example" }), 403);
+  assert.equal(await status("/api/cluster", { ...proof, origin: "http://other.example" }), 403);
+  assert.equal(await status("/v1/keyspaces/locks/keys", {}), 404);
+  assert.equal(await status("/playground", proof), 404);
+});
+
+test("each role sees and does what it may", async (t) => {
+  const world = new World(t);
+  const dir = `${world.folder}/certs`;
+  await run("certs", "create", "--dir", dir);
+  await run("certs", "node", "n1", "--dir", dir);
+  const node = await world.node("n1", "--single", "--tls-cert", `${dir}/n1.crt`);
+  const admin = ["--node", node.address, "--tls-cert", `${dir}/admin.crt`];
+  const token = async (...args) => JSON.parse(await run("token", "create", ...args, ...admin, "-o", "json")).token;
+  await run("put", "-k", "shop", "cart", "tea", ...admin);
+  await run("put", "-k", "pay", "salary", "much", ...admin);
+  const { page, inspect } = await world.open(node.url, { ignoreHTTPSErrors: true });
+  const see = (text) => page.getByText(text).first().waitFor();
+  const signIn = async (text) => {
+    await page.getByLabel("Token").fill(text);
+    await page.keyboard.press("Enter");
+  };
+  await signIn("nonsense");
+  await page.getByRole("alert").waitFor();
+  await inspect("sign-in");
+
+  for (const [name, roles, keys, ofCart] of [
+    ["reader", ["read"], ["salary", "cart"], "Your roles do not allow a write"],
+    ["shop", ["write", "--keyspace", "shop"], ["cart"], "New value"],
+    ["operator", ["operate"], [], "does not have the role read"],
+    ["keeper", ["maintain"], [], "does not have the role read"],
+  ]) {
+    await signIn(await token(name, "--role", ...roles));
+    await page.getByRole("link", { name: "Overview" }).click();
+    await see("The only node is up.");
+    await see("a token: create, by admin");
+    await page.getByRole("link", { name: "Data" }).first().click();
+    await page.getByRole("heading", { name: "Largest keys" }).waitFor();
+    assert.deepEqual(await page.getByRole("group", { name: "Largest keys" }).getByRole("link").allInnerTexts(), keys);
+    await page.goto(`${node.url}/#/key?keyspace=shop&key=Y2FydA==`);
+    await see(ofCart);
+    assert.equal(await page.getByText("tea").count() > 0, keys.length > 0);
+    await page.getByRole("button", { name: "Sign out" }).click();
+  }
+
+  const laptop = await world.start("console", "--port", "0", ...admin);
+  await page.goto(laptop.url.split("#")[0]);
+  await see("open the whole address");
+  await page.goto(laptop.url);
+  await see("The only node is up.");
+  await eventually("the secret has left the address", () => !page.url().includes("secret"));
+  await page.goto(new URL("/#/key?keyspace=pay&key=c2FsYXJ5", laptop.url).href);
+  await see("much");
+});
+
+test("1,000 nodes and 65,536 partitions fit each page", async (t) => {
+  const world = new World(t);
+  const node = await world.node("n1", "--single", "--partitions", "65536");
+  const real = await (await fetch(`${node.url}/api/cluster`, { headers: { "x-dynamokv-console": "page" } })).json();
+  assert.equal(real.partitions, 65536);
+  const members = Array.from({ length: 1000 }, (_, at) => ({
+    ...real.members[0],
+    id: at > 0 ? `${at}` : real.members[0].id,
+    name: `storage-${at}.eu-central-1.example.org`,
+    zone: `rack-${at % 40}`,
+    state: at % 97 === 5 ? "down" : "up",
+  }));
+  const arcs = real.arcs.map((_, at) => [1, 2, 3].map((copy) => (at * 37 + copy * 331) % 1000));
+  const joining = members.slice(900).map(({ id }) => id);
+  const change = { number: 9, stage: "announced", duty: "", blocked_by: [], joining, leaving: [], removing: [], altered: [] };
+  const { page, inspect } = await world.open("about:blank");
+  let answer;
+  const answered = new Promise((done) => (answer = done));
+  await page.route("**/api/cluster", async (route) => route.fulfill({ json: await answered }));
+  await page.goto(node.url);
+  await page.getByText("Asking the nodes…").waitFor();
+  await inspect("loading");
+  answer({ ...real, members, arcs, change, replicas: 3 });
+  await page.getByRole("button", { name: "Show more of 1,000" }).waitFor();
+  await inspect("overview-large");
+  await page.getByLabel("Find a node").fill("storage-777.");
+  await eventually("one node is left", async () => (await page.getByRole("group", { name: "Members" }).getByRole("row").count()) === 2);
+  await page.getByRole("link", { name: "Changes", exact: true }).click();
+  await page.getByText("and 95 others join").waitFor();
+  await inspect("changes-large");
+});

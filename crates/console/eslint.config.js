@@ -1,0 +1,15 @@
+import js from "@eslint/js";
+import ts from "typescript-eslint";
+
+export default ts.config(
+  js.configs.recommended,
+  {
+    files: ["assets/*"],
+    ignores: ["**/*.json", "**/*.html", "**/*.css", "**/*.svg"],
+    extends: [ts.configs.recommendedTypeChecked],
+    languageOptions: { parserOptions: { projectService: true } },
+  },
+  // `tsc` knows the globals of browsers.
+  { files: ["assets/*.js", "browser/support.js"], rules: { "no-undef": "off" } },
+  { files: ["browser/*.test.js"], languageOptions: { globals: { fetch: "readonly", URL: "readonly" } } },
+);

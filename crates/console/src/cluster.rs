@@ -1,0 +1,215 @@
+//! Asks the nodes of a cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv_rpc::endpoint;
+use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::monitor_client::MonitorClient;
+use dynamokv_rpc::pb::{self, Member, NodeStatus};
+use dynamokv_security::{Access, ClientSecurity, Identity};
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use crate::Error;
+
+/// Nodes that are asked at the same time.
+pub(crate) const AT_ONCE: usize = 64;
+/// A node that is silent delays each look by this time.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// A preview of 1,000 nodes, or the hottest keys if they are long, exceed the default.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+/// Makes a function that sends a request over a channel.
+macro_rules! method {
+    ($client:ident :: $method:ident) => {
+        |channel, request| async move {
+            let mut client =
+                $client::new(channel).max_decoding_message_size($crate::cluster::MESSAGE_BYTES_MAX);
+            client.$method(request).await
+        }
+    };
+}
+pub(crate) use method;
+
+/// A client of all nodes of a cluster. It connects when it is used.
+#[derive(Debug)]
+pub struct Cluster {
+    seeds: Vec<String>,
+    security: ClientSecurity,
+    timeout: Duration,
+    channels: Mutex<BTreeMap<String, Channel>>,
+    /// Where any node is looked for, the last one that has answered first.
+    addresses: Mutex<Vec<String>>,
+}
+
+/// A node that has not answered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Silent {
+    /// Its id.
+    pub node: String,
+    /// Its name.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+    /// The cause.
+    pub error: String,
+}
+
+impl Cluster {
+    /// Finds the members through these addresses, `host:port`.
+    pub fn new(seeds: impl IntoIterator<Item = String>, security: ClientSecurity) -> Self {
+        let seeds = Vec::from_iter(seeds);
+        Self {
+            addresses: Mutex::new(seeds.clone()),
+            seeds,
+            security,
+            timeout: TIMEOUT,
+            channels: Mutex::default(),
+        }
+    }
+
+    /// Sets the longest wait for an answer; 2 s by default.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Returns whom the nodes take this client for; `None` if they ask for no identity.
+    ///
+    /// # Errors
+    /// No node answers, or accepts the client.
+    pub async fn identity(&self) -> Result<Option<Identity>, Error> {
+        let answer = self.ask_any(pb::IdentifyRequest {}, method!(MonitorClient::identify));
+        Ok(answer.await?.identity.parse().ok())
+    }
+
+    /// Returns the nodes that have not left, in the order of their names.
+    pub(crate) async fn members(&self) -> Result<Vec<Member>, Error> {
+        let answer = self.ask_any(pb::MembersRequest {}, method!(AdminClient::members));
+        let mut members = answer.await?.members;
+        members.retain(|member| member.status() != NodeStatus::Left);
+        members.sort_by(|one, other| {
+            (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name))
+        });
+        let mut addresses = self.addresses.lock();
+        addresses.truncate(1);
+        let live = members
+            .iter()
+            .filter(|member| member.live)
+            .map(|member| &member.address);
+        for address in self.seeds.iter().chain(live.take(8)) {
+            if !addresses.contains(address) {
+                addresses.push(address.clone());
+            }
+        }
+        let mut channels = self.channels.lock();
+        if channels.len() > members.len() + addresses.len() {
+            channels.clear();
+        }
+        Ok(members)
+    }
+
+    /// Asks one node after another, until one answers.
+    pub(crate) async fn ask_any<Q: Clone, A, F>(
+        &self,
+        message: Q,
+        call: impl Fn(Channel, Request<Q>) -> F,
+    ) -> Result<A, Error>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let (addresses, mut failures) = (self.addresses.lock().clone(), Vec::new());
+        for address in addresses {
+            match self.ask(&address, message.clone(), &call).await {
+                Err(Error::Unreachable(cause)) => failures.push(format!("{address}: {cause}")),
+                answer => {
+                    self.addresses.lock().sort_by_key(|other| *other != address);
+                    return answer;
+                }
+            }
+        }
+        let first = failures.first().map_or("none is named", String::as_str);
+        Err(Error::Unreachable(format!("no node answers; {first}")))
+    }
+
+    /// Asks each of these nodes. The answers are in their order.
+    pub(crate) async fn ask_each<Q, A, F>(
+        &self,
+        members: &[Member],
+        message: impl Fn(&Member) -> Q,
+        call: impl Fn(Channel, Request<Q>) -> F,
+    ) -> Vec<Result<A, Error>>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let mut asked = Vec::new();
+        for member in members {
+            asked.push(self.ask(&member.address, message(member), &call));
+        }
+        stream::iter(asked).buffered(AT_ONCE).collect().await
+    }
+
+    pub(crate) async fn ask<Q, A, F>(
+        &self,
+        address: &str,
+        message: Q,
+        call: impl FnOnce(Channel, Request<Q>) -> F,
+    ) -> Result<A, Error>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let mut request = Request::new(message);
+        // Not as the present viewer: answers are shared, and the routes check the roles.
+        Access::default().enter(|| self.security.identify(request.metadata_mut()));
+        let answer = call(self.channel(address)?, request);
+        let Ok(answer) = tokio::time::timeout(self.timeout, answer).await else {
+            // The connection may lead nowhere any more.
+            self.channels.lock().remove(address);
+            return Err(Error::Unreachable(format!(
+                "no answer within {:?}",
+                self.timeout
+            )));
+        };
+        Ok(answer?.into_inner())
+    }
+
+    fn channel(&self, address: &str) -> Result<Channel, Error> {
+        let mut channels = self.channels.lock();
+        if let Some(channel) = channels.get(address) {
+            return Ok(channel.clone());
+        }
+        let unknown = |_| Error::Unreachable("its address is unknown".to_owned());
+        let channel = self
+            .security
+            .channel(&endpoint(address).map_err(unknown)?.tcp_nodelay(true));
+        Ok(channels
+            .entry(address.to_owned())
+            .or_insert(channel)
+            .clone())
+    }
+}
+
+/// Separates the answers of these nodes from their failures.
+pub(crate) fn split<A>(
+    members: &[Member],
+    answers: Vec<Result<A, Error>>,
+) -> (Vec<(&Member, A)>, Vec<Silent>) {
+    let (mut answered, mut silent) = (Vec::new(), Vec::new());
+    for (member, answer) in members.iter().zip(answers) {
+        match answer {
+            Ok(answer) => answered.push((member, answer)),
+            Err(error) => silent.push(Silent {
+                node: member.node.clone(),
+                name: member.name.clone(),
+                address: member.address.clone(),
+                error: error.to_string(),
+            }),
+        }
+    }
+    (answered, silent)
+}

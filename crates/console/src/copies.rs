@@ -1,0 +1,85 @@
+//! Compares the copies that the nodes have of one key.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::monitor_client::MonitorClient;
+use dynamokv_rpc::pb::{self, Member, ReadCopyRequest, ReadCopyResponse};
+use dynamokv_vclock::CausalContext;
+use serde_json::{Value, json};
+
+use crate::cluster::method;
+use crate::{Cluster, Error};
+
+/// Returns the place of a key on the ring, and the copy of each owner and of each stand-in that has one.
+/// Unlike a read, this repairs none.
+pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Result<Value, Error> {
+    let locate = Some(pb::KeyLocator {
+        keyspace: request.keyspace.clone(),
+        key: request.key.clone(),
+    });
+    let (ring, members) = tokio::join!(
+        cluster.ask_any(pb::RingRequest { locate }, method!(AdminClient::ring)),
+        cluster.members(),
+    );
+    let (place, members) = (ring?.location.unwrap_or_default(), members?);
+    let roles = [
+        ("owner", &place.owners[..]),
+        ("next owner", &place.next_owners),
+        (
+            "stand-in",
+            &place.fallbacks[..place.fallbacks.len().min(2 * place.owners.len())],
+        ),
+    ];
+    let (mut asked, mut named) = (Vec::<Member>::new(), Vec::new());
+    for (role, ids) in roles {
+        for member in ids
+            .iter()
+            .filter_map(|id| members.iter().find(|of| of.node == *id))
+        {
+            if !asked.contains(member) {
+                asked.push(member.clone());
+                named.push(role);
+            }
+        }
+    }
+    let message = |_: &_| request.clone();
+    let answers = cluster
+        .ask_each(&asked, message, method!(MonitorClient::read_copy))
+        .await;
+    let seen = |answer: &Result<ReadCopyResponse, Error>| {
+        CausalContext::decode(&answer.as_ref().ok()?.seen).ok()
+    };
+    let seen: Vec<Option<CausalContext>> = answers.iter().map(seen).collect();
+    let mut copies = Vec::new();
+    for (at, answer) in answers.into_iter().enumerate() {
+        if let Err(error @ (Error::Denied(_) | Error::Refused(_))) = answer {
+            return Err(error);
+        } else if named[at] == "stand-in" && seen[at].as_ref().is_none_or(CausalContext::is_empty) {
+            continue;
+        }
+        let ahead = asked
+            .iter()
+            .zip(&seen)
+            .filter(|(_, other)| lacks(&seen[at], other));
+        copies.push(json!({
+            "node": asked[at].node,
+            "role": named[at],
+            "behind": Vec::from_iter(ahead.map(|(other, _)| &other.node)),
+            "clock": seen[at].as_ref().map(ToString::to_string),
+            "failure": answer.as_ref().err().map(Error::to_string),
+            "values": Vec::from_iter(answer.iter().flat_map(|copy| &copy.values).map(value)),
+        }));
+    }
+    Ok(json!({"token": place.token, "partition": place.partition, "copies": copies}))
+}
+
+/// Returns whether the other copy has seen a write that this one has not.
+fn lacks(own: &Option<CausalContext>, other: &Option<CausalContext>) -> bool {
+    let both = own.as_ref().zip(other.as_ref());
+    both.is_some_and(|(own, other)| own.partial_cmp(other).is_none_or(|order| order.is_lt()))
+}
+
+fn value(value: &pb::ValueStart) -> Value {
+    json!({"start": BASE64_STANDARD.encode(&value.start), "bytes": value.bytes})
+}

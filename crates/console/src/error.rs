@@ -1,0 +1,38 @@
+use tonic::{Code, Status};
+
+/// Why the nodes have not told something.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// No node answers: start one, or try again later.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The caller has no identity, or not the role: use another certificate or token.
+    #[error("{0}")]
+    Denied(String),
+    /// The request is invalid, or impossible now: correct it.
+    #[error("{0}")]
+    Refused(String),
+    /// The node runs a release without the call: upgrade it.
+    #[error("it runs an earlier release")]
+    EarlierRelease,
+}
+
+impl From<Status> for Error {
+    fn from(status: Status) -> Self {
+        let mut cause: &dyn std::error::Error = &status;
+        while let Some(source) = cause.source() {
+            cause = source;
+        }
+        let message = status.message().to_owned();
+        match status.code() {
+            Code::Unauthenticated | Code::PermissionDenied => Self::Denied(message),
+            Code::InvalidArgument | Code::FailedPrecondition => Self::Refused(message),
+            Code::Unimplemented => Self::EarlierRelease,
+            _ if std::error::Error::source(&status).is_some() => {
+                Self::Unreachable(cause.to_string())
+            }
+            _ => Self::Unreachable(message),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Makes one history of what each node has seen.
+
+use std::collections::HashMap;
+
+use dynamokv_rpc::pb::monitor_client::MonitorClient;
+use dynamokv_rpc::pb::{ClusterEvent, ReadActivityRequest};
+use serde::Serialize;
+
+use crate::cluster::{method, split};
+use crate::{Cluster, Error, Silent};
+
+const WITNESSES_MAX: usize = 8;
+
+/// Something that has happened in the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Event {
+    /// When it was first seen, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// `start`, `down`, `back`, `join`, `leave`, `order`, `problem` or `resolved`.
+    pub kind: String,
+    /// The id of the node that it is about; `None` for an order.
+    pub node: Option<String>,
+    /// What happened, for people.
+    pub text: String,
+    /// Who gave an order: an identity, or else an address.
+    pub by: Option<String>,
+    /// The names of up to 8 nodes that have seen it.
+    pub seen_by: Vec<String>,
+}
+
+/// The events that the nodes remember.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Events {
+    /// The oldest first.
+    pub events: Vec<Event>,
+    /// The nodes whose events are missing.
+    pub unreachable: Vec<Silent>,
+}
+
+impl Cluster {
+    /// Asks all nodes for their events.
+    ///
+    /// # Errors
+    /// No node answers, or accepts the client.
+    pub async fn events(&self) -> Result<Events, Error> {
+        let members = self.members().await?;
+        let request = |_: &_| ReadActivityRequest {
+            samples_after_ms: u64::MAX,
+            events_after: 0,
+        };
+        let answers = self.ask_each(&members, request, method!(MonitorClient::read_activity));
+        let (answers, unreachable) = split(&members, answers.await);
+        let seen = answers.into_iter();
+        let seen = seen.flat_map(|(member, answer)| seen_by(&member.name, answer.events));
+        Ok(Events {
+            events: merge(seen.collect()),
+            unreachable,
+        })
+    }
+}
+
+pub(crate) fn seen_by(name: &str, events: Vec<ClusterEvent>) -> impl Iterator<Item = Event> {
+    events.into_iter().map(move |event| Event {
+        time_ms: event.time_ms,
+        kind: event.kind,
+        node: Some(event.node).filter(|node| !node.is_empty()),
+        text: event.text,
+        by: Some(event.by).filter(|by| !by.is_empty()),
+        seen_by: vec![name.to_owned()],
+    })
+}
+
+/// Sorts events, and makes one of those that tell the same change of a state. The result can be merged
+/// again with later ones.
+pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
+    events.sort_by_key(|event| event.time_ms);
+    let (mut merged, mut last) = (Vec::<Event>::new(), HashMap::new());
+    for event in events {
+        let state = match event.kind.as_str() {
+            "start" | "down" | "back" => Some(("live", event.node.clone())),
+            "join" | "leave" => Some(("member", event.node.clone())),
+            "problem" | "resolved" => Some(("problem", Some(event.text.clone()))),
+            _ => None,
+        };
+        let earlier = state.as_ref().and_then(|state| last.get(state).copied());
+        match earlier.and_then(|at: usize| merged.get_mut(at)) {
+            Some(earlier) if repeats(&event, earlier) => {
+                earlier.seen_by.extend(event.seen_by);
+                earlier.seen_by.sort();
+                earlier.seen_by.dedup();
+                earlier.seen_by.truncate(WITNESSES_MAX);
+            }
+            _ => {
+                last.extend(state.map(|state| (state, merged.len())));
+                merged.push(event);
+            }
+        }
+    }
+    merged
+}
+
+fn repeats(event: &Event, earlier: &Event) -> bool {
+    /// The same problem of another node is another event after this time.
+    const APART_MS: u64 = 30_000;
+    event.kind == earlier.kind
+        && match event.kind.as_str() {
+            "start" => false,
+            "problem" | "resolved" => event.time_ms - earlier.time_ms < APART_MS,
+            _ => true,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_several_nodes_have_seen_is_one_event_in_any_order_of_arrival() {
+        let of = |name: &str, seen: &[(u64, &str)]| -> Vec<Event> {
+            let event = |(time_ms, kind): &(u64, &str)| ClusterEvent {
+                time_ms: *time_ms,
+                kind: (*kind).to_owned(),
+                node: "c".to_owned(),
+                ..ClusterEvent::default()
+            };
+            seen_by(name, seen.iter().map(event).collect()).collect()
+        };
+        let nodes = [
+            of(
+                "a",
+                &[
+                    (10, "down"),
+                    (21, "back"),
+                    (30, "down"),
+                    (40, "order"),
+                    (41, "order"),
+                ],
+            ),
+            of(
+                "b",
+                &[(11, "down"), (22, "back"), (31, "down"), (90_000, "down")],
+            ),
+            of("c", &[(1, "start"), (2, "start"), (20, "start")]),
+        ];
+        for first in 0..nodes.len() {
+            let arrivals = nodes.iter().cycle().skip(first).take(nodes.len());
+            let merged = arrivals.fold(Vec::new(), |known, new| merge([&known[..], new].concat()));
+            let show = |event: &Event| {
+                format!("{}{}{}", event.time_ms, event.kind, event.seen_by.concat())
+            };
+            assert_eq!(
+                Vec::from_iter(merged.iter().map(show)).join(" "),
+                "1startc 2startc 10downab 20startc 21backab 30downab 40ordera 41ordera"
+            );
+        }
+    }
+}

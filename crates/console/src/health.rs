@@ -1,0 +1,186 @@
+//! Says in one sentence how the cluster is, and what helps.
+
+use serde::Serialize;
+
+/// The worst thing about the cluster.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Health {
+    /// `good`, `warn` or `bad`.
+    level: &'static str,
+    sentence: String,
+    /// Commands are in backticks.
+    help: Option<String>,
+}
+
+/// A problem, with all nodes that report it.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Problem {
+    pub(crate) kind: String,
+    pub(crate) what: String,
+    pub(crate) help: String,
+    pub(crate) lasts_ms: u64,
+    pub(crate) not_ready: bool,
+    pub(crate) nodes: Vec<String>,
+}
+
+/// What the sentence is made from. Nodes have their names.
+#[derive(Debug, Default)]
+pub(crate) struct Findings<'a> {
+    pub(crate) members: usize,
+    pub(crate) replicas: usize,
+    pub(crate) down: Vec<&'a str>,
+    /// The least number of owners that a key has without these.
+    pub(crate) owners_left: Option<usize>,
+    /// Nodes that run, but that most others do not reach.
+    pub(crate) cut_off: Vec<&'a str>,
+    /// Nodes that are live for the others, and do not answer the console.
+    pub(crate) silent: Vec<&'a str>,
+    /// The worst first.
+    pub(crate) problems: &'a [Problem],
+    pub(crate) is_changing: bool,
+}
+
+impl Findings<'_> {
+    pub(crate) fn health(&self) -> Health {
+        let (level, sentence, help) = if let Some(first) = self.down.first() {
+            let help =
+                format!("start it again, or `dynamokv remove {first}` if it is gone for good");
+            let (level, effect) = self.effect();
+            (
+                level,
+                format!("{} down{effect}.", are(&self.down)),
+                Some(help),
+            )
+        } else if !self.cut_off.is_empty() {
+            let sentence = format!(
+                "{} running, but cut off from the other nodes.",
+                are(&self.cut_off)
+            );
+            let help = "check the network between the nodes; `dynamokv status --all` shows whom each one misses";
+            ("bad", sentence, Some(help.to_owned()))
+        } else if let Some(worst) = self.problems.first() {
+            let (level, nodes) = (
+                if worst.not_ready { "bad" } else { "warn" },
+                list(&worst.nodes),
+            );
+            (
+                level,
+                format!("On {nodes}, {}.", worst.what),
+                Some(worst.help.clone()),
+            )
+        } else if let Some(first) = self.silent.first() {
+            let sentence = format!("{} not answering this console.", are(&self.silent));
+            (
+                "warn",
+                sentence,
+                Some(format!("`dynamokv status {first}` shows whether it runs")),
+            )
+        } else if self.is_changing {
+            (
+                "good",
+                "All nodes are up, and the members are changing.".to_owned(),
+                None,
+            )
+        } else if self.members == 1 {
+            ("good", "The only node is up.".to_owned(), None)
+        } else {
+            let (members, replicas) = (self.members, self.replicas);
+            (
+                "good",
+                format!("All {members} nodes are up, and each key has {replicas} owners."),
+                None,
+            )
+        };
+        Health {
+            level,
+            sentence,
+            help,
+        }
+    }
+
+    fn effect(&self) -> (&'static str, String) {
+        let all = self.replicas;
+        match self.owners_left {
+            None => ("warn", String::new()),
+            Some(0) => ("bad", ", and some keys have no live owner".to_owned()),
+            Some(left) if left * 2 <= all => (
+                "bad",
+                format!(", and some keys have only {left} of {all} owners"),
+            ),
+            Some(left) => (
+                "warn",
+                format!("; each key still has {left} of {all} owners"),
+            ),
+        }
+    }
+}
+
+fn are(names: &[&str]) -> String {
+    format!(
+        "{} {}",
+        list(names),
+        if names.len() == 1 { "is" } else { "are" }
+    )
+}
+
+fn list(names: &[impl AsRef<str>]) -> String {
+    let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+    match names.as_slice() {
+        [first, second, rest @ ..] if rest.len() > 2 => {
+            format!("{first}, {second} and {} others", rest.len())
+        }
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sentence_names_the_nodes_and_what_their_loss_means() {
+        for (down, owners_left, level, sentence) in [
+            (
+                vec![],
+                3,
+                "good",
+                "All 9 nodes are up, and each key has 3 owners.",
+            ),
+            (
+                vec!["a"],
+                2,
+                "warn",
+                "a is down; each key still has 2 of 3 owners.",
+            ),
+            (
+                vec!["a", "b"],
+                1,
+                "bad",
+                "a and b are down, and some keys have only 1 of 3 owners.",
+            ),
+            (
+                vec!["a"; 7],
+                0,
+                "bad",
+                "a, a and 5 others are down, and some keys have no live owner.",
+            ),
+        ] {
+            let findings = Findings {
+                members: 9,
+                replicas: 3,
+                owners_left: Some(owners_left),
+                down,
+                ..Findings::default()
+            };
+            let health = findings.health();
+            assert_eq!((health.level, health.sentence.as_str()), (level, sentence));
+            assert_eq!(
+                health
+                    .help
+                    .is_some_and(|help| help.contains("`dynamokv remove a`")),
+                level != "good"
+            );
+        }
+    }
+}

@@ -1,0 +1,21 @@
+#![doc = include_str!("../README.md")]
+
+mod cluster;
+mod copies;
+mod curves;
+mod error;
+mod events;
+mod health;
+mod overview;
+mod ring;
+mod routes;
+mod site;
+mod top;
+mod traffic;
+
+pub use cluster::{Cluster, Silent};
+pub use error::Error;
+pub use events::{Event, Events};
+pub use routes::Console;
+pub use top::{KeyspaceUse, Top};
+pub use traffic::Rates;

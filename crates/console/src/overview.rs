@@ -1,0 +1,303 @@
+//! Follows the cluster, and describes it for the page.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynamokv_ring::PartitionRing;
+use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::kv_client::KvClient;
+use dynamokv_rpc::pb::monitor_client::MonitorClient;
+use dynamokv_rpc::pb::{self, Member, ReadActivityResponse};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::cluster::{AT_ONCE, method};
+use crate::curves::{Curves, Point};
+use crate::events::{self, Event};
+use crate::health::{Findings, Health, Problem};
+use crate::{Cluster, Error, ring};
+
+const EVENTS_MAX: usize = 300;
+/// The others notice a start within this time.
+const START_MS: u64 = 10_000;
+
+/// What the looks so far have shown.
+#[derive(Default)]
+pub(crate) struct Overview {
+    nodes: BTreeMap<String, Seen>,
+    curves: Curves,
+    events: Vec<Event>,
+    /// With the version of its topology.
+    ring: Option<(u64, Option<PartitionRing>)>,
+    /// The member with which the next look begins.
+    turn: usize,
+    now_ms: u64,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// Its last answer, without samples and events; `None` until it is asked.
+    answer: Option<Result<ReadActivityResponse, Error>>,
+    next: pb::ReadActivityRequest,
+    /// Requests a second in its last sample.
+    requests: f64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Shown<'a> {
+    name: Option<&'a str>,
+    now_ms: u64,
+    health: Health,
+    problems: Vec<Problem>,
+    members: Vec<Value>,
+    partitions: u32,
+    replicas: u32,
+    arcs: Vec<Vec<usize>>,
+    change: Option<Value>,
+    pending: Vec<Value>,
+    backup: Option<Value>,
+    points: Vec<Point>,
+    events: &'a [Event],
+}
+
+impl Overview {
+    /// Asks the nodes whose turn it is. Nothing changes between two waits, so it may be cancelled.
+    pub(crate) async fn look(&mut self, cluster: &Cluster) -> Result<Shown<'_>, Error> {
+        let members = cluster.members().await?;
+        let asked = members
+            .iter()
+            .cycle()
+            .skip(self.turn % members.len().max(1));
+        let asked: Vec<Member> = asked.take(AT_ONCE.min(members.len())).cloned().collect();
+        let next = |member: &Member| {
+            self.nodes
+                .get(&member.node)
+                .map(|seen| seen.next)
+                .unwrap_or_default()
+        };
+        let known = self.ring.as_ref().map(|(version, _)| *version);
+        let (answers, shares, topology) = tokio::join!(
+            cluster.ask_each(&asked, next, method!(MonitorClient::read_activity)),
+            cluster.ask_any(pb::RingRequest::default(), method!(AdminClient::ring)),
+            cluster.ask_any(pb::TopologyRequest { known }, method!(KvClient::topology)),
+        );
+        // A node outside of a cluster has none.
+        if let Ok(pb::TopologyResponse {
+            version,
+            topology: Some(topology),
+        }) = topology
+        {
+            let ring = tokio::task::spawn_blocking(|| ring::of(topology)).await;
+            self.ring = Some((version, ring.ok().flatten()));
+        }
+        for (member, answer) in asked.iter().zip(answers) {
+            self.take(member, answer);
+        }
+        self.turn = self.turn.wrapping_add(asked.len());
+        self.events = events::merge(std::mem::take(&mut self.events));
+        self.events
+            .drain(..self.events.len().saturating_sub(EVENTS_MAX));
+        let present: BTreeSet<&String> = members.iter().map(|member| &member.node).collect();
+        self.nodes.retain(|id, _| present.contains(id));
+        Ok(self.show(&members, shares?))
+    }
+
+    fn take(&mut self, member: &Member, answer: Result<ReadActivityResponse, Error>) {
+        let seen = self.nodes.entry(member.node.clone()).or_default();
+        let answer = answer.and_then(|answer| match answer.node == member.node {
+            true => Ok(answer),
+            false => Err(Error::Unreachable(
+                "another node has its address".to_owned(),
+            )),
+        });
+        let Ok(answer) = seen.answer.insert(answer) else {
+            return;
+        };
+        if let Some(last) = answer.samples.last() {
+            seen.next.samples_after_ms = last.time_ms;
+            seen.requests = last.traffic.as_ref().map_or(0.0, |of| of.reads + of.writes);
+        }
+        if let Some(last) = answer.events.last() {
+            seen.next.events_after = last.number;
+        }
+        self.now_ms = answer.now_ms;
+        self.curves
+            .add(std::mem::take(&mut answer.samples), answer.now_ms);
+        let new = events::seen_by(&member.name, std::mem::take(&mut answer.events));
+        self.events.extend(new);
+    }
+
+    fn answer(&self, member: &Member) -> Option<&ReadActivityResponse> {
+        self.nodes.get(&member.node)?.answer.as_ref()?.as_ref().ok()
+    }
+
+    fn failure(&self, member: &Member) -> Option<&Error> {
+        self.nodes
+            .get(&member.node)?
+            .answer
+            .as_ref()?
+            .as_ref()
+            .err()
+    }
+
+    fn show(&self, members: &[Member], shares: pb::RingResponse) -> Shown<'_> {
+        let answers = members
+            .iter()
+            .filter_map(|member| Some((member, self.answer(member)?)));
+        let answers: Vec<_> = answers.collect();
+        let (cut_off, problems) = (cut_off(&answers), problems(&answers));
+        let state = |member: &Member| match self.answer(member) {
+            Some(_) if cut_off.contains(member.node.as_str()) => "cut",
+            None if !member.live => "down",
+            None if matches!(self.failure(member), Some(Error::Unreachable(_))) => "silent",
+            _ => "up",
+        };
+        let in_state = |wanted| members.iter().filter(move |member| state(member) == wanted);
+        let names = |wanted| Vec::from_iter(in_state(wanted).map(|member| member.name.as_str()));
+        let down =
+            BTreeSet::from_iter(in_state("down").filter_map(|member| member.node.parse().ok()));
+        let ring = self.ring.as_ref().and_then(|(_, ring)| ring.as_ref());
+        let findings = Findings {
+            members: members.len(),
+            replicas: shares.replicas as usize,
+            down: names("down"),
+            owners_left: ring
+                .filter(|_| !down.is_empty())
+                .map(|ring| ring::owners_left(ring, &down)),
+            cut_off: names("cut"),
+            silent: names("silent"),
+            problems: &problems,
+            is_changing: shares.open.is_some() || !shares.pending.is_empty(),
+        };
+        let mut waiting = BTreeMap::<&str, u64>::new();
+        for (target, count) in answers.iter().flat_map(|(_, answer)| &answer.hints) {
+            *waiting.entry(target).or_default() += count;
+        }
+        let owned = BTreeMap::from_iter(shares.shares.iter().map(|of| (&of.node, of.partitions)));
+        let member = |member: &Member| {
+            let mut shown = self.member(member, state(member));
+            shown["hints_for"] = json!(waiting.get(member.node.as_str()).unwrap_or(&0));
+            shown["partitions"] = json!(owned.get(&member.node).unwrap_or(&0));
+            shown
+        };
+        let sampled = answers
+            .iter()
+            .filter(|(_, answer)| answer.uptime_ms > START_MS);
+        let sampled = sampled.map(|(member, _)| self.nodes[&member.node].next.samples_after_ms);
+        let backup = answers
+            .iter()
+            .map(|(_, answer)| (answer.backup_began_ms, &answer.backup))
+            .max();
+        let wish = |of: &pb::PendingWish| json!({"node": of.node, "wish": of.wish, "waits_for": of.waits_for});
+        Shown {
+            name: answers
+                .first()
+                .map(|(_, answer)| answer.cluster_name.as_str()),
+            now_ms: self.now_ms,
+            health: findings.health(),
+            members: members.iter().map(member).collect(),
+            problems,
+            partitions: shares.partitions,
+            replicas: shares.replicas,
+            arcs: ring
+                .map(|ring| ring::arcs(ring, members))
+                .unwrap_or_default(),
+            change: shares.open.as_ref().map(change),
+            pending: shares.pending.iter().map(wish).collect(),
+            backup: backup
+                .filter(|(began_ms, _)| *began_ms > 0)
+                .map(|(began_ms, name)| json!({"name": name, "began_ms": began_ms})),
+            points: self.curves.until(sampled.min().unwrap_or(u64::MAX)),
+            events: &self.events,
+        }
+    }
+
+    fn member(&self, member: &Member, state: &str) -> Value {
+        let answer = self.answer(member);
+        let is_news = |event: &&Event| {
+            ["start", "down", "back"].contains(&event.kind.as_str())
+                && event.node.as_ref() == Some(&member.node)
+        };
+        let last = (state != "up")
+            .then(|| self.events.iter().rfind(is_news))
+            .flatten();
+        let transfers = answer
+            .and_then(|answer| answer.transfers.as_ref())
+            .map(|of| {
+                json!({
+                    "partitions": of.partitions, "complete": of.partitions_complete,
+                    "bytes": of.bytes, "bytes_per_second": of.bytes_per_second,
+                })
+            });
+        json!({
+            "id": member.node, "name": member.name, "address": member.address,
+            "zone": member.zone, "weight": member.weight, "state": state,
+            "status": member.status().as_str_name().trim_start_matches("NODE_STATUS_").to_lowercase(),
+            "down_since_ms": last.filter(|event| event.kind == "down").map(|event| event.time_ms),
+            "failure": self.failure(member).map(Error::to_string),
+            "mark": member.details.get("change"),
+            "has_console": member.details.contains_key("console"),
+            "version": answer.map(|answer| &answer.version),
+            "uptime_ms": answer.map(|answer| answer.uptime_ms),
+            "requests": answer.map(|_| self.nodes[&member.node].requests),
+            "transfers": transfers,
+        })
+    }
+}
+
+type Answers<'a> = [(&'a Member, &'a ReadActivityResponse)];
+
+/// Returns the ids of the nodes that run, and that the largest side of a cut takes to be down.
+fn cut_off<'a>(answers: &Answers<'a>) -> BTreeSet<&'a str> {
+    let running = answers
+        .iter()
+        .filter(|(_, answer)| answer.uptime_ms > START_MS);
+    let ids = BTreeSet::from_iter(running.clone().map(|(member, _)| member.node.as_str()));
+    let missed = running.map(|(_, answer)| {
+        let down = answer
+            .problems
+            .iter()
+            .filter(|problem| problem.kind == "down");
+        BTreeSet::from_iter(down.filter_map(|problem| ids.get(problem.subject.as_str()).copied()))
+    });
+    missed
+        .filter(|missed| !missed.is_empty())
+        .min_by_key(BTreeSet::len)
+        .unwrap_or_default()
+}
+
+/// Returns each problem once, the worst first. The state of a member tells that it is down.
+fn problems(answers: &Answers<'_>) -> Vec<Problem> {
+    let mut all = BTreeMap::<&str, (usize, Problem)>::new();
+    for (member, answer) in answers {
+        let reported = answer
+            .problems
+            .iter()
+            .filter(|problem| problem.kind != "down");
+        for (rank, problem) in reported.enumerate() {
+            let new = || Problem {
+                kind: problem.kind.clone(),
+                what: problem.what.clone(),
+                help: problem.help.clone(),
+                lasts_ms: 0,
+                not_ready: problem.not_ready,
+                nodes: Vec::new(),
+            };
+            let (worst, known) = all.entry(&problem.what).or_insert_with(|| (rank, new()));
+            (*worst, known.lasts_ms) = (rank.max(*worst), problem.lasts_ms.max(known.lasts_ms));
+            known.nodes.push(member.name.clone());
+        }
+    }
+    let mut all: Vec<_> = all.into_values().collect();
+    all.sort_by_key(|(rank, problem)| (!problem.not_ready, *rank, problem.nodes.len()));
+    all.into_iter()
+        .map(|(_, problem)| problem)
+        .take(100)
+        .collect()
+}
+
+fn change(open: &pb::OpenChange) -> Value {
+    json!({
+        "number": open.number, "stage": open.stage, "duty": open.duty, "blocked_by": open.blocked_by,
+        "joining": open.joining, "leaving": open.leaving, "removing": open.removing, "altered": open.altered,
+    })
+}

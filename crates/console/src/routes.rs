@@ -1,0 +1,307 @@
+//! Answers the scripts of the page.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Json, Router};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use dynamokv_api::{Caller, Get, Request};
+use dynamokv_http::{AllowedHosts, Server};
+use dynamokv_rpc::pb::admin_client::AdminClient;
+use dynamokv_rpc::pb::workers_client::WorkersClient;
+use dynamokv_rpc::pb::{self, RankedKey};
+use dynamokv_security::{Access, Guard, Identity, Role};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::cluster::method;
+use crate::overview::Overview;
+use crate::site::Screen;
+use crate::{Cluster, Error, Top, copies};
+
+/// All viewers share an answer for so long.
+const SHARED_FOR: Duration = Duration::from_millis(900);
+/// A browser opens six.
+const CONNECTIONS_MAX: usize = 256;
+const KEYS_SHOWN: usize = 10;
+
+/// Configures and serves a console.
+pub struct Console {
+    cluster: Cluster,
+    routes: Router,
+    screen: Screen,
+    identity: Option<Identity>,
+    is_playground: bool,
+}
+
+impl Console {
+    /// Shows this cluster. `keys` are the [routes of its keys](dynamokv_http::key_routes).
+    pub fn new(cluster: Cluster, keys: Router) -> Self {
+        Self {
+            cluster,
+            routes: keys,
+            screen: Screen {
+                hosts: AllowedHosts::default(),
+                others: Box::new(Vec::new),
+                secret: None,
+            },
+            identity: None,
+            is_playground: false,
+        }
+    }
+
+    /// Answers to these names, beside `localhost` and IP addresses.
+    #[must_use]
+    pub fn with_hosts(mut self, hosts: AllowedHosts) -> Self {
+        self.screen.hosts = hosts;
+        self
+    }
+
+    /// Names all consoles of the cluster, as `host:port`. A page turns to them if its own dies.
+    #[must_use]
+    pub fn with_others(mut self, others: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Self {
+        self.screen.others = Box::new(others);
+        self
+    }
+
+    /// Says that every viewer has the identity of the cluster's client, and so must know `secret`. The
+    /// page takes that from its address, which ends with `#secret=` and the secret.
+    #[must_use]
+    pub fn acting_as(mut self, identity: Identity, secret: String) -> Self {
+        (self.identity, self.screen.secret) = (Some(identity), Some(secret));
+        self
+    }
+
+    /// Shows the buttons of a playground, which these routes answer under `/playground`.
+    #[must_use]
+    pub fn with_playground(mut self, routes: Router) -> Self {
+        (self.routes, self.is_playground) = (routes.fallback_service(self.routes), true);
+        self
+    }
+
+    /// Serves it, with TLS and identities by the rules of `guard`. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if the listener has no address.
+    pub fn serve(self, listener: TcpListener, guard: Arc<Guard>) -> io::Result<Server> {
+        let screen = Arc::new(self.screen);
+        let shared = Shared {
+            cluster: self.cluster,
+            screen: Arc::clone(&screen),
+            identity: self.identity,
+            is_playground: self.is_playground,
+            overview: Mutex::default(),
+            top: Mutex::default(),
+        };
+        let routes = Router::new()
+            .route("/api/viewer", get(viewer))
+            .route("/api/cluster", get(overview))
+            .route("/api/top", get(top))
+            .route("/api/copies", get(key))
+            .route("/api/preview", get(preview))
+            .route("/api/workers", get(workers))
+            .with_state(Arc::new(shared))
+            .fallback_service(self.routes);
+        Server::start_site(listener, (screen, routes), CONNECTIONS_MAX, guard)
+    }
+}
+
+struct Shared {
+    cluster: Cluster,
+    screen: Arc<Screen>,
+    identity: Option<Identity>,
+    is_playground: bool,
+    overview: Mutex<(Overview, Recent<Bytes>)>,
+    top: Mutex<Recent<Arc<Top>>>,
+}
+
+impl Shared {
+    fn identity<'a>(&'a self, access: &'a Access) -> Option<&'a Identity> {
+        access.identity().or(self.identity.as_ref())
+    }
+
+    fn allows(&self, access: &Access, role: Role, keyspace: &str, key: &[u8]) -> bool {
+        self.identity(access)
+            .is_none_or(|identity| identity.has_for_key(role, keyspace, key))
+    }
+}
+
+/// The last answer of the nodes, and when it came.
+struct Recent<T>(Option<(Instant, Result<T, Error>)>);
+
+impl<T> Default for Recent<T> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<T: Clone> Recent<T> {
+    async fn or(&mut self, ask: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        if let Some((_, answer)) = self.0.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+            return answer.clone();
+        }
+        let answer = ask.await;
+        self.0 = Some((Instant::now(), answer.clone()));
+        answer
+    }
+}
+
+type Answer = Result<Json<Value>, Error>;
+type With = State<Arc<Shared>>;
+
+async fn viewer(State(shared): With, Extension(access): Extension<Access>) -> Json<Value> {
+    let identity = shared.identity(&access);
+    Json(json!({
+        "name": identity.map(Identity::name),
+        "roles": identity.map(|of| Vec::from_iter(of.grants().iter().map(ToString::to_string))),
+        "spares": shared.screen.spares(),
+        "is_playground": shared.is_playground,
+    }))
+}
+
+async fn overview(State(shared): With) -> Result<Response, Error> {
+    let (overview, recent) = &mut *shared.overview.lock().await;
+    let look = async {
+        let shown = serde_json::to_vec(&overview.look(&shared.cluster).await?);
+        Ok(shown
+            .map_err(|error| Error::Refused(error.to_string()))?
+            .into())
+    };
+    Ok((
+        [(header::CONTENT_TYPE, "application/json")],
+        recent.or(look).await?,
+    )
+        .into_response())
+}
+
+async fn top(State(shared): With, Extension(access): Extension<Access>) -> Answer {
+    let ask = async { shared.cluster.top().await.map(Arc::new) };
+    let top = shared.top.lock().await.or(ask).await?;
+    let shown = |keys: &[RankedKey]| {
+        let readable = keys
+            .iter()
+            .filter(|of| shared.allows(&access, Role::Read, &of.keyspace, &of.key));
+        Vec::from_iter(readable.take(KEYS_SHOWN).map(|of| {
+            let [key, sort] = [&of.key, &of.sort].map(|bytes| BASE64_STANDARD.encode(bytes));
+            json!({"keyspace": of.keyspace, "key": key, "sort": sort, "amount": of.amount})
+        }))
+    };
+    Ok(Json(json!({
+        "keyspaces": top.keyspaces, "hottest": shown(&top.hottest), "largest": shown(&top.largest),
+    })))
+}
+
+/// Key and sort key are in base64.
+#[derive(Deserialize)]
+struct Named {
+    keyspace: String,
+    key: String,
+    sort: String,
+}
+
+async fn key(
+    State(shared): With,
+    Extension(access): Extension<Access>,
+    Query(named): Query<Named>,
+) -> Answer {
+    let decode = |field: &str, text: &str| {
+        let bytes = BASE64_STANDARD.decode(text).map(Bytes::from);
+        bytes.map_err(|_| Error::Refused(format!("{field}: must be base64")))
+    };
+    let (key, sort) = (decode("key", &named.key)?, decode("sort", &named.sort)?);
+    let read = Request::new(named.keyspace, key.clone(), Get::default());
+    access
+        .authorize(&read)
+        .map_err(|failure| Error::Denied(failure.message))?;
+    let keyspace = read.keyspace().to_owned();
+    let may_write = shared.allows(&access, Role::Write, &keyspace, &key);
+    let mut shown = copies::copies(
+        &shared.cluster,
+        pb::ReadCopyRequest {
+            keyspace,
+            key,
+            sort,
+        },
+    )
+    .await?;
+    shown["may_write"] = json!(may_write);
+    Ok(Json(shown))
+}
+
+/// Without any field, it is the change in progress.
+#[derive(Deserialize)]
+struct Planned {
+    zone: Option<String>,
+    weight: Option<u32>,
+    leave: Option<String>,
+    remove: Option<String>,
+}
+
+async fn preview(State(shared): With, Query(planned): Query<Planned>) -> Answer {
+    let joining = planned.zone.map(|zone| pb::PlannedNode {
+        zone: Some(zone),
+        weight: planned.weight,
+        ..pb::PlannedNode::default()
+    });
+    let request = pb::PreviewChangeRequest {
+        joining: joining.into_iter().collect(),
+        leaving: planned.leave.into_iter().collect(),
+        removing: planned.remove.into_iter().collect(),
+        ..pb::PreviewChangeRequest::default()
+    };
+    let of = shared
+        .cluster
+        .ask_any(request, method!(AdminClient::preview_change))
+        .await?;
+    let share = |of: &pb::PlannedShare| json!({"node": of.node, "partitions": of.partitions, "gains": of.gains, "losses": of.losses});
+    Ok(Json(json!({
+        "moves": of.moves, "bytes": of.bytes, "keys": of.keys, "warnings": of.warnings,
+        "nodes": Vec::from_iter(of.nodes.iter().map(share)),
+    })))
+}
+
+#[derive(Deserialize)]
+struct Node {
+    node: String,
+}
+
+async fn workers(State(shared): With, Query(Node { node }): Query<Node>) -> Answer {
+    let members = shared.cluster.members().await?;
+    let member = members.iter().find(|member| member.node == node);
+    let member = member.ok_or_else(|| Error::Refused("node: is no member".to_owned()))?;
+    let listed = shared.cluster.ask(
+        &member.address,
+        pb::ListWorkersRequest {},
+        method!(WorkersClient::list_workers),
+    );
+    let worker = |of: pb::WorkerStatus| {
+        json!({
+            "name": of.name, "state": of.state, "done": of.done, "total": of.total, "unit": of.unit,
+            "errors": of.errors, "last_error": of.last_error, "last_error_ms_ago": of.last_error_ms_ago,
+        })
+    };
+    Ok(Json(
+        listed.await?.workers.into_iter().map(worker).collect(),
+    ))
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::Refused(_) => StatusCode::BAD_REQUEST,
+            Self::Unreachable(_) | Self::EarlierRelease => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        (status, Json(json!({"detail": self.to_string()}))).into_response()
+    }
+}

@@ -1,0 +1,120 @@
+//! Keeps the latest events of this node over its restarts, and logs them.
+
+use std::collections::VecDeque;
+
+use dynamokv_rpc::pb::ClusterEvent;
+use dynamokv_storage::{Batch, Error, ObjectStore};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::Notify;
+
+/// Each event takes the entry of the one that is so much older.
+const EVENTS_MAX: usize = 1_000;
+const ENTRY: &str = "event/";
+const TEXT_BYTES_MAX: usize = 512;
+
+#[derive(Default)]
+pub(crate) struct Journal {
+    /// Those that are not written yet.
+    new: Mutex<VecDeque<ClusterEvent>>,
+    /// By number; `None` until they are loaded.
+    kept: Mutex<Option<VecDeque<ClusterEvent>>>,
+    added: Notify,
+}
+
+impl Journal {
+    /// Takes an event without a number. Does not block.
+    pub(crate) fn add(&self, mut event: ClusterEvent) {
+        let mut ends = (0..=TEXT_BYTES_MAX).rev();
+        let end = ends.find(|end| event.text.is_char_boundary(*end));
+        event.text.truncate(end.unwrap_or(0));
+        // Problems are logged as warnings, with their details.
+        if !matches!(event.kind.as_str(), "problem" | "down") {
+            let by = Some(event.by.as_str()).filter(|by| !by.is_empty());
+            let text = event.text.replace(char::is_control, " ");
+            tracing::info!(target: "dynamokv::events", event = event.kind, by, "{text}");
+        }
+        push(&mut self.new.lock(), event);
+        self.added.notify_one();
+    }
+
+    pub(super) async fn added(&self) {
+        self.added.notified().await;
+    }
+
+    /// Returns the events after this number, or all if there is no such event: the node has lost its
+    /// disk then.
+    pub(crate) fn after(&self, number: u64) -> Vec<ClusterEvent> {
+        let kept = self.kept.lock();
+        let kept = kept.iter().flatten();
+        let is_known = kept
+            .clone()
+            .next_back()
+            .is_some_and(|last| last.number >= number);
+        let wanted = kept.filter(|event| !is_known || event.number > number);
+        wanted.cloned().collect()
+    }
+
+    /// Numbers the new events, and writes them. Those that the disk refuses stay in memory alone.
+    pub(super) async fn save(&self, store: &ObjectStore) -> Result<(), Error> {
+        let mut batch = Batch::new();
+        if self.kept.lock().is_none() {
+            let entries = store.meta_values(ENTRY)?.into_iter().flatten();
+            let events = entries.filter_map(|entry| ClusterEvent::decode(entry).ok());
+            let mut events: Vec<_> = events.collect();
+            events.sort_by_key(|event| event.number);
+            *self.kept.lock() = Some(events.into());
+        }
+        for mut event in std::mem::take(&mut *self.new.lock()) {
+            let mut kept = self.kept.lock();
+            let kept = kept.get_or_insert_default();
+            event.number = kept.back().map_or(1, |last| last.number + 1);
+            let name = format!("{ENTRY}{}", event.number % EVENTS_MAX as u64);
+            ObjectStore::stage_meta(&mut batch, &name, event.encode_to_vec());
+            push(kept, event);
+        }
+        match batch.is_empty() {
+            true => Ok(()),
+            false => store.wait_durable(store.write(batch)?).await,
+        }
+    }
+}
+
+fn push(events: &mut VecDeque<ClusterEvent>, event: ClusterEvent) {
+    if events.len() >= EVENTS_MAX {
+        events.pop_front();
+    }
+    events.push_back(event);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dynamokv_storage::{Family, MemoryEngine, StoreOptions};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_latest_events_outlive_restarts() {
+        let engine = Arc::new(MemoryEngine::new(Family::CLUSTER));
+        let store = ObjectStore::open(engine, StoreOptions::new(1, 1)).unwrap();
+        let mut journal = Journal::default();
+        for _start in 0..3 {
+            journal = Journal::default();
+            for _ in 0..700 {
+                let text = "€".repeat(400);
+                journal.add(ClusterEvent {
+                    text,
+                    ..ClusterEvent::default()
+                });
+            }
+            journal.save(&store).await.unwrap();
+        }
+        let numbers = |after| Vec::from_iter(journal.after(after).iter().map(|event| event.number));
+        assert_eq!(numbers(0), Vec::from_iter(1_101..=2_100));
+        assert_eq!((numbers(2_099), numbers(2_100)), (vec![2_100], vec![]));
+        assert_eq!(numbers(2_101), numbers(0));
+        assert_eq!(store.meta_values(ENTRY).unwrap().len(), EVENTS_MAX);
+    }
+}

@@ -1,0 +1,52 @@
+//! Serves the console, and tells the other nodes where.
+
+use std::net::SocketAddr;
+
+use dynamokv_console::{Cluster, Console};
+use dynamokv_http::{AllowedHosts, Server};
+use dynamokv_rpc::Peers;
+use dynamokv_security::ClientSecurity;
+
+use super::listen;
+use super::parts::Parts;
+use crate::{ConfigError, Error, NodeConfig};
+
+/// The key in gossip of the address of a node's console.
+const KEY_CONSOLE: &str = "console";
+
+/// The console asks this node at its `advertised` address, and the others, as this node.
+pub(super) async fn serve(
+    address: &str,
+    config: &NodeConfig,
+    parts: &Parts<Peers>,
+    (advertised, security): (&str, ClientSecurity),
+) -> Result<Server, Error> {
+    let (listener, local) = listen(address).await?;
+    let host = advertised
+        .rsplit_once(':')
+        .map_or(advertised, |(host, _)| host);
+    let reached = match local.parse::<SocketAddr>() {
+        Ok(local) if local.ip().is_unspecified() => format!("{host}:{}", local.port()),
+        _ => local,
+    };
+    let gossip = parts.gossip().clone();
+    gossip.with(|gossip| gossip.set_kv(KEY_CONSOLE, reached))?;
+    let mut hosts = config.allowed_hosts.clone();
+    hosts.push(host.to_owned());
+    let hosts =
+        AllowedHosts::new(&hosts).map_err(|reason| ConfigError::new("allowed-hosts", reason))?;
+    let keys = dynamokv_http::key_routes(parts.service(), config.http());
+    let console = Console::new(Cluster::new([advertised.to_owned()], security), keys)
+        .with_hosts(hosts)
+        .with_others(move || {
+            gossip.with(|gossip| {
+                let addresses = gossip
+                    .members()
+                    .filter_map(|state| state.value(KEY_CONSOLE));
+                addresses.map(str::to_owned).collect()
+            })
+        });
+    console
+        .serve(listener, parts.guard())
+        .map_err(|reason| Error::listen(address, reason))
+}
