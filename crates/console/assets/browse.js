@@ -26,7 +26,8 @@ class Listing {
     const answer = call(`${this.path}&limit=100${cursor && `&cursor=${cursor}`}`);
     const longer = answer.then(({ keys, items, cursor }) => {
       const page = keys ?? items?.map((item) => item.sort) ?? [];
-      return { names: [...names, ...page.map(fromPercent)], cursor };
+      // `.` and `..` are listed as a query.
+      return { names: [...names, ...page.map((name) => fromPercent(name.replace(/^\?key=/, "")))], cursor };
     });
     await load(this.pages, longer);
     redraw();

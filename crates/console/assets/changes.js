@@ -16,7 +16,7 @@ const STAGES = ["announced", "writes go to both rings", "data is moved", "reads 
 function moves(cluster, { moves, bytes, keys, warnings, nodes }, window) {
   const most = Math.max(1, ...nodes.map((node) => node.partitions + node.gains));
   const row = (/** @type {Preview["nodes"][0]} */ { node, partitions, gains, losses }) => [
-    h("b.tight", {}, cluster.members.find((member) => member.id === node)?.name ?? "the new node"),
+    h("b", {}, cluster.members.find((member) => member.id === node)?.name ?? "the new node"),
     h("div.wide", {}, bar([[(partitions - losses) / most, "faint"], [losses / most, "c2"], [gains / most, "c1"]])),
     gains > 0 ? `+${count(gains)}` : "",
     losses > 0 ? `−${count(losses)}` : "",
@@ -78,9 +78,9 @@ function memberField(name, members, chosen, onchange) {
 /** @param {Worker} worker */
 function workerRow({ name, state, done, total, unit, errors, last_error, last_error_ms_ago }) {
   return [
-    h("span.tight", {}, name),
+    name,
     badge(state === "backoff" || state === "suspended" ? "warn" : "plain", state),
-    unit && h("span.tight", {}, total === null ? `${count(done)} ${unit}` : `${count(done)} of ${count(total)} ${unit}`),
+    unit && (total === null ? `${count(done)} ${unit}` : `${count(done)} of ${count(total)} ${unit}`),
     count(errors),
     last_error !== null && h("span.prose", {}, last_error, " ", note(`${span(last_error_ms_ago ?? 0)} ago`)),
   ];
@@ -88,7 +88,7 @@ function workerRow({ name, state, done, total, unit, errors, last_error, last_er
 
 /** @param {Cluster} cluster */
 function backup({ backup, now_ms }) {
-  if (!backup) return empty(commands("There is none of all keyspaces. `dynamokv backup create --to FOLDER` makes one."));
+  if (!backup) return empty(commands("The whole cluster has no backup yet. `dynamokv backup create --to FOLDER` makes one."));
   return h("p", {}, h("code", {}, backup.name), ` began ${span(now_ms - backup.began_ms)} ago, at ${time(backup.began_ms)}.`);
 }
 

@@ -6,7 +6,7 @@ import { tone } from "./events.js";
 import { time } from "./format.js";
 import { swatch } from "./ring.js";
 
-const [SPAN_MIN_MS, SPAN_MAX_MS, GAP_MS] = [120_000, 3_600_000, 12_000];
+const [SPAN_MIN_MS, SPAN_MAX_MS, GAP_MS] = [60_000, 3_600_000, 12_000];
 const [WIDTH, HEIGHT] = [1000, 100];
 
 /** @param {number} most */

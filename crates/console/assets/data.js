@@ -53,7 +53,7 @@ function keyspaceRow({ name, reads, writes, errors, p99_ms, keys, bytes, setting
     p99_ms === null ? "–" : latency(p99_ms),
     use(keys, quota("keys-max"), count),
     use(bytes, quota("bytes-max"), size),
-    words.length > 0 ? words.map((word) => [badge("plain", word), " "]) : note("the defaults"),
+    words.length > 0 ? h("span.prose", {}, words.map((word) => [badge("plain", word), " "])) : note("the defaults"),
   ];
 }
 

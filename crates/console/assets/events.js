@@ -27,7 +27,7 @@ export function tone({ kind }) {
 export function eventTable(cluster, events) {
   if (events.length === 0) return empty("Nothing of this kind has happened.");
   const row = (/** @type {ClusterEvent} */ event) => [
-    h("span.tight", {}, time(event.time_ms)),
+    time(event.time_ms),
     badge(tone(event), event.kind),
     h("span.prose", {}, event.kind === "order" ? `${event.text}, by ${event.by ?? "?"}` : commands(event.text)),
     list(event.seen_by),

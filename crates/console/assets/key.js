@@ -42,7 +42,7 @@ function verdict(cluster, { role, behind, failure }, all) {
   }
   if (role === "stand-in") return [badge("plain", "hint"), " ", note("kept for an owner that is away")];
   if (behind.length === 0) return badge("good", "current");
-  return [badge("warn", "behind"), " ", note(`lacks a write of ${names(cluster, behind)}`)];
+  return [badge("warn", "behind"), " ", note(`lacks a write that ${names(cluster, behind)} ${behind.length > 1 ? "have" : "has"}`)];
 }
 
 /** @type {(cluster: Cluster, copies: Copies) => Child} */
@@ -52,8 +52,8 @@ function replicas(cluster, { token, partition, copies }) {
   const start = (/** @type {Copy["values"][0]} */ value) =>
     h("div", {}, h("span.key", {}, label(fromBase64(value.start), 60)), " ", note(size(value.bytes)));
   const row = (/** @type {Copy} */ copy) => [
-    h("b.tight", {}, swatch(copy.role === "owner" ? colour(copy.node) : "faint"), names(cluster, [copy.node])),
-    h("span.tight", {}, copy.role),
+    h("b", {}, swatch(copy.role === "owner" ? colour(copy.node) : "faint"), names(cluster, [copy.node])),
+    copy.role,
     h("span.prose", { title: copy.clock }, verdict(cluster, copy, copies)),
     copy.values.length > 0 ? copy.values.slice(0, 4).map(start) : note(copy.failure === null ? "no value" : "–"),
   ];

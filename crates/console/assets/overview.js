@@ -22,7 +22,7 @@ function health(cluster) {
     `section.health.${level}`,
     { "aria-label": "Health" },
     h("h1", { "aria-live": "polite" }, sentence),
-    away.map((member) => h("p", {}, `${member.name} is away ${since(cluster, member)}.`)),
+    away.map((member) => h("p", {}, `${member.name} has been away ${since(cluster, member)}.`)),
     help !== null && h("p", {}, h("b", {}, "What helps: "), commands(help)),
     isChanging && h("p", {}, h("a", { href: "#/changes" }, "See the change of members, and what it waits for")),
   );
@@ -51,7 +51,7 @@ function memberTable(cluster, members) {
     h("b", { title: member.id }, member.name),
     [stateBadge(member), " ", note(since(cluster, member) || (member.state === "down" ? "" : member.failure))],
     member.zone,
-    h("span.tight", {}, member.address),
+    member.address,
     count(member.partitions),
     member.requests === null ? "–" : rate(member.requests),
     member.hints_for > 0 ? badge("warn", count(member.hints_for)) : "0",

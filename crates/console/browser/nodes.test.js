@@ -9,7 +9,7 @@ test("a page goes on when its node is killed", async (t) => {
   const world = new World(t);
   const n1 = await world.node("n1", "--bootstrap");
   const { page, inspect } = await world.open(n1.url.replace("127.0.0.1", "localhost"));
-  const see = (text) => page.getByText(text).first().waitFor();
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
   await see("there are too few members");
   await inspect("overview-problem");
   const reloaded = page.waitForEvent("load");
@@ -28,7 +28,7 @@ test("a page goes on when its node is killed", async (t) => {
   await page.getByLabel("New value").fill("tea");
   await page.getByRole("button", { name: "Write" }).click();
   await see("Written.");
-  assert.equal(await run("get", "cart", "--node", n2.address), "tea");
+  assert.equal(await run("get", "cart", "--node", n2.address), "tea\n");
   assert.match(n2.said.log, /n1 is down/);
 });
 
@@ -40,7 +40,7 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   for (const keyspace of ["default", "locks"]) await cli("put", "-k", keyspace, HOSTILE, HOSTILE, "--ttl", "1h");
   await cli("put", "..", "hello", "--sort", "a+b/%");
   const { page, inspect } = await world.open(node.url);
-  const see = (text) => page.getByText(text).first().waitFor();
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
   const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
   const press = (name) => page.getByRole("button", { name, exact: true }).click();
   await see("zone <b>zone</b>");
@@ -79,7 +79,7 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   await press("Write");
   await see("Written.");
   await see("expires in 59 min");
-  assert.equal(await cli("get", "-k", "locks", HOSTILE), "mine");
+  assert.equal(await cli("get", "-k", "locks", HOSTILE), "mine\n");
 
   const status = (path, headers) => new Promise((done) => get(node.url + path, { headers }, (answer) => done(answer.resume().statusCode)));
   const proof = { "x-dynamokv-console": "page" };
@@ -101,7 +101,7 @@ test("each role sees and does what it may", async (t) => {
   await run("put", "-k", "shop", "cart", "tea", ...admin);
   await run("put", "-k", "pay", "salary", "much", ...admin);
   const { page, inspect } = await world.open(node.url, { ignoreHTTPSErrors: true });
-  const see = (text) => page.getByText(text).first().waitFor();
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
   const signIn = async (text) => {
     await page.getByLabel("Token").fill(text);
     await page.keyboard.press("Enter");

@@ -9,13 +9,13 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   const { page, inspect } = await world.open(playground.url);
   const press = (name) => page.getByRole("button", { name, exact: true }).click();
   const go = (name) => page.getByRole("link", { name, exact: true }).first().click();
-  const see = (text) => page.getByText(text).first().waitFor();
+  const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
   const hints = async () => Number(await page.getByRole("row", { name: /^n3 / }).getByRole("cell").nth(6).innerText());
 
   await see("All 5 nodes are up, and each key has 3 owners.");
   await press("Kill n3");
   await see("n3 is down; each key still has 2 of 3 owners.");
-  await see(/n3 is away since \d\d:\d\d:\d\d, for \d+ s/);
+  await see(/n3 has been away since \d\d:\d\d:\d\d, for \d+ s/);
   await see("dynamokv remove n3");
   await eventually("hints pile up", async () => (await hints()) > 20);
   await page.getByRole("img", { name: /^Hints since/ }).waitFor();
@@ -46,7 +46,7 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   await press("Write on both sides");
   await see("neither write has seen the other");
   await go("Look at the cart");
-  await see(/lacks a write of n\d/);
+  await see(/lacks a write that n\d/);
   await inspect("key-behind");
   await press("Heal the network");
   await see("2 siblings");

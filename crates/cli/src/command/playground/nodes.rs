@@ -22,6 +22,8 @@ const NODES_MAX: usize = 12;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 /// Five times as often as by default, so that nobody waits for a crash to be noticed.
 const GOSSIP_INTERVAL_MS: u64 = 200;
+/// Few enough to tell each from the next in the picture of the ring.
+const PARTITIONS: u32 = 64;
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -214,7 +216,7 @@ impl Nodes {
         (config.cluster, config.name) = ("playground".to_owned(), shown.name.clone());
         (config.listen, config.zone) = (shown.address.clone(), shown.zone.to_owned());
         (config.engine, config.data_dir) = (EngineKind::Log, self.folder.join(&shown.name));
-        config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
+        (config.gossip_interval_ms, config.partitions) = (GOSSIP_INTERVAL_MS, PARTITIONS);
         let (own, cut_off) = (shown.address.clone(), Arc::clone(&self.cut_off));
         let (plug, began) = (Plug { own, cut_off }, Instant::now());
         loop {
