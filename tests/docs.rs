@@ -58,7 +58,7 @@ const FOLDERS: [&str; 9] = [
 fn files(folder: &Path, endings: &[&str], found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
+        if path.is_dir() && !path.ends_with("node_modules") {
             files(&path, endings, found);
         } else if endings
             .iter()

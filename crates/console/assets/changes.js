@@ -151,7 +151,7 @@ export function changes() {
           change && note(`change ${count(change.number)}`),
           change ? progress(cluster, change, windows.nodes) : pending.length === 0 && empty("The members are not changing."),
           windows.pending.show(pending, (some) => some.map(wish)),
-          change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, preview, windows.open))),
+          change && pending.length === 0 && h("div", { "data-key": "moves" }, when(loaded.open, (preview) => moves(cluster, { ...preview, warnings: [] }, windows.open))),
         ),
         planner(cluster),
         card("Last backup", null, backup(cluster)),

@@ -4,7 +4,7 @@
 import { call, load } from "./api.js";
 import { toBase64, utf8 } from "./bytes.js";
 import { h, submitted } from "./dom.js";
-import { count, latency, rate, size } from "./format.js";
+import { count, latency, rate, size, span } from "./format.js";
 import { Window, address, badge, bar, card, empty, field, keyLink, note, table, when } from "./parts.js";
 
 /**
@@ -81,9 +81,9 @@ export function data() {
     view: () => [
       h("h1", {}, "Data"),
       card("Open or write a key", null, keyForm("default")),
-      when(top, ({ keyspaces, hottest, largest }) => [
+      when(top, ({ keyspaces, is_estimate, counted_ms_ago, hottest, largest }) => [
         h("datalist", { id: "keyspaces" }, keyspaces.slice(0, 100).map(({ name }) => h("option", { value: name }))),
-        card("Keyspaces", note("rates of the last half minute"), window.show(keyspaces, (some) => table("Keyspaces", columns, some.map(keyspaceRow)))),
+        card("Keyspaces", note(`rates of the last half minute; keys and data ${is_estimate ? "estimated" : "counted"} ${span(counted_ms_ago)} ago`), window.show(keyspaces, (some) => table("Keyspaces", columns, some.map(keyspaceRow)))),
         h(
           "div.halves",
           {},

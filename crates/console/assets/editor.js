@@ -21,19 +21,24 @@ export function bytesOf(value) {
 }
 
 /**
- * What is being written. It replaces the values of `seen`, and none that have come since.
+ * What is being written, in place of the values of `seen`.
  * @typedef {{ seen: Outcome, text: string, type: string, isHex: boolean, remark: string }} Draft
  */
 
 /** @type {(seen: Outcome, value: Value | undefined) => Draft} */
 function draftOf(seen, value) {
-  const draft = { seen, text: "", type: value?.content_type ?? "", isHex: false, remark: "" };
+  const draft = { seen, text: "", type: (value ?? seen.values?.[0])?.content_type ?? "", isHex: false, remark: "" };
   if (!value) return draft;
   const bytes = bytesOf(value);
   if (bytes.length > EDITED_BYTES) return { ...draft, remark: `A value of ${size(bytes.length)} is too large to edit here. A write replaces it.` };
   // A text field would change carriage returns.
   const isText = value.text !== undefined && !value.text.includes("\r");
   return isText ? { ...draft, text: value.text ?? "" } : { ...draft, text: toHex(bytes), isHex: true };
+}
+
+/** @type {(one: Outcome, other: Outcome) => boolean} */
+function differ(one, other) {
+  return one.etag !== other.etag || JSON.stringify(one.values) !== JSON.stringify(other.values);
 }
 
 export class Editor {
@@ -68,15 +73,18 @@ export class Editor {
   }
 
   /**
-   * @param {Outcome} seen
-   * @param {() => object} operation
+   * Reads the key first: in a last-writer keyspace, a context would not save a value that is new.
+   * @param {Outcome | null} seen What the operation may replace; `null` for whatever there is.
+   * @param {(now: Outcome) => object} operation
    * @param {string} done
    */
   async #send(seen, operation, done) {
     if (this.#isBusy) return;
     this.#isBusy = true;
     const send = async () => {
-      await operate(this.name, { ...operation(), context: seen.context, if_match: seen.etag });
+      const now = await operate(this.name, { op: "get" });
+      if (seen && differ(seen, now)) throw new Error("Nothing was done, since the key has changed.");
+      await operate(this.name, { ...operation(now), context: now.context, if_match: now.etag });
       this.#draft = undefined;
       this.#round++;
       return done;
@@ -88,18 +96,24 @@ export class Editor {
     reload();
   }
 
-  /** @param {Draft} draft */
-  #write({ seen, text, type, isHex }) {
-    const expires = seen.values?.some((value) => value.expires_ms !== undefined);
-    const base64 = () => toBase64(isHex ? fromHex(text) : utf8(text));
-    const operation = () => ({ op: "put", base64: base64(), content_type: type.trim() || undefined, keep_ttl: expires });
-    return this.#send(seen, operation, (seen.values?.length ?? 0) > 1 ? "Merged." : "Written.");
+  /**
+   * @param {Draft} draft
+   * @param {Outcome | null} seen
+   */
+  #write({ text, type, isHex }, seen) {
+    const operation = (/** @type {Outcome} */ now) => ({
+      op: "put",
+      base64: toBase64(isHex ? fromHex(text) : utf8(text)),
+      content_type: type.trim() || undefined,
+      keep_ttl: Boolean(now.values?.length),
+    });
+    return this.#send(seen, operation, (seen?.values?.length ?? 0) > 1 ? "Merged." : "Written.");
   }
 
   /** @param {Outcome} now */
   view(now) {
     const values = now.values ?? [];
-    const draft = this.#draft ?? draftOf(now, values[0]);
+    const draft = this.#draft ?? draftOf(now, values.length > 1 ? undefined : values[0]);
     const edit = (/** @type {(event: Event) => Partial<Draft>} */ change) => (/** @type {Event} */ event) => {
       this.#draft = { ...(this.#draft ?? draft), ...change(event) };
       this.#result = {};
@@ -111,21 +125,21 @@ export class Editor {
       };
       return h(`button.${kind}`, { type: "button", onclick }, text);
     };
-    const [doomed, isStale] = [this.#doomed, draft.seen.context !== now.context || draft.seen.etag !== now.etag];
+    const [doomed, isStale] = [this.#doomed, draft.seen !== now && differ(draft.seen, now)];
     const deletion = doomed
       ? [press("Keep it", () => (this.#doomed = undefined)), press("Yes, delete it", () => this.#send(doomed, () => ({ op: "delete" }), "Deleted."), "danger")]
       : values.length > 0 && press("Delete…", () => (this.#doomed = now));
-    const key = `${this.#round}`;
+    const [key, typed] = [`${this.#round}`, () => this.#draft ?? draft];
     const isChecked = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).checked;
     return card(
       values.length > 1 ? "Merge the siblings" : "Write",
       note(values.length > 1 && `Type what the key should hold. It replaces all ${counted(values.length, "sibling")}.`),
       h(
         "form.editor",
-        { onsubmit: submitted(() => this.#write(this.#draft ?? draft)) },
+        { onsubmit: submitted(() => this.#write(typed(), typed().seen)) },
         draft.remark && h("p.note", {}, draft.remark),
-        isStale && h("p.stale", { "data-key": "stale" }, "The key has changed since you began. Your write will not replace what is new. ", press("Replace that too", () => (this.#draft = { ...(this.#draft ?? draft), seen: now }))),
-        field("New value", h("textarea", { "data-key": key, rows: 4, spellcheck: "false", required: draft.remark !== "", oninput: edit((event) => ({ text: valueOf(event) })) }, draft.text)),
+        isStale && h("p.stale", { "data-key": "stale" }, "The key has changed since you began; its value is above. ", press("Write over it", () => this.#write(typed(), null))),
+        field("New value", h("textarea", { "data-key": key, rows: 4, spellcheck: "false", required: draft.remark !== "" || values.length > 1, oninput: edit((event) => ({ text: valueOf(event) })) }, draft.text)),
         h(
           "div.row",
           {},

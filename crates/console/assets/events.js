@@ -44,11 +44,13 @@ export function events() {
     title: "Events",
     view(cluster) {
       const wanted = cluster.events.filter((event) => KINDS[shown]?.includes(event.kind) ?? true).reverse();
+      const down = cluster.members.filter((member) => member.failure !== null).map((member) => member.name);
       const filter = choice("Kind", Object.keys(KINDS), shown, (kind) => (shown = kind));
       return [
         h("h1", {}, "Events"),
         card("The latest first", filter, window.show(wanted, (some) => eventTable(cluster, some))),
-        h("p.note", {}, commands("These are the last 300. `dynamokv events` has all that the nodes remember.")),
+        down.length > 0 && h("p.note", {}, `What only ${list(down)} saw may be missing.`),
+        cluster.events.length >= 300 && h("p.note", {}, commands("These are the last 300. `dynamokv events` has all that the nodes remember.")),
       ];
     },
   };

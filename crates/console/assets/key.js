@@ -2,7 +2,7 @@
 
 /** @import { Child, Cluster, Copies, Copy, Loaded, Member, Name, Outcome, Page, Value } from "./types.js" */
 import { call, load, operate } from "./api.js";
-import { fromBase64, indented, label, toHex, toText } from "./bytes.js";
+import { fromBase64, indented, label, toHex, toPercent, toText } from "./bytes.js";
 import { h } from "./dom.js";
 import { Editor, bytesOf } from "./editor.js";
 import { count, counted, size, span, time } from "./format.js";
@@ -79,6 +79,8 @@ export function key(fields) {
   const [copies, read] = [{}, {}];
   /** The copies at the last read, which is repeated only when they change: it repairs them, and may be large. */
   let readAt = "";
+  /** @type {Loaded<{ items: unknown[] }>} A linearizable keyspace refuses the question. */
+  const items = {};
   let form = "text";
   const [editor, window] = [new Editor(name, () => (readAt = "")), new Window(8)];
 
@@ -106,11 +108,13 @@ export function key(fields) {
       const hasExpired = read.value?.values?.some((value) => (value.expires_ms ?? Infinity) < cluster.now_ms);
       if (!copies.value || (now === readAt && !read.error && !hasExpired)) return;
       readAt = now;
-      await load(read, operate(name, { op: "get" }));
+      const range = `/v1/keyspaces/${encodeURIComponent(name.keyspace)}/items/?limit=1&key=${toPercent(fromBase64(name.key))}`;
+      await Promise.all([load(read, operate(name, { op: "get" })), items.value ?? load(items, call(range))]);
     },
     view: (cluster) => [
       h("p.crumbs", {}, h("a", { href: "#/data" }, "Data"), " › ", h("a", { href: address("browse", { keyspace: name.keyspace }) }, name.keyspace)),
       h("h1.key", {}, keyText(name)),
+      Boolean(items.value?.items.length) && h("p", {}, h("a", { href: address("browse", { keyspace: name.keyspace, key: name.key }) }, "List the items of this key")),
       when(copies, (found) => [
         card("Value", choice("Show as", ["text", "JSON", "hex"], form, (chosen) => (form = chosen)), when(read, (outcome) => values(cluster, outcome))),
         found.may_write ? read.value && editor.view(read.value) : h("p.note", {}, "Your roles do not allow a write to this key."),

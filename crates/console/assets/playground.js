@@ -33,16 +33,16 @@ export function playground() {
   const toggle = (/** @type {Toy} */ { name, is_running }) =>
     is_running ? button(`Kill ${name}`, `kill/${name}`) : button(`Start ${name}`, `start/${name}`, "primary");
   const isCut = nodes.some((node) => node.is_cut_off);
+  const actions = [
+    button("Add a node", "add"),
+    button("Write on both sides", "write"),
+    isCut ? button("Heal the network", "heal", "primary") : button("Cut the network", "cut"),
+  ];
   return h(
     "section.playground",
     { "aria-label": "Playground", "data-key": "playground" },
-    h("div.row", {}, h("b", {}, "Playground"), h("div.row", {}, nodes.map(toggle)), h(
-      "div.row",
-      {},
-      button("Add a node", "add"),
-      isCut ? button("Heal the network", "heal", "primary") : button("Cut the network", "cut"),
-      button("Write on both sides", "write"),
-    )),
+    // The buttons of the nodes come last, so that a new one moves no other.
+    h("div.row", {}, h("b", {}, "Playground"), h("div.row", {}, actions), h("div.row", {}, nodes.map(toggle))),
     h("p", {}, h("span", { role: "status" }, last.value?.said), " ", h("a", { href: "#/key?keyspace=default&key=Y2FydA%3D%3D" }, "Look at the cart")),
     failure(last.error),
   );

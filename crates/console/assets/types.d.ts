@@ -90,6 +90,8 @@ export type Ranked = Name & { amount: number };
 
 export interface Top {
   keyspaces: Keyspace[];
+  is_estimate: boolean;
+  counted_ms_ago: number;
   hottest: Ranked[];
   largest: Ranked[];
 }

@@ -37,7 +37,9 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   const node = await world.node("n1", "--single", "--zone", "<b>zone</b>");
   const cli = (...args) => run(...args, "--node", node.address);
   await cli("keyspace", "create", "locks", "--kind", "linearizable", "--keys-max", "10");
-  for (const keyspace of ["default", "locks"]) await cli("put", "-k", keyspace, HOSTILE, HOSTILE, "--ttl", "1h");
+  await cli("keyspace", "create", "sessions", "--last-writer", "--ttl", "30m");
+  const ttls = { default: "1h", locks: "1h", sessions: "0" };
+  for (const [keyspace, ttl] of Object.entries(ttls)) await cli("put", "-k", keyspace, HOSTILE, HOSTILE, "--ttl", ttl);
   await cli("put", "..", "hello", "--sort", "a+b/%");
   const { page, inspect } = await world.open(node.url);
   const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
@@ -54,6 +56,7 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   await go("..");
   await go("a+b/%");
   await see("hello");
+  await see("List the items of this key");
   await press("hex");
   await see("68 65 6c 6c 6f");
   await press("Delete…");
@@ -61,25 +64,23 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   await see("This key has no value.");
   await inspect("key-empty");
 
-  for (const [keyspace, outcome] of [["default", "2 siblings"], ["locks", /version/]]) {
+  for (const [keyspace, ttl] of Object.entries(ttls)) {
     await go("Data");
     await go(keyspace);
     await page.getByRole("heading", { name: keyspace }).waitFor();
     await go(HOSTILE);
     assert.equal(await page.getByRole("group", { name: "Value", exact: true }).innerText(), HOSTILE);
     await page.getByLabel("New value").fill("mine");
-    await cli("put", "-k", keyspace, HOSTILE, "theirs", "--ttl", "1h");
-    await see("The key has changed since you began.");
+    await cli("put", "-k", keyspace, HOSTILE, "theirs", "--ttl", ttl);
     await press("Write");
-    await see(outcome);
+    await see("Nothing was done, since the key has changed.");
+    await see("theirs");
     await inspect(`key-${keyspace}`);
-    assert.match(await cli("get", "-k", keyspace, HOSTILE, "-o", "json"), /theirs/);
+    await press("Write over it");
+    await see("Written.");
+    assert.equal(await cli("get", "-k", keyspace, HOSTILE), "mine\n");
+    assert.equal(await page.getByText("expires in").count(), ttl === "0" ? 0 : 1);
   }
-  await press("Replace that too");
-  await press("Write");
-  await see("Written.");
-  await see("expires in 59 min");
-  assert.equal(await cli("get", "-k", "locks", HOSTILE), "mine\n");
 
   const status = (path, headers) => new Promise((done) => get(node.url + path, { headers }, (answer) => done(answer.resume().statusCode)));
   const proof = { "x-dynamokv-console": "page" };

@@ -51,6 +51,7 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   await press("Heal the network");
   await see("2 siblings");
   await inspect("key-siblings");
+  assert.equal(await page.getByLabel("New value").inputValue(), "");
   await page.getByRole("button", { name: "Start from this" }).last().click();
   await page.keyboard.press("Control+A");
   await page.keyboard.type('["tea","milk","eggs"]');

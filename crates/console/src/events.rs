@@ -79,12 +79,12 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
     let (mut merged, mut last) = (Vec::<Event>::new(), HashMap::new());
     for event in events {
         let state = match event.kind.as_str() {
-            "start" | "down" | "back" => Some(("live", event.node.clone())),
-            "join" | "leave" => Some(("member", event.node.clone())),
-            "problem" | "resolved" => Some(("problem", Some(event.text.clone()))),
-            _ => None,
+            "start" | "down" | "back" => ("live", event.node.clone()),
+            "join" | "leave" => ("member", event.node.clone()),
+            "problem" | "resolved" => ("problem", Some(event.text.clone())),
+            _ => ("once", Some(format!("{} {}", event.time_ms, event.text))),
         };
-        let earlier = state.as_ref().and_then(|state| last.get(state).copied());
+        let earlier = last.get(&state).copied();
         match earlier.and_then(|at: usize| merged.get_mut(at)) {
             Some(earlier) if repeats(&event, earlier) => {
                 earlier.seen_by.extend(event.seen_by);
@@ -93,7 +93,7 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
                 earlier.seen_by.truncate(WITNESSES_MAX);
             }
             _ => {
-                last.extend(state.map(|state| (state, merged.len())));
+                last.insert(state, merged.len());
                 merged.push(event);
             }
         }

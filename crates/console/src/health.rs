@@ -42,22 +42,21 @@ pub(crate) struct Findings<'a> {
 
 impl Findings<'_> {
     pub(crate) fn health(&self) -> Health {
-        let (level, sentence, help) = if let Some(first) = self.down.first() {
+        let (level, sentence, help) = if !self.cut_off.is_empty() {
+            let down = (!self.down.is_empty()).then(|| format!(", and {} down", are(&self.down)));
+            let (cut_off, down) = (are(&self.cut_off), down.unwrap_or_default());
+            let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
+            let help = "check the network between the nodes; `dynamokv status --all` shows whom each one misses";
+            ("bad", sentence, Some(help.to_owned()))
+        } else if let Some(first) = self.down.first() {
             let help =
-                format!("start it again, or `dynamokv remove {first}` if it is gone for good");
+                format!("start {first} again, or `dynamokv remove {first}` if it is gone for good");
             let (level, effect) = self.effect();
             (
                 level,
                 format!("{} down{effect}.", are(&self.down)),
                 Some(help),
             )
-        } else if !self.cut_off.is_empty() {
-            let sentence = format!(
-                "{} running, but cut off from the other nodes.",
-                are(&self.cut_off)
-            );
-            let help = "check the network between the nodes; `dynamokv status --all` shows whom each one misses";
-            ("bad", sentence, Some(help.to_owned()))
         } else if let Some(worst) = self.problems.first() {
             let (level, nodes) = (
                 if worst.not_ready { "bad" } else { "warn" },
@@ -105,7 +104,7 @@ impl Findings<'_> {
             Some(0) => ("bad", ", and some keys have no live owner".to_owned()),
             Some(left) if left * 2 <= all => (
                 "bad",
-                format!(", and some keys have only {left} of {all} owners"),
+                format!(", and requests can fail: some keys have only {left} of {all} owners"),
             ),
             Some(left) => (
                 "warn",
@@ -139,6 +138,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_node_that_is_down_hides_no_cut() {
+        let findings = Findings {
+            down: vec!["a"],
+            cut_off: vec!["b"],
+            ..Findings::default()
+        };
+        let expected = "b is running, but cut off from the other nodes, and a is down.";
+        assert_eq!(findings.health().sentence, expected);
+    }
+
+    #[test]
     fn the_sentence_names_the_nodes_and_what_their_loss_means() {
         for (down, owners_left, level, sentence) in [
             (
@@ -157,7 +167,7 @@ mod tests {
                 vec!["a", "b"],
                 1,
                 "bad",
-                "a and b are down, and some keys have only 1 of 3 owners.",
+                "a and b are down, and requests can fail: some keys have only 1 of 3 owners.",
             ),
             (
                 vec!["a"; 7],

@@ -40,6 +40,8 @@ struct Seen {
     next: pb::ReadActivityRequest,
     /// Requests a second in its last sample.
     requests: f64,
+    /// When it has last answered.
+    answered_ms: u64,
 }
 
 #[derive(Serialize)]
@@ -119,7 +121,7 @@ impl Overview {
         if let Some(last) = answer.events.last() {
             seen.next.events_after = last.number;
         }
-        self.now_ms = answer.now_ms;
+        (self.now_ms, seen.answered_ms) = (answer.now_ms, answer.now_ms);
         self.curves
             .add(std::mem::take(&mut answer.samples), answer.now_ms);
         let new = events::seen_by(&member.name, std::mem::take(&mut answer.events));
@@ -220,6 +222,9 @@ impl Overview {
         let last = (state != "up")
             .then(|| self.events.iter().rfind(is_news))
             .flatten();
+        // The others may have taken it to be down while it was only cut off.
+        let seen = self.nodes.get(&member.node).filter(|_| answer.is_none());
+        let since_ms = |event: &Event| event.time_ms.max(seen.map_or(0, |seen| seen.answered_ms));
         let transfers = answer
             .and_then(|answer| answer.transfers.as_ref())
             .map(|of| {
@@ -232,7 +237,7 @@ impl Overview {
             "id": member.node, "name": member.name, "address": member.address,
             "zone": member.zone, "weight": member.weight, "state": state,
             "status": member.status().as_str_name().trim_start_matches("NODE_STATUS_").to_lowercase(),
-            "down_since_ms": last.filter(|event| event.kind == "down").map(|event| event.time_ms),
+            "down_since_ms": last.filter(|event| event.kind == "down").map(since_ms),
             "failure": self.failure(member).map(Error::to_string),
             "mark": member.details.get("change"),
             "has_console": member.details.contains_key("console"),

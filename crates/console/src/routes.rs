@@ -197,7 +197,8 @@ async fn top(State(shared): With, Extension(access): Extension<Access>) -> Answe
         }))
     };
     Ok(Json(json!({
-        "keyspaces": top.keyspaces, "hottest": shown(&top.hottest), "largest": shown(&top.largest),
+        "keyspaces": top.keyspaces, "is_estimate": top.is_estimate, "counted_ms_ago": top.counted_ms_ago,
+        "hottest": shown(&top.hottest), "largest": shown(&top.largest),
     })))
 }
 

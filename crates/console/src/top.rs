@@ -21,6 +21,10 @@ pub struct Top {
     pub hottest: Vec<RankedKey>,
     /// Keys and items with their bytes, the largest first.
     pub largest: Vec<RankedKey>,
+    /// Whether keys and bytes are estimates, since not all copies are counted.
+    pub is_estimate: bool,
+    /// Milliseconds since the oldest of these counts began.
+    pub counted_ms_ago: u64,
     /// The nodes whose load is missing.
     pub unreachable: Vec<Silent>,
 }
@@ -60,10 +64,9 @@ impl Cluster {
         );
         let (answers, unreachable) = split(&members, answers);
         let answers = answers.into_iter().map(|(_, answer)| answer).collect();
-        Ok(Top {
-            unreachable,
-            ..Top::of(answers, settings?.settings)
-        })
+        let mut top = Top::of(answers, settings?.settings);
+        top.is_estimate |= !unreachable.is_empty();
+        Ok(Top { unreachable, ..top })
     }
 }
 
@@ -109,6 +112,12 @@ impl Top {
                 one + other
             }),
             largest: rank(answers.iter().flat_map(|of| &of.largest), f64::max),
+            counted_ms_ago: answers
+                .iter()
+                .map(|of| of.counted_ms_ago)
+                .max()
+                .unwrap_or(0),
+            is_estimate: copies.fract() > 0.0,
             unreachable: Vec::new(),
         }
     }
@@ -151,6 +160,7 @@ mod tests {
             ReadUsageResponse {
                 keyspaces: vec![usage],
                 counted_share,
+                counted_ms_ago: 0,
                 hottest: vec![key.clone()],
                 largest: vec![key],
             }

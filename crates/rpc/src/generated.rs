@@ -1335,6 +1335,9 @@ pub struct ReadUsageResponse {
     /// Keys and items with much data. Their amount is the bytes of key and values.
     #[prost(message, repeated, tag = "4")]
     pub largest: ::prost::alloc::vec::Vec<RankedKey>,
+    /// Milliseconds since the count of that data began.
+    #[prost(uint64, tag = "5")]
+    pub counted_ms_ago: u64,
 }
 /// The load and the data of a keyspace on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -4,7 +4,7 @@ use dynamokv_console::{Event, Events, KeyspaceUse, Silent, Top};
 use dynamokv_rpc::pb::RankedKey;
 use serde::Serialize;
 
-use super::{Unreachable, bytes, unreachable_lines, utc};
+use super::{Unreachable, bytes, span, unreachable_lines, utc};
 use crate::content::Content;
 use crate::output::{Ink, Tone, View, lines};
 
@@ -12,6 +12,9 @@ use crate::output::{Ink, Tone, View, lines};
 #[derive(Debug, Serialize)]
 pub(crate) struct ShownTop {
     keyspaces: Vec<KeyspaceUse>,
+    /// Whether keys and bytes of the keyspaces are estimates.
+    estimated: bool,
+    counted_ms_ago: u64,
     hottest: Vec<HotKey>,
     largest: Vec<LargeKey>,
     unreachable: Vec<Unreachable>,
@@ -47,6 +50,8 @@ impl ShownTop {
         };
         Self {
             keyspaces: top.keyspaces.into_iter().take(limit).collect(),
+            estimated: top.is_estimate,
+            counted_ms_ago: top.counted_ms_ago,
             hottest: top.hottest.into_iter().take(limit).map(hot).collect(),
             largest: top.largest.into_iter().take(limit).map(large).collect(),
             unreachable: top.unreachable.into_iter().map(Into::into).collect(),
@@ -79,12 +84,21 @@ impl View for ShownTop {
             table.add_row([name.clone(), reads, writes, errors, p50, p99, keys, size]);
         }
         let mut text = lines(table);
+        let how = if self.estimated {
+            "estimated"
+        } else {
+            "counted"
+        };
+        text += &format!(
+            "keys and data were {how} {} ago\n",
+            span(self.counted_ms_ago)
+        );
         let mut hottest = ink.table(&["REQUESTS/S", "KEYSPACE", "HOTTEST KEYS"]);
         for of in &self.hottest {
             hottest.add_row([
                 rate(of.requests_per_second),
                 of.keyspace.clone(),
-                of.key.on_one_line(),
+                short(&of.key),
             ]);
         }
         let mut largest = ink.table(&["SIZE", "KEYSPACE", "LARGEST KEYS"]);
@@ -92,17 +106,26 @@ impl View for ShownTop {
             let sort = of
                 .sort
                 .as_ref()
-                .map(|sort| format!(" --sort {}", sort.on_one_line()));
-            let key = of.key.on_one_line() + &sort.unwrap_or_default();
+                .map(|sort| format!(" --sort {}", short(sort)));
+            let key = short(&of.key) + &sort.unwrap_or_default();
             largest.add_row([bytes(of.bytes), of.keyspace.clone(), key]);
         }
         for (table, what) in [(hottest, "hot"), (largest, "stored")] {
             text += &match table.is_empty() {
-                true => format!("\nno key that you may read is {what}\n"),
+                true => format!("\nno {what} key to show\n"),
                 false => format!("\n{}", lines(table)),
             };
         }
         text + &unreachable_lines(&self.unreachable, ink)
+    }
+}
+
+/// Returns a key that fits a line. JSON has all of it.
+fn short(key: &Content) -> String {
+    let line = key.on_one_line();
+    match line.char_indices().nth(100) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line,
     }
 }
 
@@ -171,6 +194,7 @@ impl ShownTop {
         };
         (top.hottest, top.largest) = (vec![key("guest", 930.0)], vec![key("ada", 2_400_000.0)]);
         top.keyspaces.push(carts);
+        top.counted_ms_ago = 12_000;
         Self::new(top, 10)
     }
 }

@@ -1,6 +1,7 @@
 //! The commands, run as a program. None of these tests needs RocksDB.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod activity;
 mod backups;
 mod certs;
 mod expiry;

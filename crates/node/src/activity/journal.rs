@@ -11,7 +11,6 @@ use tokio::sync::Notify;
 /// Each event takes the entry of the one that is so much older.
 const EVENTS_MAX: usize = 1_000;
 const ENTRY: &str = "event/";
-const TEXT_BYTES_MAX: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct Journal {
@@ -24,18 +23,25 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Takes an event without a number. Does not block.
-    pub(crate) fn add(&self, mut event: ClusterEvent) {
-        let mut ends = (0..=TEXT_BYTES_MAX).rev();
-        let end = ends.find(|end| event.text.is_char_boundary(*end));
-        event.text.truncate(end.unwrap_or(0));
+    pub(crate) fn add(&self, event: ClusterEvent) {
         // Problems are logged as warnings, with their details.
         if !matches!(event.kind.as_str(), "problem" | "down") {
             let by = Some(event.by.as_str()).filter(|by| !by.is_empty());
-            let text = event.text.replace(char::is_control, " ");
-            tracing::info!(target: "dynamokv::events", event = event.kind, by, "{text}");
+            tracing::info!(target: "dynamokv::events", event = event.kind, by, "{}", event.text);
         }
         push(&mut self.new.lock(), event);
         self.added.notify_one();
+    }
+
+    /// Takes an event that this node may have heard of before its start. Must follow a
+    /// [`save`](Self::save), which loads those.
+    pub(super) fn add_unless_known(&self, event: ClusterEvent) {
+        let is_same =
+            |known: &ClusterEvent| known.time_ms == event.time_ms && known.text == event.text;
+        let is_known = self.kept.lock().iter().flatten().any(is_same);
+        if !is_known {
+            self.add(event);
+        }
     }
 
     pub(super) async fn added(&self) {
@@ -103,11 +109,7 @@ mod tests {
         for _start in 0..3 {
             journal = Journal::default();
             for _ in 0..700 {
-                let text = "€".repeat(400);
-                journal.add(ClusterEvent {
-                    text,
-                    ..ClusterEvent::default()
-                });
+                journal.add(ClusterEvent::default());
             }
             journal.save(&store).await.unwrap();
         }

@@ -2,11 +2,13 @@
 //!
 //! Requests only count, in [`metrics`](crate::metrics). Once a second [`run`] compares the node with
 //! its last look: [`changes`] turns the differences into events, which the [`journal`] keeps, and
-//! [`history`] turns the counts into rates. The [`survey`] counts the data while somebody looks.
+//! [`history`] turns the counts into rates. The journal also gets the [`orders`] of other nodes. The
+//! [`survey`] counts the data while somebody looks.
 
 mod changes;
 mod history;
 mod journal;
+pub(crate) mod orders;
 pub(crate) mod survey;
 
 use std::collections::BTreeMap;
@@ -51,6 +53,7 @@ pub(crate) async fn run<T: Transport>(
     worker: &Worker,
 ) -> Ended {
     let (mut changes, mut count_at) = (base.cluster.changes(), Instant::now());
+    let mut heard = orders::Heard::default();
     loop {
         let (now, now_ms) = (Instant::now(), base.clock.now_ms());
         if now >= count_at {
@@ -67,6 +70,9 @@ pub(crate) async fn run<T: Transport>(
         }
         if let Err(error) = activity.journal.save(&base.store).await {
             worker.note(error);
+        }
+        for order in base.cluster.gossip().with(|gossip| heard.news(gossip)) {
+            activity.journal.add_unless_known(order);
         }
         let woken = async {
             tokio::select! {

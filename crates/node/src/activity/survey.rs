@@ -33,6 +33,7 @@ pub(crate) struct Survey {
 pub(crate) struct Counted {
     pub(crate) keyspaces: BTreeMap<Keyspace, Usage>,
     pub(crate) share: f64,
+    pub(crate) began: Option<Instant>,
 }
 
 impl Survey {
@@ -69,6 +70,7 @@ pub(crate) async fn run<T: Transport>(
         let owned: Vec<_> = owned.collect();
         let is_first = survey.counted.lock().share == 0.0;
         let (mut reader, mut counted) = (Reader::new(base, worker), Counted::default());
+        counted.began = Some(Instant::now());
         for (done, partition) in (1..).zip(&owned) {
             survey.until_wanted(worker).await;
             let visit = |key: &ObjectKey, usage: Usage| {

@@ -12,6 +12,7 @@ use dynamokv_ring::{Member, NodeId, Placement};
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
 
+use crate::activity::orders;
 use crate::cluster_settings::names::TOKEN;
 use crate::health::KEY_PROBLEMS;
 use crate::membership::advice;
@@ -227,7 +228,7 @@ fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
             .kv
             .iter()
             // Before the catalog, tokens travel in gossip. Only operators may list them.
-            .filter(|(key, _)| !key.starts_with(TOKEN))
+            .filter(|(key, _)| !key.starts_with(TOKEN) && *key != orders::KEY)
             .map(|(key, entry)| {
                 let key = if key == KEY_STOPPING { "stopping" } else { key };
                 (key.to_owned(), entry.value.clone())

@@ -1,10 +1,13 @@
 //! Tells what this node has seen lately.
 
+use std::collections::BTreeMap;
+
 use dynamokv_rpc::{AdminError, MonitorService, pb, values};
 use tokio::time::Instant;
 
 use super::Service;
 use super::admin_format::{object_key, problem, transfers};
+use crate::activity::orders;
 use crate::cluster_settings::backups;
 use crate::health;
 use crate::transport::Transport;
@@ -55,8 +58,7 @@ impl<T: Transport> MonitorService for Service<T> {
             };
             (name, usage)
         };
-        let mut keyspaces: std::collections::BTreeMap<_, _> =
-            rates.into_iter().map(of_rate).collect();
+        let mut keyspaces: BTreeMap<_, _> = rates.into_iter().map(of_rate).collect();
         for (keyspace, usage) in counted.keyspaces {
             if usage.keys > 0 && !self.core.keyspaces.has_ended(&keyspace) {
                 let shown = keyspaces.entry(keyspace.as_str().to_owned()).or_default();
@@ -67,6 +69,9 @@ impl<T: Transport> MonitorService for Service<T> {
         pb::ReadUsageResponse {
             keyspaces: keyspaces.into_iter().map(named).collect(),
             counted_share: counted.share,
+            counted_ms_ago: counted
+                .began
+                .map_or(0, |at| at.elapsed().as_millis() as u64),
             hottest: self.hottest(),
             largest: self.largest(),
         }
@@ -98,16 +103,13 @@ impl<T: Transport> MonitorService for Service<T> {
     }
 
     fn order_ended(&self, by: &str, text: String) {
-        self.activity.journal.add(pb::ClusterEvent {
-            time_ms: self.core.clock.now_ms(),
-            kind: "order".to_owned(),
-            text: self
-                .core
-                .cluster
-                .with_names(&text.replace("this node", &self.core.me.to_string())),
-            by: by.to_owned(),
-            ..pb::ClusterEvent::default()
-        });
+        let cluster = &self.core.cluster;
+        let text = cluster.with_names(&text.replace("this node", &self.core.me.to_string()));
+        let order = orders::event(self.core.clock.now_ms(), by, &text);
+        cluster
+            .gossip()
+            .with(|gossip| orders::publish(gossip, &order));
+        self.activity.journal.add(order);
     }
 }
 

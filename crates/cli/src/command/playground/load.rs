@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv::api::{Failure, Get, Operation, Request, Store, Values, Write};
+use dynamokv_client::Client;
 use dynamokv_security::Access;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -21,13 +22,13 @@ const SESSIONS: usize = 5_000;
 const JSON: &str = "application/json";
 
 async fn send(
-    node: &impl Store,
+    client: &Client,
     keyspace: &str,
     key: &str,
     operation: impl Into<Operation>,
 ) -> Result<Values, Failure> {
     let request = Request::new(keyspace, key.to_owned(), operation);
-    node.send(&Access::default(), request).await
+    Store::send(client, &Access::default(), request).await
 }
 
 fn replacing(value: String, content_type: &str) -> Write {
@@ -37,11 +38,7 @@ fn replacing(value: String, content_type: &str) -> Write {
 }
 
 /// Writes what there is to look at from the start.
-pub(super) async fn fill(nodes: &Nodes) -> Result<()> {
-    let (_, node) = nodes
-        .serving()
-        .pop()
-        .ok_or_else(|| failed("no node serves"))?;
+pub(super) async fn fill(client: &Client) -> Result<()> {
     let price = |(cents, name)| format!(r#"{{"name":"{name}","cents":{}}}"#, 90 + 45 * cents);
     let products: Vec<String> = PRODUCTS.iter().enumerate().map(price).collect();
     let catalogue = format!("[{}]", vec![products.join(","); 1_000].join(","));
@@ -54,15 +51,15 @@ pub(super) async fn fill(nodes: &Nodes) -> Result<()> {
         .zip(products)
         .map(|(name, value)| ("products", name, value));
     for (keyspace, key, value) in products.chain(others) {
-        send(&*node, keyspace, key, replacing(value, JSON))
+        send(client, keyspace, key, replacing(value, JSON))
             .await
             .map_err(failed)?;
     }
     Ok(())
 }
 
-/// Sends 50 requests a second, to each node in turn, until it is dropped. Tea is in demand.
-pub(super) async fn run(nodes: &Nodes) {
+/// Sends 50 requests a second, until it is dropped. Tea is in demand.
+pub(super) async fn run(client: &Client) {
     let (mut ticks, mut sent) = (interval(EVERY), FuturesUnordered::new());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for number in 0_usize.. {
@@ -73,16 +70,12 @@ pub(super) async fn run(nodes: &Nodes) {
                 Some(_) = sent.next() => {}
             }
         }
-        let serving = nodes.serving();
-        let Some((_, node)) = serving.get(number / 5 % serving.len().max(1)).cloned() else {
-            continue;
-        };
         sent.push(async move {
             match number % 5 {
-                0 | 1 => send(&*node, "products", PRODUCTS[0], Get::default()).await,
+                0 | 1 => send(client, "products", PRODUCTS[0], Get::default()).await,
                 2 => {
                     send(
-                        &*node,
+                        client,
                         "products",
                         PRODUCTS[number / 5 % PRODUCTS.len()],
                         Get::default(),
@@ -92,7 +85,7 @@ pub(super) async fn run(nodes: &Nodes) {
                 _ => {
                     let visit = replacing(format!("visit {number}"), "text/plain");
                     send(
-                        &*node,
+                        client,
                         "sessions",
                         &format!("user-{}", number % SESSIONS),
                         visit,

@@ -50,19 +50,22 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
         ));
     }
     let addresses: Vec<String> = started.into_iter().map(|node| node.address).collect();
-    load::fill(nodes).await?;
     print_line(&format!(
         "for other terminals: export DYNAMOKV_NODES={}",
         addresses.join(",")
     ));
     let client = connected(&Connect::to(addresses.clone(), ClientSecurity::default())).await?;
+    load::fill(&client).await?;
     let routes = Router::new()
         .route("/playground", get(state))
         .route("/playground/{*action}", post(act))
         .with_state(Arc::clone(nodes));
-    let console = of_client(Cluster::new(addresses, ClientSecurity::default()), client);
+    let console = of_client(
+        Cluster::new(addresses, ClientSecurity::default()),
+        client.clone(),
+    );
     let _server = open(console.with_playground(routes), listener, args, "")?;
-    load::run(nodes).await;
+    load::run(&client).await;
     Ok(())
 }
 
