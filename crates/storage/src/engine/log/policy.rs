@@ -1,5 +1,7 @@
 //! Decides what compaction does next, from the sizes of the segments alone.
 
+use crate::engine::Claim;
+
 /// What is known about a segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Candidate {
@@ -51,6 +53,9 @@ const GARBAGE_PERCENT: u64 = 88;
 
 /// A segment is copied only if that frees one part in this many of it.
 const GAIN_MIN: u64 = 50;
+/// The same while the disk would be full without any dead data. Copies for a small gain then only hold
+/// up the deletes that can empty it.
+const GAIN_MIN_WHEN_FULL: u64 = 4;
 
 /// Segments are deleted once they are this many times as large as what that writes, unless
 /// compaction cannot go on otherwise.
@@ -106,7 +111,8 @@ impl Survey {
     fn next(&self, is_due: bool) -> Option<&Candidate> {
         let alive = self.candidates.iter();
         let alive = alive.filter(|segment| segment.live_puts > 0 && !segment.is_unreadable);
-        let gainful = alive.clone().filter(|segment| is_due && segment.gains());
+        let gain_min = self.gain_min();
+        let gainful = (alive.clone()).filter(|segment| is_due && segment.gains(gain_min));
         let small_bytes = (self.segment_bytes / 4).min(SMALL_BYTES);
         let small = (alive.clone()).filter(|segment| segment.bytes < small_bytes);
         let is_crowded = small.clone().count() > SMALL_SEGMENTS_MAX;
@@ -127,6 +133,15 @@ impl Survey {
         let has_empty = self.candidates.iter().any(|segment| segment.live_puts == 0);
         let oldest = self.candidates.first();
         oldest.filter(|_| best.is_some() || (is_due && has_empty))
+    }
+
+    fn gain_min(&self) -> u64 {
+        let stays_full = self.free_bytes.saturating_add(self.garbage_bytes()) < self.reserve_bytes;
+        let takes_deletes = self.free_bytes > Claim::Tombstone.leaves(self.reserve_bytes);
+        match stays_full && takes_deletes {
+            true => GAIN_MIN_WHEN_FULL,
+            false => GAIN_MIN,
+        }
     }
 
     /// The copies need an index file too.
@@ -150,10 +165,43 @@ impl Survey {
 
 impl Candidate {
     /// A segment without dead puts gains only if most of it is deletions.
-    fn gains(&self) -> bool {
+    fn gains(&self, gain_min: u64) -> bool {
         if self.live_puts == self.puts {
             return self.bytes > 2 * (self.live_bytes + FRAMING_BYTES * u64::from(self.puts));
         }
-        self.bytes.saturating_sub(self.live_bytes) > self.bytes / GAIN_MIN
+        self.bytes.saturating_sub(self.live_bytes) > self.bytes / gain_min
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_compacted_for_a_small_gain_only_if_that_lets_writes_or_deletes_go_on() {
+        for (free_bytes, live_bytes, choice) in [
+            (8_000, 950, Choice::Nothing),
+            (8_000, 700, Choice::Empty(1)),
+            (9_980, 950, Choice::Empty(1)),
+            (4_000, 950, Choice::Empty(1)),
+        ] {
+            let segment = Candidate {
+                number: 1,
+                bytes: 1_000,
+                live_bytes,
+                puts: 10,
+                live_puts: 9,
+                ..Candidate::default()
+            };
+            let survey = Survey {
+                candidates: vec![segment],
+                bytes: segment.bytes,
+                live_bytes,
+                free_bytes,
+                reserve_bytes: 10_000,
+                ..Survey::default()
+            };
+            assert_eq!(survey.choose(), choice, "{free_bytes} {live_bytes}");
+        }
     }
 }
