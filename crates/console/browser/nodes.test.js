@@ -12,7 +12,9 @@ test("a page goes on when its node is killed", async (t) => {
   const see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
   await see("there are too few members");
   await inspect("overview-problem");
-  const reloaded = page.waitForEvent("load");
+  let policy = "";
+  page.on("response", (answer) => answer.request().isNavigationRequest() && (policy = answer.headers()["content-security-policy"]));
+  const reloaded = page.waitForEvent("load", () => policy.match(/127\.0\.0\.1:/g)?.length === 3);
   const n2 = await world.node("n2", "--seed", n1.address);
   await world.node("n3", "--seed", n1.address);
   await reloaded;

@@ -106,7 +106,7 @@ fn repeats(event: &Event, earlier: &Event) -> bool {
     const APART_MS: u64 = 30_000;
     event.kind == earlier.kind
         && match event.kind.as_str() {
-            "start" => false,
+            "start" => event.time_ms == earlier.time_ms,
             "problem" | "resolved" => event.time_ms - earlier.time_ms < APART_MS,
             _ => true,
         }
