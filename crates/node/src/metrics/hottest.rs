@@ -14,10 +14,11 @@ const KEYS: usize = 64;
 const TAKEN: u64 = 32;
 /// A key that was sampled less often may have been met by chance.
 const HITS_MIN: u32 = 3;
+const PERIOD: u64 = 1 << 40;
 
 #[derive(Debug, Default)]
 pub(crate) struct Hottest {
-    /// Requests in this period.
+    /// Requests in this period, above a multiple of [`PERIOD`] that differs for each.
     seen: AtomicU64,
     entries: Mutex<Vec<Entry>>,
 }
@@ -36,10 +37,10 @@ struct Entry {
 
 impl Hottest {
     pub(crate) fn note(&self, keyspace: &str, key: &[u8]) {
-        let nth = self.seen.fetch_add(1, Relaxed);
-        let weight = (nth / TAKEN + 1).next_power_of_two();
-        // Mixed, since clients repeat patterns of keys.
-        if (nth.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) & (weight - 1) == 0 {
+        let seen = self.seen.fetch_add(1, Relaxed);
+        let weight = (seen % PERIOD / TAKEN + 1).next_power_of_two();
+        // By a hash, since clients repeat patterns of keys.
+        if xxh3_64(&seen.to_le_bytes()) & (weight - 1) == 0 {
             self.add(keyspace, key, weight as f64);
         }
     }
@@ -65,7 +66,8 @@ impl Hottest {
 
     /// Begins a period. Earlier requests keep this share of their weight.
     pub(crate) fn fade(&self, share: f64) {
-        self.seen.store(0, Relaxed);
+        let last = self.seen.load(Relaxed) | (PERIOD - 1);
+        self.seen.store(last.wrapping_add(1), Relaxed);
         for entry in self.entries.lock().iter_mut() {
             (entry.count, entry.own) = (entry.count * share, entry.own * share);
         }
