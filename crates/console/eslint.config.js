@@ -10,6 +10,6 @@ export default ts.config(
     languageOptions: { parserOptions: { projectService: true } },
   },
   // `tsc` knows the globals of browsers.
-  { files: ["assets/*.js", "browser/support.js"], rules: { "no-undef": "off" } },
+  { files: ["assets/*.js", "browser/{support,measure}.js"], rules: { "no-undef": "off" } },
   { files: ["browser/*.test.js"], languageOptions: { globals: { fetch: "readonly", URL: "readonly" } } },
 );

@@ -66,7 +66,7 @@ export class World {
       assert.equal(child.exitCode, null, said.log);
       return /console is at (\S+)\n/.exec(said.out)?.[1];
     });
-    return { url, address: /listens on ([\d.:]+)/.exec(said.out)?.[1] ?? "", said, kill };
+    return { url, address: /listens on ([\d.:]+)/.exec(said.out)?.[1] ?? "", pid: child.pid, said, kill };
   }
 
   /**
@@ -74,7 +74,8 @@ export class World {
    * @param {string[]} args
    */
   node(name, ...args) {
-    const ports = ["--listen", "127.0.0.1:0", "--console-listen", "127.0.0.1:0", "--gossip-interval-ms", "200"];
+    const gossip = args.includes("--gossip-interval-ms") ? [] : ["--gossip-interval-ms", "200"];
+    const ports = ["--listen", "127.0.0.1:0", "--console-listen", "127.0.0.1:0", ...gossip];
     return this.start("serve", "--name", name, "--data-dir", join(this.folder, name), ...ports, ...args);
   }
 

@@ -29,7 +29,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ExpiryNotAwaited, [1, 2, 3]),
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
-    (Bug::LogRemovedEarly, [3, 25, 48]),
+    (Bug::LogRemovedEarly, [10, 11, 18]),
     (Bug::VoteNotSynced, [3, 13, 18]),
     (Bug::LearnerCounted, [63, 186, 194]),
     (Bug::CatchUpSkipped, [13, 15, 19]),
@@ -53,7 +53,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::DeadRunKept, [1, 2, 3]),
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [1, 2, 3]),
-    (Bug::HintsNotScanned, [1, 2, 3]),
+    (Bug::HintsNotScanned, [50, 60, 153]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
