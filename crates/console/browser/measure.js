@@ -1,7 +1,7 @@
 // Measures the size of the page, its first paint, and what ten viewers cost the node that serves it.
 // Linux only: `DYNAMOKV=target/release/dynamokv node --test crates/console/browser/measure.js`
 
-import { readFileSync, readdirSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import test from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { World, run } from "./support.js";
@@ -15,11 +15,11 @@ function median(numbers) {
 
 /** @param {number | undefined} pid Returns its percent of a core during the next seconds. */
 async function cpu(pid) {
-  const tasks = `/proc/${pid}/task`;
-  const nanos = () => readdirSync(tasks).reduce((sum, task) => sum + parseInt(readFileSync(`${tasks}/${task}/schedstat`, "utf8")), 0);
-  const before = nanos();
+  // In hundredths of a second. Only the process has the time of threads that have ended.
+  const ticks = () => readFileSync(`/proc/${pid}/stat`, "utf8").split(" ").slice(13, 15).reduce((sum, of) => sum + Number(of), 0);
+  const before = ticks();
   await setTimeout(SECONDS * 1000);
-  return (nanos() - before) / SECONDS / 1e7;
+  return (ticks() - before) / SECONDS;
 }
 
 await test("the cost of the console", async (t) => {
