@@ -1,0 +1,3 @@
+use crate::Spec;
+
+pub(crate) const ALL: &[Spec] = &[];
