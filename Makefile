@@ -9,6 +9,7 @@ demo:
 
 # Every test of every crate, those across processes too. Goes on after a failure, and lists all at the end.
 test: setup
+	@./scripts/setup.sh redis-server
 	$(unity) scripts/run_tests.py
 
 # The scripts of the console, and its pages in a browser. The example is there for cargo to take the features of the tests.

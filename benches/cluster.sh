@@ -15,6 +15,7 @@
 #   --memory         the memory of an idle node, and of a key
 #   --tls            pipelined puts and lone gets, with TLS and without
 #   --linearizable   a linearizable keyspace beside an ordinary one; with --beside also beside etcd
+#   --redis          the port for Redis clients beside gRPC, and its counter beside that of Redis
 #
 # Settings:
 #
@@ -38,13 +39,14 @@ sizes=
 rate=
 engine=rocksdb
 beside=
+resp=()
 bin=
 commit=
 while [ $# -gt 0 ]; do
     case "$1" in
         --quick) quick=yes; shift; continue ;;
         --beside) beside=yes; shift; continue ;;
-        --instructions | --memory | --tls | --linearizable) what=${1#--}; shift; continue ;;
+        --instructions | --memory | --tls | --linearizable | --redis) what=${1#--}; shift; continue ;;
         --times) times=$2 ;;
         --seconds) seconds=$2 ;;
         --nodes) sizes=${2//,/ }; [ "$what" = instructions ] || what=scale ;;
@@ -128,7 +130,7 @@ start_node() { # DURABILITY ARGUMENT...
     local node=$work/node${#pids[@]}
     TOKIO_WORKER_THREADS=$threads "${batch[@]}" "${under[@]}" "$bin" serve --listen 127.0.0.1:0 --admin-listen 127.0.0.1:0 --engine "$engine" \
         --durability "$1" --data-dir "$node.data" \
-        --name "n${#pids[@]}" ${secured:+--tls-cert "$work/certs/node.crt"} "${@:2}" >"$node.out" 2>"$node.err" &
+        --name "n${#pids[@]}" ${secured:+--tls-cert "$work/certs/node.crt"} "${resp[@]}" "${@:2}" >"$node.out" 2>"$node.err" &
     pids+=($!)
     until_so 30 "a node listens" grep -q ' listens on ' "$node.out"
     addresses+=("$(sed -n 's/.* listens on \([^ ,]*\).*/\1/p' "$node.out")")
@@ -362,6 +364,25 @@ measure_linearizable() { # TIME
     stop_cluster
 }
 
+measure_redis() { # TIME
+    local ports
+    say "time $1 of $times, both protocols"
+    resp=(--redis-listen 127.0.0.1:0 --redis-databases "0=bench")
+    start_cluster sync
+    until_so 60 "the keyspace is created" ask keyspace create bench --kind linearizable --node "${addresses[0]}"
+    bench "linearizable-$1" put,get --keyspace bench --mode unary --in-flight "$in_flight"
+    load counter "counter-$1"
+    mapfile -t ports < <(sed -n 's/^Redis clients connect to //p' "$work"/node*.out)
+    addresses=("${ports[@]}")
+    load resp "resp-$1"
+    load resp-counter "resp_counter-$1"
+    stop_cluster
+    say "time $1 of $times, Redis"
+    start_redis
+    load redis-counter "redis_counter-$1"
+    stop_cluster
+}
+
 # -- The run
 
 find_peers() {
@@ -375,7 +396,7 @@ find_peers() {
 need() { command -v "$1" >/dev/null || refuse "$1 is not on the PATH: install it"; }
 
 [ "$what" != instructions ] || [ -n "$sizes" ] || refuse "--instructions needs --nodes"
-[ "$what" != page ] || need redis-server
+if [ "$what" = page ] || [ "$what" = redis ]; then need redis-server; fi
 if [ "$what" = page ] || [ -n "$beside" ]; then need etcd; fi
 given=$bin
 if [ -z "$bin" ]; then
@@ -396,7 +417,7 @@ case "$what" in
         scripts/setup.sh valgrind
         times=1 keys=200 warm_up=0 seconds=15
         ;;
-    linearizable) find_peers ;;
+    linearizable | redis) find_peers ;;
     tls)
         "$bin" certs create --dir "$work/certs" >/dev/null
         "$bin" certs node node --dir "$work/certs" >/dev/null
@@ -411,6 +432,7 @@ for time in $(seq "$times"); do
         memory) measure_memory "$time" ;;
         tls) measure_tls "$time" ;;
         linearizable) measure_linearizable "$time" ;;
+        redis) measure_redis "$time" ;;
     esac
 done
 if [ "$what" = page ]; then

@@ -2,7 +2,7 @@
 
 settled NODES              exits with 0 if the ring on standard input is that of so many live nodes, and no change is open
 idle SECONDS PIDS ADMINS   CPU time and memory of nodes, as JSON, after so long
-print WHAT FOLDER          the tables of scale, instructions, memory, tls or linearizable
+print WHAT FOLDER          the tables of scale, instructions, memory, tls, linearizable or redis
 """
 
 import ctypes
@@ -31,7 +31,7 @@ class Results:
         self.runs, self.failed = {}, []
         for path in sorted(Path(folder).glob("*.json")):
             store = path.stem.rpartition("-")[0]
-            if store in ("etcd", *KINDS, *COUNTERS):
+            if store in ("etcd", "resp", "resp_counter", "redis_counter", *KINDS, *COUNTERS):
                 self.take(json.loads(path.read_text())["runs"], store)
         self.times = max((len(runs) for runs in self.runs.values()), default=0)
 
@@ -215,6 +215,19 @@ def recipes(results, folder):
     return table(["", "compared with", "result", "the other", "ratio"], rows, left=2)
 
 
+def redis(folder):
+    """The port for Redis clients beside gRPC, and its counter beside that of Redis."""
+    results, rows = Results(folder), []
+    for name, workload, stores in (("SET", "put", ("resp", "linearizable")), ("GET", "get", ("resp", "linearizable")),
+                                   ("INCR", "increment", ("resp_counter", "counter"))):
+        ours, other = (results.cpu(store, workload, AT) for store in stores)
+        rows.append([f"CPU ms of all nodes for a {name}", "gRPC", number(ours), number(other), quotient(ours, other)])
+    ours, other = (results.rate(store, "increment", AT) for store in ("resp_counter", "redis_counter"))
+    rows.append(["INCR of one key a second", "Redis", number(ours), number(other), quotient(ours, other)])
+    head = [f"{AT} in flight", "compared with", "result", "the other", "ratio"]
+    return "\n\n".join([made(results.times), table(head, rows, left=2), *results.failed]) + "\n"
+
+
 def made(times):
     how = f"Medians of {times}" if times > 1 else "One run"
     return f"{machine()} {how}; {datetime.date.today()}, commit {commit()}."
@@ -269,7 +282,7 @@ def engine_bytes(admin):
     return float(found[1]) if found else 0
 
 
-TABLES = {"scale": scale, "instructions": instructions, "memory": memory, "tls": tls, "linearizable": linearizable}
+TABLES = {"scale": scale, "instructions": instructions, "memory": memory, "tls": tls, "linearizable": linearizable, "redis": redis}
 
 
 def main(command, *args):

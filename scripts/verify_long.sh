@@ -28,7 +28,7 @@ cargo test "${full[@]}" --test crash -- --ignored
 target/debug/examples/chaos --minutes 10
 
 step "the install line of the README"
-cargo install --locked --path crates/cli --no-default-features --features s3 --profile quick --root target/installed
+cargo install --locked --path crates/cli --no-default-features --features s3,scripts --profile quick --root target/installed
 target/installed/bin/dynamokv --version
 
 step "the release, with RocksDB"

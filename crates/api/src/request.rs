@@ -49,6 +49,8 @@ pub enum Operation {
 pub struct Get {
     /// The context of the last page, if that had more values; empty for the first page.
     pub after: Bytes,
+    /// Commands of Redis that only read, as in [`Write::program`]; empty means none.
+    pub program: Bytes,
 }
 
 /// A write. The default is a delete.
@@ -84,6 +86,8 @@ pub struct Write {
     pub settle: bool,
     /// In a repeat: the time since the first attempt was sent. Implies `repeated`.
     pub age: Option<Duration>,
+    /// Whether the value is a program; see [`program`](Self::program).
+    pub is_program: bool,
 }
 
 /// An addition to a signed 64-bit number, which is stored as decimal text.
@@ -237,6 +241,19 @@ impl Request {
     }
 }
 
+impl ListKeys {
+    /// The start of a [cursor](Self::from_token) that is a token.
+    pub const TOKEN_PREFIX: &[u8] = b"token/";
+
+    /// Creates a listing of the keys whose tokens are above this one, in the order of the tokens.
+    pub fn from_token(token: u64) -> Self {
+        Self {
+            cursor: [Self::TOKEN_PREFIX, &token.to_be_bytes()].concat().into(),
+            ..Self::default()
+        }
+    }
+}
+
 impl Write {
     /// Creates a write of a value that replaces nothing.
     pub fn put(value: impl Into<Bytes>) -> Self {
@@ -272,6 +289,15 @@ impl Write {
             settle: true,
             idempotency_key: idempotency_key.into(),
             ..Self::put(Bytes::new())
+        }
+    }
+
+    /// Creates a write that runs commands of Redis on the key: an encoded `Program` of
+    /// `dynamokv-redis-core`. The response has the encoded `Answer` as its only value.
+    pub fn program(program: Bytes) -> Self {
+        Self {
+            is_program: true,
+            ..Self::put(program)
         }
     }
 

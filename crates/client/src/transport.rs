@@ -160,7 +160,7 @@ impl Request {
     /// The approximate size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Get(get) => self.key().len() + get.after.len(),
+            Self::Get(get) => self.key().len() + get.after.len() + get.program.len(),
             Self::Put(put) => self.key().len() + put.value.len() + put.context.len(),
             Self::Delete(delete) => self.key().len() + delete.context.len(),
             _ => 0,

@@ -40,7 +40,7 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
   const cli = (...args) => run(...args, "--node", node.address);
   await cli("keyspace", "create", "locks", "--kind", "linearizable", "--keys-max", "10");
   await cli("keyspace", "create", "sessions", "--last-writer", "--ttl", "30m");
-  const ttls = { default: "1h", locks: "1h", sessions: "0" };
+  const ttls = { default: "1h", locks: "1h", sessions: "never" };
   for (const [keyspace, ttl] of Object.entries(ttls)) await cli("put", "-k", keyspace, HOSTILE, HOSTILE, "--ttl", ttl);
   await cli("put", "..", "hello", "--sort", "a+b/%");
   const { page, inspect } = await world.open(node.url);

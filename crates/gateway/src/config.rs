@@ -25,6 +25,13 @@ pub struct GatewayConfig {
     pub http_listen: String,
     /// Address of the gRPC port, `host:port`. By default there is none.
     pub grpc_listen: Option<String>,
+    /// Address of the port for Redis clients, `host:port`. By default there is none.
+    pub redis_listen: Option<String>,
+    /// Keyspaces that Redis clients select by a number, each as `NUMBER=KEYSPACE`. Database 0 is
+    /// `redis`, unless it is named here.
+    pub redis_databases: Vec<String>,
+    /// Whether Redis clients may send Lua scripts.
+    pub redis_scripts: bool,
     /// Address of the admin port, `host:port`, with `/livez`, `/readyz` and `/metrics`. By default
     /// there is none.
     pub admin_listen: Option<String>,
@@ -63,7 +70,7 @@ pub struct GatewayConfig {
     /// overloaded.
     #[schemars(range(min = 1))]
     pub in_flight_max: usize,
-    /// Open connections, counted separately for HTTP and gRPC.
+    /// Open connections, counted separately for each port.
     #[schemars(range(min = 1))]
     pub connections_max: usize,
     /// Greatest value that may be written, in bytes. The limit of the nodes applies too.
@@ -83,6 +90,9 @@ impl Default for GatewayConfig {
             zone: None,
             http_listen: "127.0.0.1:8080".to_owned(),
             grpc_listen: None,
+            redis_listen: None,
+            redis_databases: Vec::new(),
+            redis_scripts: true,
             admin_listen: None,
             tls_cert: None,
             tls_key: None,
@@ -116,6 +126,7 @@ impl Settings for GatewayConfig {
         }
         self.clone().with_plain_addresses()?;
         self.hosts()?;
+        self.redis()?;
         let secured = self.security().check();
         secured.map_err(|(key, reason)| Invalid::new(key, reason))
     }
@@ -130,6 +141,7 @@ impl GatewayConfig {
         let own = [
             ("http-listen", Some(&mut self.http_listen)),
             ("grpc-listen", self.grpc_listen.as_mut()),
+            ("redis-listen", self.redis_listen.as_mut()),
             ("admin-listen", self.admin_listen.as_mut()),
         ];
         let own = own
@@ -165,6 +177,7 @@ impl GatewayConfig {
         let ports = [
             ("http-listen", Some(&self.http_listen)),
             ("grpc-listen", self.grpc_listen.as_ref()),
+            ("redis-listen", self.redis_listen.as_ref()),
             ("admin-listen", self.admin_listen.as_ref()),
         ];
         ports
@@ -195,6 +208,14 @@ impl GatewayConfig {
             connections_max: self.connections_max,
             ..ServerConfig::default()
         }
+    }
+
+    pub(crate) fn redis(&self) -> Result<dynamokv_redis::Config, Invalid> {
+        let config = dynamokv_redis::Config::new(&self.redis_databases);
+        let mut config = config.map_err(|error| Invalid::new("redis-databases", error.to_string()))?;
+        config.runs_scripts = self.redis_scripts;
+        config.timeout = Duration::from_millis(self.timeout_ms);
+        Ok(config)
     }
 
     pub(crate) fn http(&self) -> dynamokv_http::Limits {

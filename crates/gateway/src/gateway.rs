@@ -1,8 +1,10 @@
 use std::future::Future;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_http::{Router, Server as HttpServer};
+use dynamokv_redis::{FrontEnd, Server as RedisServer};
 use dynamokv_rpc::{KvFrontEnd, PauseDetector, RunningServer, ServerBuilder, machine_clock};
 use dynamokv_security::{Guard, Role, TlsMode};
 use dynamokv_settings::{Invalid, Schema};
@@ -37,6 +39,7 @@ pub struct Gateway {
     http: HttpServer,
     admin: Option<HttpServer>,
     grpc: Option<Grpc>,
+    redis: Option<RedisServer>,
     upstream: Upstream,
     /// Connects to the cluster and detects pauses; ends with the gateway.
     _background: AbortOnDrop,
@@ -103,6 +106,16 @@ impl Gateway {
             }
             None => None,
         };
+        let redis = match &config.redis_listen {
+            Some(address) => {
+                let (store, random) = (Arc::new(upstream.clone()), RandomState::new().hash_one(0));
+                let front_end = FrontEnd::new(store, config.redis()?, random);
+                let (max, guard) = (config.connections_max, Arc::clone(&guard));
+                let server = RedisServer::start(address, front_end, max, guard, Some(Arc::clone(&pauses)));
+                Some(server.await.map_err(|reason| listen(address, reason))?)
+            }
+            None => None,
+        };
         let routes = dynamokv_http::key_routes(Arc::new(upstream.clone()), config.http());
         let scrape = Scrape {
             upstream: upstream.clone(),
@@ -141,6 +154,7 @@ impl Gateway {
             http,
             admin,
             grpc,
+            redis,
             upstream,
             _background: AbortOnDrop(tokio::spawn(async move {
                 tokio::join!(connecting, pauses.run());
@@ -163,6 +177,11 @@ impl Gateway {
         self.grpc.as_ref().map(|grpc| grpc.address.as_str())
     }
 
+    /// The address of the port for Redis clients, if there is one.
+    pub fn redis_address(&self) -> Option<&str> {
+        self.redis.as_ref().map(RedisServer::address)
+    }
+
     /// Returns whether it has connected to the cluster.
     pub fn is_connected(&self) -> bool {
         self.upstream.is_connected()
@@ -175,7 +194,12 @@ impl Gateway {
                 grpc.server.stop().await;
             }
         };
-        tokio::join!(self.http.stop(GRACE), stop_grpc);
+        let stop_redis = async {
+            if let Some(redis) = self.redis {
+                redis.stop(GRACE).await;
+            }
+        };
+        tokio::join!(self.http.stop(GRACE), stop_grpc, stop_redis);
     }
 }
 

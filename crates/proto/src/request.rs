@@ -51,7 +51,8 @@ impl TryFrom<Request> for KvRequest {
                 r: quorum,
                 mode,
                 timeout_ms,
-                after: get.after,
+                after: guard(get.after, !get.program.is_empty()),
+                program: get.program,
                 item,
             }),
             Operation::Write(write) => match write.value {
@@ -74,6 +75,7 @@ impl TryFrom<Request> for KvRequest {
                         replace: write.replace,
                         keep_ttl: write.keep_ttl,
                         age_ms: write.age.map(millis),
+                        is_program: write.is_program,
                         ..pb::PutRequest::default()
                     }
                     .touching_if(write.touch)
@@ -83,7 +85,7 @@ impl TryFrom<Request> for KvRequest {
                 None if write.touch => {
                     return Err(Failure::malformed("touch: a delete has no ttl"));
                 }
-                None if write.increment.is_some() || write.settle => {
+                None if write.increment.is_some() || write.settle || write.is_program => {
                     return Err(Failure::malformed("value: must be empty, not missing"));
                 }
                 None => Self::Delete(pb::DeleteRequest {
@@ -184,7 +186,7 @@ impl pb::PutRequest {
     #[doc(hidden)]
     #[must_use]
     pub fn guarded(mut self) -> Self {
-        self.context = guard(self.context, self.replace || self.keep_ttl);
+        self.context = guard(self.context, self.replace || self.keep_ttl || self.is_program);
         self
     }
 }
@@ -192,6 +194,14 @@ impl pb::PutRequest {
 fn guard(context: Bytes, is_needed: bool) -> Bytes {
     if is_needed {
         [GUARD, &context].concat().into()
+    } else {
+        context
+    }
+}
+
+fn unguard(context: Bytes, is_needed: bool) -> Bytes {
+    if is_needed && context.starts_with(GUARD) {
+        context.slice(GUARD.len()..)
     } else {
         context
     }
@@ -211,7 +221,8 @@ impl TryFrom<pb::GetRequest> for Request {
 
     fn try_from(message: pb::GetRequest) -> Result<Self, Failure> {
         let mut get = Get::default();
-        get.after = message.after;
+        get.after = unguard(message.after, !message.program.is_empty());
+        get.program = message.program;
         let request = Self::new(message.keyspace, message.key, get);
         let request = with_limits(request, message.r, message.timeout_ms);
         of_object(request, message.item, message.mode)
@@ -225,9 +236,8 @@ macro_rules! write_request {
         ($write.if_version, $write.repeated) = ($message.if_version, $message.repeated);
         $write.replace = $message.replace;
         $write.age = $message.age_ms.map(Duration::from_millis);
-        if ($write.replace || $write.keep_ttl) && $write.context.starts_with(GUARD) {
-            $write.context = $write.context.slice(GUARD.len()..);
-        }
+        let is_guarded = $write.replace || $write.keep_ttl || $write.is_program;
+        $write.context = unguard($write.context, is_guarded);
         let request = Request::new($message.keyspace, $message.key, $write);
         let request = with_limits(request, $message.w, $message.timeout_ms);
         of_object(request, $message.item, $message.mode)
@@ -267,7 +277,7 @@ impl TryFrom<pb::PutRequest> for Request {
         }
         (write.content_type, write.return_values) = (message.content_type, message.return_values);
         write.ttl = message.ttl_ms.map(Duration::from_millis);
-        write.keep_ttl = message.keep_ttl;
+        (write.keep_ttl, write.is_program) = (message.keep_ttl, message.is_program);
         write_request!(write, message)
     }
 }

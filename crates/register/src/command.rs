@@ -92,6 +92,8 @@ pub enum Verdict {
     NoTime = 9,
     /// This proposer cannot tell whether the value has expired. Another one may.
     ExpiryInDoubt = 10,
+    /// The result would break a rule of the caller's own function. The answer tells which.
+    Refused = 11,
 }
 
 impl Verdict {

@@ -1,11 +1,15 @@
 //! The answers that a register keeps for repeats: the last one of each slot.
 
+use bytes::Bytes;
 use dynamokv_storage::planted::{self, Bug};
 use prost::Message;
 
 use crate::{Command, Now, Outcome, Verdict};
 
 const SLOTS_MAX: usize = 1_024;
+/// Each round writes all answers again, so the longer ones share a limit.
+const SHORT_BYTES_MAX: usize = 64;
+const LONG_BYTES_MAX: usize = 64 << 10;
 /// The time of what happens while a proposer knows none. The next one that does corrects it.
 pub(crate) const UNDATED: u64 = u64::MAX;
 
@@ -138,6 +142,7 @@ impl Receipts {
             let gone = self.kept.remove(oldest.unwrap_or(0));
             self.forget(gone.time_ms, gone.is_repeated);
         }
+        let is_long = outcome.answer.len() > SHORT_BYTES_MAX;
         self.kept.push(Receipt {
             slot,
             number: command.number,
@@ -146,5 +151,20 @@ impl Receipts {
             is_repeated: command.is_repeat || follows_repeat,
             outcome,
         });
+        if is_long {
+            self.shorten();
+        }
+    }
+
+    /// Empties the long answers for which the younger ones leave no room.
+    fn shorten(&mut self) {
+        let mut room = LONG_BYTES_MAX;
+        let answers = self.kept.iter_mut().rev().map(|at| &mut at.outcome.answer);
+        for answer in answers.filter(|answer| answer.len() > SHORT_BYTES_MAX) {
+            match room.checked_sub(answer.len()) {
+                Some(left) => room = left,
+                None => *answer = Bytes::new(),
+            }
+        }
     }
 }

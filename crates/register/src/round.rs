@@ -5,7 +5,7 @@ use dynamokv_storage::planted::{self, Bug};
 use prost::DecodeError;
 
 use crate::content::Content;
-use crate::functions::{Call, Effect, Ttl};
+use crate::functions::{Call, Effect, Functions, Ttl};
 use crate::lease::{Lease, Term};
 use crate::receipts::{Receipts, UNDATED};
 use crate::{Command, Decision, Now, Outcome, Register, Verdict, Watch, Write};
@@ -80,19 +80,30 @@ impl Round {
     /// Applies a command. `proposed` is the first ballot at which this proposer has sent it in phase
     /// 2: another proposer may have completed that round.
     pub fn apply(&mut self, command: &Command, proposed: Option<u64>) -> Outcome {
+        self.apply_with(command, proposed, &mut Call::apply)
+    }
+
+    /// As [`apply`](Self::apply), for a caller that has functions of its own. It leaves all others
+    /// to [`Call::apply`].
+    pub fn apply_with(
+        &mut self,
+        command: &Command,
+        proposed: Option<u64>,
+        functions: &mut Functions<'_>,
+    ) -> Outcome {
         let Some(slot) = command.slot else {
             if self.is_expiry_in_doubt {
                 return Outcome::new(Verdict::ExpiryInDoubt, 0);
             }
             let known = self.read.take().filter(|(call, _)| *call == command.call);
-            let read = known.unwrap_or_else(|| (command.call.clone(), self.run(command)));
+            let read = known.unwrap_or_else(|| (command.call.clone(), self.run(command, functions)));
             return self.read.insert(read).1.clone();
         };
         self.read = None;
         let mut recent = self.content.register.recent.iter();
         let earlier = recent.find(|write| write.id == command.id);
         let Some(receipts) = &mut self.content.receipts else {
-            return self.apply_without_receipts(command, proposed);
+            return self.apply_without_receipts(command, proposed, functions);
         };
         if let Some(earlier) = earlier {
             return Outcome::new(Verdict::Applied, earlier.version);
@@ -103,7 +114,7 @@ impl Round {
             self.is_changed |= command.is_repeat && receipts.note_repeat(command);
             return known;
         }
-        let outcome = self.run(command);
+        let outcome = self.run(command, functions);
         let is_kept = match outcome.verdict() {
             Verdict::Applied => true,
             verdict => command.keeps_refusal() && !verdict.is_of_proposer(),
@@ -134,7 +145,7 @@ impl Round {
         self.content.pack()
     }
 
-    fn apply_without_receipts(&mut self, command: &Command, proposed: Option<u64>) -> Outcome {
+    fn apply_without_receipts(&mut self, command: &Command, proposed: Option<u64>, functions: &mut Functions<'_>) -> Outcome {
         let write = Write {
             id: command.id,
             if_version: command.call.if_version(),
@@ -144,9 +155,9 @@ impl Round {
         match write.decide(&self.content.register, self.next_version, proposed) {
             Decision::Applied(version) => Outcome::new(Verdict::Applied, version),
             Decision::Unknown => Outcome::new(Verdict::Unknown, 0),
-            Decision::Refuse => self.run(command),
+            Decision::Refuse => self.run(command, functions),
             Decision::Apply(after) => {
-                let outcome = self.run(command);
+                let outcome = self.run(command, functions);
                 if outcome.verdict() == Verdict::Applied {
                     let register = &mut self.content.register;
                     (register.recent, register.horizon) = (after.recent, after.horizon);
@@ -156,7 +167,7 @@ impl Round {
         }
     }
 
-    fn run(&mut self, command: &Command) -> Outcome {
+    fn run(&mut self, command: &Command, functions: &mut Functions<'_>) -> Outcome {
         let register = &self.content.register;
         let present = register.present_version();
         let unchanged = |verdict, answer| Outcome {
@@ -164,7 +175,7 @@ impl Round {
             ..Outcome::new(verdict, present)
         };
         let (mut time_ms, mut version) = (self.now.ms, self.next_version);
-        let (value, ttl, answer) = match command.call.apply(register) {
+        let (value, ttl, answer) = match functions(&command.call, register) {
             Effect::Refuse(verdict, answer) => return unchanged(verdict, answer),
             Effect::Answer(answer) => return unchanged(Verdict::Applied, answer),
             Effect::Renew(ttl) => (None, ttl, Bytes::new()),

@@ -229,6 +229,7 @@ impl Nemesis {
             | Fault::Expiry
             | Fault::Ranges
             | Fault::Backups
+            | Fault::Redis
             | Fault::LastWriter
             | Fault::Registers
             | Fault::Orders

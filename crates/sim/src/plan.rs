@@ -122,6 +122,8 @@ pub enum Fault {
     SmallDisks,
     /// An operator makes one backup after the other.
     Backups,
+    /// With `registers`: Redis clients count and lock through a gateway.
+    Redis,
 }
 
 impl Fault {

@@ -109,7 +109,7 @@ fn what_is_too_much_for_a_message_gets_through_in_the_end() {
 fn as_found(seed: u64, operations: usize) -> Plan {
     Plan::new(seed, operations)
         .without(&Fault::FILES)
-        .without(&[Fault::Backups])
+        .without(&[Fault::Backups, Fault::Redis])
 }
 
 /// Seeds that once broke a promise, each with what was wrong.
@@ -301,7 +301,7 @@ fn a_write_in_progress_leaves_no_data_of_an_ended_incarnation() {
 /// The scrub left out registers, so a damaged one that no request met stayed for an hour.
 #[test]
 fn a_damaged_register_that_is_not_used_is_repaired() {
-    let mut plan = Plan::new(1756217586423278, 468).without(&[Fault::Backups]);
+    let mut plan = Plan::new(1756217586423278, 468).without(&[Fault::Backups, Fault::Redis]);
     plan.keys = 9;
     let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -311,7 +311,7 @@ fn a_damaged_register_that_is_not_used_is_repaired() {
 #[test]
 fn a_lease_that_another_owner_granted_ends_a_ttl_after_it_was_seen() {
     let report = elsewhere(
-        Plan::new(1756229464496510, 500).without(&[Fault::Backups]),
+        Plan::new(1756229464496510, 500).without(&[Fault::Backups, Fault::Redis]),
         false,
     );
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -321,7 +321,7 @@ fn a_lease_that_another_owner_granted_ends_a_ttl_after_it_was_seen() {
 #[test]
 fn a_member_that_has_lost_its_ring_with_a_file_starts() {
     let report = elsewhere(
-        Plan::new(1756252476070558, 500).without(&[Fault::Backups]),
+        Plan::new(1756252476070558, 500).without(&[Fault::Backups, Fault::Redis]),
         false,
     );
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -331,7 +331,7 @@ fn a_member_that_has_lost_its_ring_with_a_file_starts() {
 #[test]
 fn a_slow_repeat_of_an_increment_is_applied_once() {
     let report = elsewhere(
-        Plan::new(1756252476072924, 409).without(&[Fault::Backups]),
+        Plan::new(1756252476072924, 409).without(&[Fault::Backups, Fault::Redis]),
         false,
     );
     assert_eq!(report.violation, None, "{}", report.plan);
@@ -342,7 +342,7 @@ fn a_slow_repeat_of_an_increment_is_applied_once() {
 #[test]
 fn an_owner_that_is_back_ends_its_leases_for_all_nodes() {
     let report = elsewhere(
-        Plan::new(1756252476072037, 500).without(&[Fault::Backups]),
+        Plan::new(1756252476072037, 500).without(&[Fault::Backups, Fault::Redis]),
         false,
     );
     assert_eq!(report.violation, None, "{}", report.plan);

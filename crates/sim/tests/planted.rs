@@ -54,6 +54,8 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::LoneItemTrusted, [1, 2, 3]),
     (Bug::FailedDeletePassed, [1, 2, 3]),
     (Bug::HintsNotScanned, [50, 60, 153]),
+    (Bug::ProgramRepeated, [1, 2, 3]),
+    (Bug::WatchIgnored, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -154,6 +156,8 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
         Bug::HintsNotScanned => &[Fault::Backups, Fault::Partition, Fault::Delay],
+        Bug::ProgramRepeated => &[Fault::Registers, Fault::Redis, Fault::Loss, Fault::Crash],
+        Bug::WatchIgnored => &[Fault::Registers, Fault::Redis],
         Bug::CutLeftOut => &[Fault::LastWriter, Fault::Partition],
         Bug::ClockTrusted => &[Fault::LastWriter, Fault::ClockJump, Fault::ClockLeap],
         Bug::AttemptNotMarked => &[Fault::RepeatedRequests, Fault::Partition],

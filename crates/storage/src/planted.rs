@@ -169,6 +169,10 @@ bugs! {
     FailedDeletePassed = "failed-delete-passed",
     /// A read of records asks only the owners.
     HintsNotScanned = "hints-not-scanned",
+    /// Each attempt at commands of Redis counts as a new write.
+    ProgramRepeated = "program-repeated",
+    /// A transaction runs although the key that it watches has changed.
+    WatchIgnored = "watch-ignored",
 }
 
 thread_local! {

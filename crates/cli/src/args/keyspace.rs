@@ -55,6 +55,7 @@ enum Setting {
     WriteQuorum,
     Strict,
     LastWriter,
+    NonAtomic,
     ValueBytesMax,
     KeysMax,
     BytesMax,
@@ -106,6 +107,9 @@ pub(crate) struct KeyspaceArgs {
     /// Let each write or delete replace all earlier ones, by the clocks of the nodes
     #[arg(long)]
     last_writer: bool,
+    /// Let Redis clients use MULTI and RENAME on several keys, which is not atomic
+    #[arg(long)]
+    non_atomic: bool,
     /// Greatest value in bytes
     #[arg(long, value_name = "BYTES")]
     value_bytes_max: Option<u64>,
@@ -142,6 +146,7 @@ impl KeyspaceArgs {
         settings.write_quorum = self.write_quorum;
         settings.strict = self.strict;
         settings.last_writer = self.last_writer;
+        settings.non_atomic = self.non_atomic;
         settings.value_bytes_max = self.value_bytes_max;
         settings.ttl_max_s = self.ttl_max.and_then(|ttl| NonZeroU64::new(ttl.as_secs()));
         settings.keys_max = self.keys_max;

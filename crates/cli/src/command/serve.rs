@@ -37,8 +37,10 @@ pub(super) async fn gateway(flags: &Flags<GatewayConfig>, screen: &Screen) -> Re
     })?;
     let grpc = gateway.grpc_address();
     let grpc = grpc.map_or(String::new(), |address| format!(", gRPC on {address}"));
+    let redis = gateway.redis_address();
+    let redis = redis.map_or(String::new(), |address| format!(", Redis on {address}"));
     print_line(&format!(
-        "gateway listens on {}{grpc}",
+        "gateway listens on {}{grpc}{redis}",
         gateway.http_address()
     ));
     let received = stop.received().await;

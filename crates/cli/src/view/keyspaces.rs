@@ -34,6 +34,7 @@ struct Keyspace {
     strict: bool,
     last_writer: bool,
     linearizable: bool,
+    non_atomic: bool,
     /// Whether the keyspace is being created.
     pending: bool,
     value_bytes_max: Option<u64>,
@@ -87,6 +88,7 @@ impl Keyspaces {
                 strict: settings.strict,
                 last_writer: settings.last_writer,
                 linearizable: settings.linearizable,
+                non_atomic: settings.non_atomic,
                 pending: settings.pending,
                 value_bytes_max: settings.value_bytes_max,
                 dropped: settings.dropped,
@@ -150,6 +152,7 @@ impl Keyspace {
             }),
             self.ttl_max_s
                 .map(|ttl_s| format!("values expire within {}", span(ttl_s * 1_000))),
+            self.non_atomic.then(|| "Redis transactions may be non-atomic".to_owned()),
         ];
         limits.into_iter().flatten().collect()
     }

@@ -33,6 +33,8 @@ pub struct KeyspaceSettings {
     pub last_writer: bool,
     /// Each key is a register that a majority of its owners decides. It stays so until a drop.
     pub linearizable: bool,
+    /// Transactions and renames of Redis clients may have several keys, and are then not atomic.
+    pub non_atomic: bool,
     /// The keyspace must be empty, and refuses requests until all members have checked that. No
     /// operator sets it.
     pub pending: bool,
@@ -154,6 +156,11 @@ impl KeyspaceSettings {
                 "quotas and `ttl-max-s` need `keyspace-limits=on`, which `dynamokv settings` shows with the members that prevent it",
             );
         }
+        if self.non_atomic && !cluster.is_on(Feature::Receipts) {
+            return Some(
+                "`non-atomic` needs `receipts=on`, which `dynamokv settings` shows with the members that prevent it",
+            );
+        }
         let ttls = [self.ttl_s, self.ttl_max_s.map(NonZeroU64::get)];
         let is_short = ttls.into_iter().flatten().any(|s| s < EARLIER_TTL_S_MIN);
         if is_short && !cluster.is_on(Feature::WriteOrder) {
@@ -179,6 +186,7 @@ impl fmt::Display for KeyspaceSettings {
             limit(KEYS_MAX, self.keys_max),
             self.last_writer.then(|| LAST_WRITER.to_owned()),
             self.linearizable.then(|| LINEARIZABLE.to_owned()),
+            self.non_atomic.then(|| NON_ATOMIC.to_owned()),
             self.pending.then(|| PENDING.to_owned()),
             number(READ_QUORUM, quorum(self.read_quorum)),
             limit(REQUESTS_PER_SECOND, self.requests_per_second),
@@ -227,6 +235,7 @@ impl FromStr for KeyspaceSettings {
                 }
                 LAST_WRITER if value.is_empty() => settings.last_writer = true,
                 LINEARIZABLE if value.is_empty() => settings.linearizable = true,
+                NON_ATOMIC if value.is_empty() => settings.non_atomic = true,
                 PENDING if value.is_empty() => settings.pending = true,
                 STRICT if value.is_empty() => settings.strict = true,
                 READ_QUORUM | WRITE_QUORUM => {
@@ -253,7 +262,7 @@ impl FromStr for KeyspaceSettings {
                 }
                 _ => {
                     return Err(wrong(
-                        "known are `bytes-max`, `keys-max`, `last-writer`, `linearizable`, `read-quorum`, `requests-per-second`, `strict`, `ttl-max-s`, `ttl-s`, `value-bytes-max` and `write-quorum`",
+                        "known are `bytes-max`, `keys-max`, `last-writer`, `linearizable`, `non-atomic`, `read-quorum`, `requests-per-second`, `strict`, `ttl-max-s`, `ttl-s`, `value-bytes-max` and `write-quorum`",
                     ));
                 }
             }
@@ -284,6 +293,7 @@ const DROPPED: &str = "dropped";
 const KEYS_MAX: &str = "keys-max";
 const LAST_WRITER: &str = "last-writer";
 const LINEARIZABLE: &str = "linearizable";
+const NON_ATOMIC: &str = "non-atomic";
 const PENDING: &str = "pending";
 const READ_QUORUM: &str = "read-quorum";
 const REQUESTS_PER_SECOND: &str = "requests-per-second";

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `redis`, `etcd` | puts and gets. Redis writes go to the first address and wait for one replica |
 //! | `counter` | increments of one key in DynamoKV's linearizable keyspace `bench` |
+//! | `resp`, `resp-counter` | puts and gets, or increments, through DynamoKV's ports for Redis clients |
+//! | `redis-counter` | the increments in Redis, each of which waits for one replica |
 //! | `etcd-counter` | the same in etcd, by a loop of read and compare |
 //! | `lease` | the seconds until a rival gets a lock of 5 s in that keyspace |
 
@@ -28,6 +30,7 @@ use dynamokv_loadgen::{
 
 use crate::counter::{Counter, Increments};
 use crate::etcd::Etcd;
+use crate::redis::Redis;
 
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
@@ -46,7 +49,10 @@ async fn main() -> Result<()> {
         in_flight: in_flight.parse()?,
     };
     let json = match name.as_str() {
-        "redis" => load.run(redis::Redis::new(addresses[0])).await?,
+        "redis" => load.run(Redis::new(&addresses[..1], true)).await?,
+        "redis-counter" => load.count(Redis::new(&addresses[..1], true)).await?,
+        "resp" => load.run(Redis::new(&addresses, false)).await?,
+        "resp-counter" => load.count(Redis::new(&addresses, false)).await?,
         "etcd" => load.run(Etcd::connect(&addresses).await?).await?,
         "counter" => load.count(client(&addresses).await?).await?,
         "etcd-counter" => load.count(Etcd::connect(&addresses).await?).await?,
@@ -55,7 +61,7 @@ async fn main() -> Result<()> {
             serde_json::to_string(&lease::takeovers(&holder, &rival).await?)?
         }
         other => {
-            let known = "redis, etcd, counter, etcd-counter or lease";
+            let known = "redis, resp, etcd, counter, redis-counter, resp-counter, etcd-counter or lease";
             return Err(format!("unknown load {other:?}: use {known}").into());
         }
     };

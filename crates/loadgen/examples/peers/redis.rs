@@ -1,4 +1,4 @@
-//! Redis over plain connections, each with one request at a time.
+//! Redis, or the port for its clients, over plain connections, each with one request at a time.
 
 use std::io;
 use std::sync::Arc;
@@ -9,19 +9,42 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::TcpStream;
 
+use crate::counter::Counter;
 use crate::failed;
 
 #[derive(Clone)]
 pub(crate) struct Redis {
-    address: Arc<str>,
+    /// The connections go to each in turn.
+    addresses: Arc<Mutex<Vec<String>>>,
+    /// Whether a write must ask to wait for a replica.
+    waits: bool,
     idle: Arc<Mutex<Vec<BufStream<TcpStream>>>>,
 }
 
 impl Redis {
-    pub(crate) fn new(address: &str) -> Self {
+    pub(crate) fn new(addresses: &[&str], waits: bool) -> Self {
+        let addresses = addresses.iter().map(ToString::to_string).collect();
         Self {
-            address: address.into(),
+            addresses: Arc::new(Mutex::new(addresses)),
+            waits,
             idle: Arc::default(),
+        }
+    }
+
+    fn next_address(&self) -> String {
+        let mut addresses = self.addresses.lock();
+        addresses.rotate_left(1);
+        addresses[0].clone()
+    }
+
+    /// Returns the number in the answer, once two servers have the write.
+    async fn change(&self, command: &[&[u8]]) -> Result<i64, Failure> {
+        if !self.waits {
+            return Ok(self.ask([command]).await.map_err(failed)?[0]);
+        }
+        match self.ask([command, &[b"WAIT", b"1", b"0"]]).await.map_err(failed)? {
+            [number, 1..] => Ok(number),
+            _ => Err(failed("no replica has it")),
         }
     }
 
@@ -32,7 +55,7 @@ impl Redis {
         let mut connection = match idle {
             Some(connection) => connection,
             None => {
-                let stream = TcpStream::connect(&*self.address).await?;
+                let stream = TcpStream::connect(self.next_address()).await?;
                 stream.set_nodelay(true)?;
                 BufStream::new(stream)
             }
@@ -87,16 +110,16 @@ impl Target for Redis {
     }
 
     async fn write(&self, key: Bytes, value: Bytes, (): ()) -> Result<(), Failure> {
-        let set: &[&[u8]] = &[b"SET", &key, &value];
-        match self.ask([set, &[b"WAIT", b"1", b"0"]]).await {
-            Ok([_, replicas]) if replicas >= 1 => Ok(()),
-            Ok(_) => Err(failed("no replica has it")),
-            Err(error) => Err(failed(error)),
-        }
+        self.change(&[b"SET", &key, &value]).await.map(drop)
     }
 
     async fn delete(&self, key: Bytes, (): ()) -> Result<(), Failure> {
-        let removed = self.ask([&[b"DEL", &key], &[b"WAIT", b"1", b"0"]]).await;
-        removed.map(drop).map_err(failed)
+        self.change(&[b"DEL", &key]).await.map(drop)
+    }
+}
+
+impl Counter for Redis {
+    async fn add(&self, key: Bytes, by: i64) -> Result<i64, Failure> {
+        self.change(&[b"INCRBY", &key, by.to_string().as_bytes()]).await
     }
 }

@@ -90,10 +90,11 @@ fn updated(before: KeyspaceSettings, changes: &str) -> Result<String, AdminError
 }
 
 /// The kind and `ttl-max-s` are fixed within an incarnation.
-const REMOVABLE: [&str; 9] = [
+const REMOVABLE: [&str; 10] = [
     "bytes-max",
     "keys-max",
     "last-writer",
+    "non-atomic",
     "read-quorum",
     "requests-per-second",
     "strict",

@@ -6,6 +6,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod drops;
+pub(crate) mod first_use;
 pub(crate) mod gossiped;
 mod gossiped_tokens;
 mod in_force;
@@ -52,6 +53,7 @@ pub(crate) struct Features {
     /// Held while the gossiped record or tokens are saved, so that an older version never overwrites
     /// a newer one. It has the record until that is synced.
     saving: tokio::sync::Mutex<Option<ClusterSettings>>,
+    first_use: first_use::Attempts,
 }
 
 impl std::ops::Deref for Features {
@@ -85,6 +87,7 @@ impl Features {
             creations: Mutex::default(),
             has_asked: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
+            first_use: first_use::Attempts::default(),
         };
         if !features.catalog.is_on() && !gossiped::load(store, gossip, &features)? {
             features.found(base)?;

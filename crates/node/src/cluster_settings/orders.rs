@@ -21,6 +21,9 @@ use crate::transport::Transport;
 /// Greatest number of keyspaces that were created and not dropped.
 pub(crate) const KEYSPACES_MAX: usize = 10_000;
 
+/// Why a pending keyspace was not created.
+pub(super) const HAS_KEYS: &str = "it has keys, or was dropped meanwhile";
+
 /// A name, and its new value.
 pub(crate) type Change<'a> = (&'a str, Option<&'a str>);
 
@@ -172,7 +175,7 @@ async fn await_creation<T: Transport>(
         return Ok(());
     }
     Err(AdminError::Precondition(format!(
-        "keyspace {keyspace:?} was not created: it has keys, or was dropped meanwhile; use another name, or drop it first"
+        "keyspace {keyspace:?} was not created: {HAS_KEYS}; use another name, or drop it first"
     )))
 }
 

@@ -16,6 +16,7 @@ impl Settings for NodeConfig {
         self.raw_families()?;
         self.clone().with_plain_addresses()?;
         self.hosts()?;
+        self.redis()?;
         let secured = self.security().check();
         secured.map_err(|(key, reason)| ConfigError::new(key, reason))?;
         let (replicas, hard) = (self.copies(), self.siblings_hard);
@@ -106,6 +107,7 @@ impl NodeConfig {
             ("admin-listen", self.admin_listen.as_mut()),
             ("http-listen", self.http_listen.as_mut()),
             ("console-listen", self.console_listen.as_mut()),
+            ("redis-listen", self.redis_listen.as_mut()),
         ];
         let own = own
             .into_iter()

@@ -95,6 +95,14 @@ pub struct NodeConfig {
     pub http_listen: Option<String>,
     /// Address of the console for browsers, `host:port`. If unset there is no such port.
     pub console_listen: Option<String>,
+    /// Address of the port for Redis clients, `host:port`. If unset there is no such port.
+    pub redis_listen: Option<String>,
+    /// Keyspaces that Redis clients select by a number, each as `NUMBER=KEYSPACE`. Database 0 is
+    /// `redis`, unless it is named here.
+    pub redis_databases: Vec<String>,
+    /// Whether this node runs the Lua scripts of Redis clients: those that arrive at its port, and
+    /// those for its keys.
+    pub redis_scripts: bool,
     /// Failure zone. The replicas of a key are in different zones if there are enough.
     pub zone: String,
     /// Share of the data relative to other nodes. 100 is an ordinary node.
@@ -286,6 +294,9 @@ impl Default for NodeConfig {
             advertise: None,
             admin_listen: None,
             console_listen: None,
+            redis_listen: None,
+            redis_databases: Vec::new(),
+            redis_scripts: true,
             http_listen: None,
             tls_cert: None,
             tls_key: None,
@@ -428,6 +439,14 @@ impl NodeConfig {
     }
 
     /// Limits of the HTTP port for keys.
+    pub(crate) fn redis(&self) -> Result<dynamokv_redis::Config, ConfigError> {
+        let config = dynamokv_redis::Config::new(&self.redis_databases);
+        let mut config = config.map_err(|error| ConfigError::new("redis-databases", error.to_string()))?;
+        config.runs_scripts = self.redis_scripts;
+        config.timeout = Duration::from_millis(self.timeout_ms);
+        Ok(config)
+    }
+
     pub(crate) fn http(&self) -> dynamokv_http::Limits {
         dynamokv_http::Limits {
             value_bytes_max: self.value_bytes_max,

@@ -43,6 +43,7 @@ pub(super) fn open_ports<T: Transport>(health: &HealthChecks<T>) -> Vec<(&'stati
         ("http-listen", config.http_listen.as_ref(), false),
         ("admin-listen", config.admin_listen.as_ref(), false),
         ("console-listen", config.console_listen.as_ref(), false),
+        ("redis-listen", config.redis_listen.as_ref(), false),
     ];
     ports
         .into_iter()

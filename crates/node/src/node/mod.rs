@@ -21,6 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dynamokv_coordinator::WallClock;
 use dynamokv_http::Server as HttpServer;
+use dynamokv_redis::{FrontEnd, Server as RedisServer};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Listener, PauseDetector, Peers, RunningServer, machine_clock};
 use dynamokv_security::{Guard, TlsMode};
@@ -118,6 +119,7 @@ impl NodeBuilder {
             node.server.load(),
             node.server.health(),
         );
+        node.serve_redis(&config).await?;
         if let Some(address) = &config.http_listen {
             let routes = dynamokv_http::key_routes(service.clone(), config.http());
             let guard = (node.parts.guard(), config.hosts()?);
@@ -142,7 +144,7 @@ impl NodeBuilder {
     }
 
     /// Starts the node over a network of the caller, as [`start`](Self::start) does over TCP. The
-    /// configuration must name the port. No HTTP port is opened.
+    /// configuration must name the port. No HTTP port is opened, and that for Redis is one of TCP.
     ///
     /// # Errors
     /// The same as those of [`start`](Self::start).
@@ -165,7 +167,10 @@ impl NodeBuilder {
         };
         let peers = self.config.peers();
         let connect = |book| Peers::over(Arc::new(book), peers, network);
-        self.serve((engine, None), (listener, guard), local, connect)
+        let config = self.config.clone();
+        let mut node = self.serve((engine, None), (listener, guard), local, connect)?;
+        node.serve_redis(&config).await?;
+        Ok(node)
     }
 
     fn open_engine(&self) -> Result<Arc<dyn Engine>, Error> {
@@ -214,6 +219,7 @@ impl NodeBuilder {
             http: None,
             admin: None,
             console: None,
+            redis: None,
         })
     }
 }
@@ -250,6 +256,7 @@ pub struct Node {
     http: Option<HttpServer>,
     admin: Option<HttpServer>,
     console: Option<HttpServer>,
+    redis: Option<RedisServer>,
 }
 
 impl Node {
@@ -288,6 +295,24 @@ impl Node {
         self.console.as_ref().map(HttpServer::address)
     }
 
+    /// The address of the port for Redis clients, if there is one.
+    pub fn redis_address(&self) -> Option<&str> {
+        self.redis.as_ref().map(RedisServer::address)
+    }
+
+    async fn serve_redis(&mut self, config: &NodeConfig) -> Result<(), Error> {
+        let Some(address) = &config.redis_listen else {
+            return Ok(());
+        };
+        let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
+        let (guard, pauses) = (self.parts.guard(), Arc::clone(self.parts.pauses()));
+        let server = RedisServer::start(address, front_end, config.connections_max, guard, Some(pauses));
+        let server = server.await.map_err(|reason| Error::listen(address, reason))?;
+        tracing::info!(address = server.address(), "listening for Redis clients");
+        self.redis = Some(server);
+        Ok(())
+    }
+
     /// The node without its listeners.
     pub fn parts(&self) -> &Parts<Peers> {
         &self.parts
@@ -323,7 +348,10 @@ impl Node {
             .into_iter()
             .flatten()
         {
-            http.stop(HTTP_GRACE).await;
+            http.stop(GRACE).await;
+        }
+        if let Some(redis) = self.redis.take() {
+            redis.stop(GRACE).await;
         }
         self.server.stop().await;
         let id = self.id();
@@ -369,8 +397,8 @@ fn wall_clock_ms() -> u64 {
 
 /// Greatest number of connections to the port for operators' tools.
 const ADMIN_CONNECTIONS_MAX: usize = 64;
-/// Longest wait at a stop for HTTP requests in progress.
-const HTTP_GRACE: Duration = Duration::from_secs(5);
+/// Longest wait at a stop for HTTP requests and Redis commands in progress.
+const GRACE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

@@ -137,14 +137,8 @@ async fn pass_on<T: Transport>(
         ReplicaError::Unreachable(_) | ReplicaError::Refused(_) => Error::NotMember,
         _ => Error::Interrupted,
     })?;
-    if let Some(failure) = submitted.failure.map(Failure::from) {
-        return Err(Error::Reported {
-            node: to,
-            kind: failure.kind,
-            message: failure.message,
-            reason: failure.reason.name().into(),
-            limit: failure.limit,
-        });
+    if let Some(failure) = submitted.failure {
+        return Err(reported(to, failure));
     }
     let answers = submitted.answers.into_iter().flat_map(Answer::try_from);
     Ok(Decided {
@@ -152,6 +146,18 @@ async fn pass_on<T: Transport>(
         answers: answers.collect(),
         proposer: to,
     })
+}
+
+/// Returns the error that a proposer has sent.
+pub(super) fn reported(node: NodeId, failure: pb::Failure) -> Error {
+    let failure = Failure::from(failure);
+    Error::Reported {
+        node,
+        kind: failure.kind,
+        message: failure.message,
+        reason: failure.reason.name().into(),
+        limit: failure.limit,
+    }
 }
 
 /// Completes when an owner does not answer even what needs no round. One that is only slow does.

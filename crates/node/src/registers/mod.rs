@@ -3,6 +3,7 @@
 //! `dynamokv_register` has the rules, and `docs/registers.md` the reasons.
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
+//! - [`programs`]: commands of Redis as a function of a register.
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds.
 //! - [`peers`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
@@ -18,6 +19,7 @@ mod forward;
 pub(crate) mod local;
 mod message;
 mod peers;
+pub(crate) mod programs;
 mod proposer;
 mod queue;
 pub(crate) mod requests;

@@ -72,13 +72,14 @@ impl<'a, T: Transport> Proposer<'a, T> {
     /// Decides the first commands of the queue, and returns their outcomes by their numbers.
     pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<(u64, Outcome)>, Error> {
         let (registers, mut promise) = (self.peers.registers, self.turn(queue).await?);
+        let key = self.key;
         loop {
             let own = self.own_slot();
             if own.is_none() {
                 self.replace_if_lost(queue)?;
             }
             // Reads, and clients that wait for a lock, write nothing if a quorum has one value.
-            let look = |found, last| queue.look(registers, found, last);
+            let look = |found, last| queue.look((registers, key), found, last);
             if let Some(last) = queue.last_of_lookers()
                 && own
                     .as_ref()
@@ -93,7 +94,7 @@ impl<'a, T: Transport> Proposer<'a, T> {
                 prepared => prepared,
             };
             if let Some((ballot, found)) = prepared {
-                let batch = queue.propose(registers, found, ballot)?;
+                let batch = queue.propose((registers, key), found, ballot)?;
                 if planted::is(Bug::RefusedEarly) {
                     let mut refused = batch.outcomes.clone();
                     refused.retain(|(_, outcome)| outcome.verdict() != Verdict::Applied);

@@ -18,12 +18,14 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::Registers;
 use super::proposer::{Promise, Proposer};
+use super::{Registers, programs};
 use crate::transport::Transport;
 
 /// A round that runs out of time gets so much more to tell its callers why.
 const GRACE: Duration = Duration::from_millis(5);
+/// After about so many nanoseconds of programs a round takes no more, so that other tasks can run.
+const WORK_MAX: u64 = 5_000_000;
 
 /// The answer to a command whose round is decided.
 pub(super) struct Decided {
@@ -196,18 +198,18 @@ impl Queue {
     /// outcomes if nothing changes.
     pub(super) fn look<T>(
         &self,
-        registers: &Registers<T>,
+        (registers, key): (&Registers<T>, &ObjectKey),
         found: Register,
         last: u64,
     ) -> Option<Vec<(u64, Outcome)>> {
-        let batch = self.state.lock().apply(registers, found, 0, last).ok()?;
+        let batch = self.state.lock().apply((registers, key), found, 0, last).ok()?;
         (!batch.is_changed).then_some(batch.outcomes)
     }
 
     /// Applies the first commands to what phase 1 has found. From now on they may be applied.
     pub(super) fn propose<T>(
         &self,
-        registers: &Registers<T>,
+        (registers, key): (&Registers<T>, &ObjectKey),
         found: Register,
         ballot: u64,
     ) -> Result<Batch, Error> {
@@ -219,7 +221,7 @@ impl Queue {
             waiter.proposed.is_none() && left <= needed.min(now - waiter.arrived)
         };
         state.fail(is_late, &Error::TooLate);
-        let batch = state.apply(registers, found, ballot, u64::MAX)?;
+        let batch = state.apply((registers, key), found, ballot, u64::MAX)?;
         for (waiter, (_, outcome)) in state.waiting.iter_mut().zip(&batch.outcomes) {
             if outcome.verdict() == Verdict::Applied {
                 waiter.proposed.get_or_insert(ballot);
@@ -279,7 +281,7 @@ impl Queue {
 impl State {
     fn apply<T>(
         &mut self,
-        registers: &Registers<T>,
+        (registers, key): (&Registers<T>, &ObjectKey),
         found: Register,
         ballot: u64,
         last: u64,
@@ -287,11 +289,18 @@ impl State {
         let (has_receipts, now) = (registers.has_receipts(), registers.now());
         let mut round = Round::new(found, ballot, has_receipts, now, &mut self.watch)
             .map_err(super::unreadable)?;
-        let first = self.waiting.iter().take(round.commands_max());
-        let outcomes = first
-            .take_while(|waiter| waiter.number <= last)
-            .map(|waiter| (waiter.number, round.apply(&waiter.command, waiter.proposed)))
-            .collect();
+        let (mut outcomes, mut work) = (Vec::new(), 0);
+        for waiter in self.waiting.iter().take(round.commands_max()) {
+            if waiter.number > last || work > WORK_MAX {
+                break;
+            }
+            let functions = &mut |call: &Call, found: &Register| match call.name == programs::NAME {
+                true => programs::apply(registers, key, &now, (&call.argument, found), &mut work),
+                false => call.apply(found),
+            };
+            let outcome = round.apply_with(&waiter.command, waiter.proposed, functions);
+            outcomes.push((waiter.number, outcome));
+        }
         Ok(Batch {
             outcomes,
             is_changed: round.is_changed(),

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Ticket};
-use dynamokv_coordinator::{Error, GetReply, GetRequest, Membership, PutReply, PutRequest};
+use dynamokv_coordinator::{Answer, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest};
 use dynamokv_register::functions::{
     Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
 };
-use dynamokv_register::{Command, Outcome, Register, Verdict};
+use dynamokv_register::{Command, Now, Outcome, Register, Verdict};
+use dynamokv_ring::NodeId;
 use dynamokv_rpc::objects::Amendment;
 use dynamokv_rpc::{Condition, version_dot};
 use dynamokv_storage::{ObjectKey, State, Value};
@@ -27,16 +28,26 @@ pub(crate) async fn get<T: Transport>(
     registers: &Arc<Registers<T>>,
     request: GetRequest,
 ) -> Result<GetReply, Error> {
-    let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
-    let mut proposer = Proposer::new(registers, &request.key, deadline);
+    let (register, answers, coordinator) = read(registers, &request.key, &request.options).await?;
+    Ok(GetReply {
+        state: state_of(register),
+        answers,
+        coordinator,
+    })
+}
+
+/// Returns the register, with the answers and the node that have decided it.
+pub(super) async fn read<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    key: &ObjectKey,
+    options: &Options,
+) -> Result<(Register, Vec<Answer>, NodeId), Error> {
+    let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
+    let mut proposer = Proposer::new(registers, key, deadline);
     let chosen = proposer.read_chosen().await;
     // An expiry must be decided by a round, or a node with a slower clock would return the value again.
     if let Some(register) = chosen.filter(|found| !found.may_have_expired(|| registers.now())) {
-        return Ok(GetReply {
-            state: state_of(register),
-            answers: proposer.answers,
-            coordinator: registers.me,
-        });
+        return Ok((register, proposer.answers, registers.me));
     }
     if tokio::time::Instant::now() >= deadline {
         let answers = proposer.answers;
@@ -44,13 +55,10 @@ pub(crate) async fn get<T: Transport>(
     }
     // The owners usually differ because of a write, which should not be interrupted.
     let read = Command::new(Read::default().call());
-    let decided = Box::pin(forward::submit(registers, &request.key, read, deadline)).await?;
+    let decided = Box::pin(forward::submit(registers, key, read, deadline)).await?;
     let register = Register::decode(applied(decided.outcome, None)?.answer);
-    Ok(GetReply {
-        state: state_of(register.map_err(super::unreadable)?),
-        answers: decided.answers,
-        coordinator: decided.proposer,
-    })
+    let register = register.map_err(super::unreadable)?;
+    Ok((register, decided.answers, decided.proposer))
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.
@@ -71,15 +79,8 @@ pub(crate) async fn put<T: Transport>(
     };
     registers.store.check_value(&value)?;
 
-    let mut command = Command::new(call(&request, condition, amendment));
-    command.is_repeat = condition.repeated;
-    let age_ms = match age {
-        Some(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
-        None => now.window_ms / 2 * u64::from(condition.repeated),
-    };
-    let earliest_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
-    command.first_ms = earliest_ms.saturating_sub(age_ms);
-
+    let call = call(&request, condition, amendment);
+    let command = command(call, condition.repeated, age, &now);
     let id = |key: &Bytes| write_id(key, &request, condition, amendment);
     let write = (request.idempotency_key.clone(), id);
     let decided = decide(registers, &request.key, command, write, deadline).await;
@@ -103,6 +104,19 @@ pub(crate) async fn put<T: Transport>(
         answers: decided.answers,
         coordinator: decided.proposer,
     })
+}
+
+/// Returns an attempt at a write. `age` is that of the first one.
+pub(super) fn command(call: Call, repeated: bool, age: Option<Duration>, now: &Now) -> Command {
+    let mut command = Command::new(call);
+    command.is_repeat = repeated;
+    let age_ms = match age {
+        Some(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
+        None => now.window_ms / 2 * u64::from(repeated),
+    };
+    let earliest_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
+    command.first_ms = earliest_ms.saturating_sub(age_ms);
+    command
 }
 
 /// Has a write decided in the slot of its idempotency key, or else in one of this node. `id` returns

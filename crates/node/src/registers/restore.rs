@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_register::Command;
 use dynamokv_register::functions::{Function, Restore};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::{Error as StorageError, ObjectKey};
 
-use super::requests::{applied, check_copies, decide};
+use super::requests::{applied, check_copies, command, decide};
 use super::{Registers, ballots};
 use crate::transport::Transport;
 
@@ -27,8 +26,7 @@ pub(crate) async fn restore<T: Transport>(
 ) -> Result<Bytes, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
     check_copies(registers)?;
-    let mut command = Command::new(function.call());
-    command.first_ms = registers.now().bounds_ms.map_or(0, |bounds| bounds.0);
+    let command = command(function.call(), false, None, &registers.now());
     let id = |_: &Bytes| registers.ballots.random();
     let decided = decide(registers, key, command, (None, id), deadline).await?;
     Ok(applied(decided.outcome, None)?.answer)

@@ -13,7 +13,7 @@ use dynamokv_storage::Error as StorageError;
 use dynamokv_vclock::CausalContext;
 
 use super::time_left::TimeLeft;
-use super::{Gate, amend, delete_range, items, keys, room};
+use super::{Gate, amend, delete_range, items, keys, programs, room};
 use crate::data_path::DataPath;
 use crate::lost;
 use crate::transport::Transport;
@@ -101,6 +101,9 @@ impl<T: Transport> Gate<T> {
         let unsupported = of_items.or(call.options().quorum.map(|_| quorum));
         if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
             return Err(Error::Linearizable { field });
+        }
+        if let Call::Run(run) = call {
+            programs::admit(&self.core, keyspace, run)?;
         }
         if let Call::Put(write, condition, amendment, _) = call {
             if let Some(function @ (Amendment::Increment(_) | Amendment::Settle)) = amendment {
@@ -239,6 +242,7 @@ impl<'a, T: Transport> Admitted<'a, T> {
                 };
                 Reply::Put(visible_after_write(core, keyspace, reply))
             }
+            Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
             Call::Range(request) => {
                 Reply::Range(Box::pin(items::range(core, request, keyspace)).await?)
             }
@@ -256,7 +260,7 @@ impl<'a, T: Transport> Admitted<'a, T> {
 }
 
 /// Returns the terms of a client's write in a keyspace that is not linearizable.
-fn terms<T>(core: &DataPath<T>, keyspace: &KeyspaceSettings, repeated: bool) -> Terms {
+pub(super) fn terms<T>(core: &DataPath<T>, keyspace: &KeyspaceSettings, repeated: bool) -> Terms {
     let mut terms = Terms::default();
     if core.features.is_on(Feature::WriteOrder) {
         (terms.last_writer, terms.repeated) = (keyspace.last_writer, repeated);

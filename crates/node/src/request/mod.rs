@@ -17,7 +17,8 @@
 //! | metrics | nothing; counts each outcome | this file |
 //!
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
-//! [`records`] in bulk pass the same rules where they are new writes.
+//! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
+//! and quota once their result is known.
 //!
 //! [`parse`]: dynamokv_rpc::objects::parse
 
@@ -27,6 +28,7 @@ mod delete_range;
 mod gate;
 pub(crate) mod items;
 pub(crate) mod keys;
+mod programs;
 pub(crate) mod records;
 mod room;
 mod time_left;

@@ -17,6 +17,7 @@ pub(crate) async fn gateway(nodes: &[TestNode]) -> Gateway {
     config.http_listen = "127.0.0.1:0".to_owned();
     config.grpc_listen = Some("127.0.0.1:0".to_owned());
     config.admin_listen = Some("127.0.0.1:0".to_owned());
+    config.redis_listen = Some("127.0.0.1:0".to_owned());
     let gateway = Gateway::start(config).await.unwrap();
     eventually("the gateway is ready", async || {
         http::get(gateway.http_address(), "/readyz").await.0 == 200

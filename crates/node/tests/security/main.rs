@@ -7,6 +7,7 @@ mod far;
 mod gate;
 mod gateways;
 mod maintenance;
+mod redis;
 mod refusals;
 mod strangers;
 mod tokens;

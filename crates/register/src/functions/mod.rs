@@ -23,6 +23,9 @@ pub use self::settle::Settle;
 pub use self::touch::Touch;
 use crate::{Register, Verdict};
 
+/// Runs calls by their names; see [`Round::apply_with`](crate::Round::apply_with).
+pub type Functions<'a> = dyn FnMut(&Call, &Register) -> Effect + 'a;
+
 type Run = fn(Bytes, &Register) -> Option<Effect>;
 
 const KNOWN: &[(&str, Run)] = &[
@@ -58,7 +61,8 @@ pub trait Function: Message + Default {
     }
 }
 
-/// What a function wants done. Its answer is kept for repeats, so that of a write must be small.
+/// What a function wants done. The answer of a write is kept for repeats. If a register has
+/// more than 64 KiB of answers above 64 bytes, repeats of the oldest of these get an empty one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
@@ -132,7 +136,8 @@ impl Call {
         self.name == Settle::NAME
     }
 
-    pub(crate) fn apply(&self, found: &Register) -> Effect {
+    /// Runs a function of this crate. Any other is [unsupported](Verdict::Unsupported).
+    pub fn apply(&self, found: &Register) -> Effect {
         let known = KNOWN.iter().find(|(name, _)| self.name == *name);
         let effect = known.and_then(|(_, run)| run(self.argument.clone(), found));
         effect.unwrap_or_else(|| refuse(Verdict::Unsupported))

@@ -81,6 +81,10 @@ impl<S: KvService> Store for ServiceStore<S> {
                     let (field, rule) = (amendment.field(), "not supported here; leave it out");
                     return Err(Error::Malformed { field, rule });
                 }
+                Call::Run(_) => {
+                    let (field, rule) = ("program", "not supported here");
+                    return Err(Error::Malformed { field, rule });
+                }
                 Call::Range(range) => Reply::Range(service.range(range).await?),
                 Call::DeleteRange(..) => return Err(Error::ItemsOff),
                 Call::List(list) if list.partition_keys => return Err(Error::ItemsOff),

@@ -5,6 +5,7 @@
 //! The cursor is therefore a key that the caller was given, or a made-up key at a round token.
 
 use bytes::Bytes;
+use dynamokv_api::ListKeys;
 use dynamokv_ring::Token;
 use dynamokv_storage::{Keyspace, ObjectKey};
 
@@ -30,6 +31,9 @@ pub fn resume_after(
 pub(super) fn decode(cursor: &Bytes, listed: &Keyspace) -> Result<Option<ObjectKey>, String> {
     if cursor.is_empty() {
         return Ok(None);
+    }
+    if let Some(Ok(token)) = cursor.strip_prefix(ListKeys::TOKEN_PREFIX).map(TryInto::try_into) {
+        return Ok(key_at(listed, Token(u64::from_be_bytes(token))));
     }
     let (keyspace, after) = match ObjectKey::decode(cursor) {
         Ok(after) => (after.keyspace().clone(), after),

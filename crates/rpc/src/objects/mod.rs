@@ -7,6 +7,7 @@ mod amendment;
 mod cursor;
 mod listing;
 mod parse;
+mod run;
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use dynamokv_vclock::CausalContext;
 pub use self::amendment::Amendment;
 pub use self::cursor::resume_after;
 pub use self::listing::Listing;
+pub use self::run::{Attempt, Ran, Run};
 use crate::condition::{Condition, read_version, written_version};
 use crate::convert::saturating_u32;
 use crate::visible::{seal, shown_values};
@@ -38,6 +40,8 @@ pub enum Call {
     List(Listing),
     /// Deletes the items that a range finds. The options are those of the deletes.
     DeleteRange(ItemsRequest, Options),
+    /// Runs commands of Redis on a key.
+    Run(Run),
 }
 
 /// The reply to the [`Call`] of the same name.
@@ -53,6 +57,8 @@ pub enum Reply {
     List(KeyPage),
     /// How far the delete has come.
     DeleteRange(Deleted),
+    /// The replies to the commands.
+    Run(Ran),
 }
 
 impl Call {
@@ -65,6 +71,8 @@ impl Call {
             Self::Range(_) => Method::Range,
             Self::List(_) => Method::ListKeys,
             Self::DeleteRange(..) => Method::DeleteRange,
+            Self::Run(run) if run.write.is_some() => Method::Put,
+            Self::Run(_) => Method::Get,
         }
     }
 
@@ -73,6 +81,7 @@ impl Call {
         match self {
             Self::Get(GetRequest { key, .. })
             | Self::Put(PutRequest { key, .. }, ..)
+            | Self::Run(Run { key, .. })
             | Self::Range(ItemsRequest { key, .. })
             | Self::DeleteRange(ItemsRequest { key, .. }, _) => Some(key),
             Self::List(_) => None,
@@ -84,6 +93,7 @@ impl Call {
         match self {
             Self::Get(GetRequest { key, .. })
             | Self::Put(PutRequest { key, .. }, ..)
+            | Self::Run(Run { key, .. })
             | Self::Range(ItemsRequest { key, .. })
             | Self::DeleteRange(ItemsRequest { key, .. }, _) => key.keyspace(),
             Self::List(listing) => &listing.keyspace,
@@ -116,6 +126,10 @@ impl Call {
                 let key = moved(range.key);
                 Self::DeleteRange(ItemsRequest { key, ..range }, options)
             }
+            Self::Run(run) => Self::Run(Run {
+                key: moved(run.key),
+                ..run
+            }),
             Self::List(listing) => Self::List(Listing {
                 // The cursor of an older release may be a key of any keyspace.
                 after: listing.after.map(|after| match after.keyspace() {
@@ -135,6 +149,7 @@ impl Call {
             | Self::Put(PutRequest { options, .. }, ..)
             | Self::Range(ItemsRequest { options, .. })
             | Self::DeleteRange(_, options)
+            | Self::Run(Run { options, .. })
             | Self::List(Listing { options, .. }) => options,
         }
     }
@@ -208,6 +223,7 @@ impl Responder {
                 Items::new(items, page.rest.map(next)).into()
             }
             Reply::DeleteRange(deleted) => deleted.into(),
+            Reply::Run(ran) => ran.into(),
             Reply::List(page) => {
                 let keys = page.keys.iter().map(|key| key.key().clone()).collect();
                 Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()

@@ -8,7 +8,7 @@ use dynamokv_coordinator::{GetRequest, Options, PutRequest};
 use dynamokv_storage::{Error as StorageError, ItemRange, Keyspace, ObjectKey};
 use dynamokv_vclock::{CausalContext, ContextToken};
 
-use super::{Amendment, Call, Listing, cursor};
+use super::{Amendment, Attempt, Call, Listing, Run, cursor};
 use crate::convert::some_bytes;
 use crate::{Condition, ItemsRequest};
 
@@ -27,6 +27,14 @@ pub(super) fn call(
     let (key, sort) = (request.key, request.sort);
     let mut after = CausalContext::new();
     let call = match request.operation {
+        Operation::Get(get) if !get.program.is_empty() => {
+            let key = object_key(keyspace, key, sort)?;
+            run(key, (get.program, None), options, value_bytes_max)?
+        }
+        Operation::Write(write) if write.is_program => {
+            let key = object_key(keyspace, key, sort)?;
+            run(key, program(write)?, options, value_bytes_max)?
+        }
         Operation::Get(get) => {
             let key = object_key(keyspace, key, sort)?;
             after = open("after", &get.after, &key)?;
@@ -74,10 +82,6 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
     }
     let amendment = Amendment::of(&write)?;
     let (is_put, repeated) = (write.value.is_some(), write.is_repeat());
-    if write.age.is_some() && write.idempotency_key.is_empty() {
-        let message = "age_ms: a repeat needs the idempotency key of its first attempt";
-        return Err(Failure::malformed(message));
-    }
     let ttl = write.ttl.filter(|_| is_put).map(ttl).transpose()?;
     let request = PutRequest {
         context: match write.if_version {
@@ -88,7 +92,7 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
         value: write.value,
         content_type: write.content_type.filter(|_| is_put).map(Into::into),
         return_values: write.return_values && is_put,
-        idempotency_key: idempotency_key(write.idempotency_key)?,
+        idempotency_key: idempotency_key(write.idempotency_key, write.age)?,
         options: Options { ttl, ..options },
         key,
     };
@@ -97,6 +101,41 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
         repeated,
     };
     Ok(Call::Put(request, condition, amendment, write.age))
+}
+
+fn program(mut write: Write) -> Result<(Bytes, Option<Attempt>), Failure> {
+    let (repeated, age) = (write.is_repeat(), write.age.take());
+    let attempt = Attempt {
+        idempotency_key: idempotency_key(std::mem::take(&mut write.idempotency_key), age)?,
+        repeated,
+        age,
+    };
+    let program = write.value.take().unwrap_or_default();
+    (write.is_program, write.repeated) = (false, false);
+    if write != Write::default() {
+        let message = "is_program: the commands say what is written; leave the other fields empty";
+        return Err(Failure::malformed(message));
+    }
+    Ok((program, Some(attempt)))
+}
+
+fn run(
+    key: ObjectKey,
+    (program, write): (Bytes, Option<Attempt>),
+    options: Options,
+    limit: usize,
+) -> Result<Call, Failure> {
+    let (bytes, limit) = (program.len(), limit + BESIDE_VALUE_BYTES_MAX);
+    if bytes > limit {
+        let message = format!("the commands for one key have {bytes} bytes; the limit is {limit}");
+        return Err(Failure::beyond(Reason::Length, limit as u64, message));
+    }
+    Ok(Call::Run(Run {
+        key,
+        program,
+        options,
+        write,
+    }))
 }
 
 fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure> {
@@ -159,7 +198,11 @@ fn open(field: &'static str, token: &Bytes, key: &ObjectKey) -> Result<CausalCon
     })
 }
 
-fn idempotency_key(key: Bytes) -> Result<Option<Bytes>, Failure> {
+fn idempotency_key(key: Bytes, age: Option<Duration>) -> Result<Option<Bytes>, Failure> {
+    if age.is_some() && key.is_empty() {
+        let message = "age_ms: a repeat needs the idempotency key of its first attempt";
+        return Err(Failure::malformed(message));
+    }
     let (bytes, limit) = (key.len(), IDEMPOTENCY_KEY_BYTES_MAX);
     if bytes > limit {
         let message = format!("idempotency_key: {bytes} bytes; the limit is {limit}");
@@ -180,6 +223,8 @@ fn ttl(ttl: Duration) -> Result<Duration, Failure> {
     Err(Failure::beyond(Reason::Ttl, limit, message))
 }
 
+/// Room in a program for the longest key, and the other words.
+const BESIDE_VALUE_BYTES_MAX: usize = 128 << 10;
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 const ITEMS_MAX: u32 = 1_000;
 const TTL_MS_MIN: u64 = 1;

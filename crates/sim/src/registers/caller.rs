@@ -1,5 +1,6 @@
 //! How a client sends a write, and resolves one whose outcome is unknown.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use crate::record::Record;
 pub(super) struct Cluster<'a, K> {
     pub(super) record: &'a Record,
     pub(super) machines: &'a dyn Machines,
-    pub(super) kv: K,
+    pub(super) kv: Arc<K>,
     /// The places that are asked.
     pub(super) places: Vec<usize>,
 }

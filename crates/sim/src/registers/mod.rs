@@ -1,8 +1,9 @@
-//! Clients of a linearizable keyspace, on both paths: of values, of counters and of leases.
+//! Clients of a linearizable keyspace, on both paths: of values, of counters, of leases, and of Redis.
 
 mod caller;
 mod counters;
 mod leases;
+mod redis;
 mod values;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use self::caller::Cluster;
 use self::counters::Counters;
 use self::leases::Leases;
+use self::redis::Redis;
 use self::values::Values;
 use crate::invariants::Violation;
 use crate::kv::Kv;
@@ -32,6 +34,7 @@ pub(crate) struct Registers {
     values: Values,
     counters: Counters,
     leases: Leases,
+    redis: Redis,
 }
 
 impl Registers {
@@ -54,6 +57,7 @@ impl Registers {
             values: Values::default(),
             counters: Counters::default(),
             leases: Leases::default(),
+            redis: Redis::default(),
         }
     }
 
@@ -68,6 +72,7 @@ impl Registers {
             Box::pin(self.values.work(cluster)),
             Box::pin(self.counters.work(cluster)),
             Box::pin(self.leases.work(cluster)),
+            Box::pin(self.redis.work(cluster)),
         );
     }
 
@@ -78,6 +83,7 @@ impl Registers {
             self.values.end(cluster).await;
             self.counters.end(cluster).await;
             self.leases.end(cluster).await;
+            Box::pin(self.redis.end(cluster)).await;
         }
     }
 
@@ -85,7 +91,7 @@ impl Registers {
         Cluster {
             record: &self.record,
             machines: &*self.machines,
-            kv,
+            kv: Arc::new(kv),
             places,
         }
     }

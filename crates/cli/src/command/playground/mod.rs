@@ -45,8 +45,8 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
     let started = nodes.found().await?;
     for node in &started {
         print_line(&format!(
-            "node {} listens on {} (zone {})",
-            node.name, node.address, node.zone
+            "node {} listens on {} (zone {}), for Redis clients on {}",
+            node.name, node.address, node.zone, node.redis
         ));
     }
     let addresses: Vec<String> = started.into_iter().map(|node| node.address).collect();

@@ -40,6 +40,8 @@ pub(super) struct Nodes {
 pub(super) struct Shown {
     pub(super) name: String,
     pub(super) address: String,
+    #[serde(skip)]
+    pub(super) redis: String,
     pub(super) zone: &'static str,
     is_running: bool,
     pub(super) is_cut_off: bool,
@@ -118,10 +120,13 @@ impl Nodes {
                 "the playground has at most {NODES_MAX} nodes"
             )));
         }
-        let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr());
+        // Both are held until both are chosen.
+        let ports = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0"));
+        let [address, redis] = ports.map(|port| port?.local_addr().map(|free| free.to_string()));
         let shown = Shown {
             name: format!("n{}", number + 1),
-            address: free.map_err(Error::io("a free port"))?.to_string(),
+            address: address.map_err(Error::io("a free port"))?,
+            redis: redis.map_err(Error::io("a free port"))?,
             zone: ZONES[number % ZONES.len()],
             is_running: true,
             is_cut_off: false,
@@ -217,6 +222,7 @@ impl Nodes {
         (config.listen, config.zone) = (shown.address.clone(), shown.zone.to_owned());
         (config.engine, config.data_dir) = (EngineKind::Log, self.folder.join(&shown.name));
         (config.gossip_interval_ms, config.partitions) = (GOSSIP_INTERVAL_MS, PARTITIONS);
+        config.redis_listen = Some(shown.redis.clone());
         let (own, cut_off) = (shown.address.clone(), Arc::clone(&self.cut_off));
         let (plug, began) = (Plug { own, cut_off }, Instant::now());
         loop {

@@ -1,0 +1,206 @@
+//! Commands of Redis on a register. Those that write are a function that its proposer runs.
+//!
+//! Only the result tells whether a write keeps the limits of its keyspace, so they are checked here.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dynamokv_api::Failure;
+use dynamokv_coordinator::{Error, Options};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_redis_core::{Answer, Change, Context, Entry, Expiry, Key, Program, Stamp};
+use dynamokv_register::functions::{Call, Effect, Ttl};
+use dynamokv_register::{Now, Register, Verdict};
+use dynamokv_rpc::objects::{Attempt, Ran};
+use dynamokv_rpc::pb;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, Usage};
+use prost::Message;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::requests::{self, applied, check_copies, command, decide};
+use super::{Registers, forward};
+use crate::transport::Transport;
+use crate::{keyspaces, lost};
+
+/// The name of the function.
+pub(super) const NAME: &str = "redis";
+/// About 1,000 years, which any date can show. Programs say "never" by far times, too.
+const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
+
+/// Runs programs by the rules of a keyspace, at one time.
+pub(crate) struct Runner {
+    context: Context,
+    keyspace: KeyspaceSettings,
+    has_expiry: bool,
+}
+
+impl Runner {
+    pub(crate) fn new<T>(registers: &Registers<T>, keyspace: KeyspaceSettings) -> Self {
+        Self::at(registers, keyspace, &registers.now())
+    }
+
+    fn at<T>(registers: &Registers<T>, keyspace: KeyspaceSettings, now: &Now) -> Self {
+        let (config, mut context) = (&registers.config, Context::at(now.ms));
+        (context.past_ms, context.now_ms) = now.bounds_ms.unwrap_or((0, now.ms));
+        let limit = keyspace.value_bytes_max.map_or(usize::MAX, |it| it as usize);
+        context.value_bytes_max = limit.min(config.value_bytes_max);
+        context.has_agreement = !keyspace.last_writer;
+        (context.runs_scripts, context.seed) = (config.redis_scripts, registers.ballots.random());
+        Self {
+            context,
+            keyspace,
+            has_expiry: registers.features.is_on(Feature::Expiry),
+        }
+    }
+
+    /// Returns the encoded answer, and the change.
+    ///
+    /// # Errors
+    /// The replies are too long.
+    pub(crate) fn run(
+        &self,
+        program: &Program,
+        key: &ObjectKey,
+        (found, stamp): (Option<Entry>, Option<Stamp>),
+        work: &mut u64,
+    ) -> Result<(Bytes, Change), Error> {
+        let key = Key::new(key.key().clone(), found, self.context);
+        let (mut answer, change): (Answer, _) =
+            program.run(key, stamp, work).ok_or(Error::Malformed {
+                field: "replies",
+                rule: "those for one key exceed 65 MiB; ask for less at once",
+            })?;
+        answer.is_non_atomic = self.keyspace.non_atomic && program.commands.is_empty();
+        Ok((answer.encode_to_vec().into(), change))
+    }
+
+    /// Returns the ttl that the keyspace makes of an expiry.
+    ///
+    /// # Errors
+    /// The keyspace or the cluster does not allow it.
+    pub(crate) fn ttl(&self, expiry: Expiry) -> Result<Ttl, Error> {
+        let usual = keyspaces::ttl_or_default(&self.keyspace, None);
+        let (ttl, ms) = match (expiry, usual.map(|ttl| ttl.as_millis() as u64)) {
+            (Expiry::Keep, _) => return Ok(Ttl::Keep),
+            (Expiry::After(ms), _) | (Expiry::Unstated, Some(ms)) => (Ttl::Millis(ms), Some(ms)),
+            (Expiry::At(ms), _) => (Ttl::Until(ms), Some(ms.saturating_sub(self.context.now_ms))),
+            _ => (Ttl::Never, None),
+        };
+        match (ms, self.keyspace.ttl_max_s.map(|limit| limit.get())) {
+            (_, Some(limit_s)) if ms.is_none_or(|ms| ms > limit_s * 1_000) => {
+                Err(Error::TtlTooLong { limit_s })
+            }
+            (Some(ms), _) if ms > TTL_MS_MAX => Err(Error::Malformed {
+                field: "ttl",
+                rule: "must be at most 1,000 years",
+            }),
+            (Some(_), _) if !self.has_expiry => Err(Error::ExpiryOff),
+            _ => Ok(ttl),
+        }
+    }
+}
+
+/// Returns what a program finds in a register, and its stamp.
+pub(crate) fn found(
+    key: &ObjectKey,
+    register: &Register,
+    now: &Now,
+) -> (Option<Entry>, Option<Stamp>) {
+    let entry = |body| Entry::new(body, register.content_type.clone(), register.expires_ms);
+    let (entry, mut stamp) = (register.value().map(entry), Stamp::default());
+    (stamp.incarnation, stamp.version) = (key.keyspace().incarnation(), register.version);
+    (stamp.exists, stamp.at_ms, stamp.memory_ms) = (entry.is_some(), now.ms, now.window_ms);
+    (entry, Some(stamp))
+}
+
+/// Runs a program on the value that a read finds. Without `options` there is no read, and no value.
+pub(crate) async fn read<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    keyspace: KeyspaceSettings,
+    (key, program): (&ObjectKey, &Program),
+    options: Option<&Options>,
+) -> Result<Ran, Error> {
+    let register = match options {
+        Some(options) => requests::read(registers, key, options).await?.0,
+        None => Register::default(),
+    };
+    let now = registers.now();
+    let runner = Runner::at(registers, keyspace, &now);
+    let (answer, _) = runner.run(program, key, found(key, &register, &now), &mut 0)?;
+    let by = registers.me;
+    Ok(Ran { answer, by })
+}
+
+/// Has a program run once, by the proposer of its key.
+pub(crate) async fn write<T: Transport>(
+    registers: &Arc<Registers<T>>,
+    (key, program): (&ObjectKey, Bytes),
+    attempt: Attempt,
+    options: Options,
+) -> Result<Ran, Error> {
+    let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
+    check_copies(registers)?;
+    let (hash, mut call) = (xxh3_64(&program), Call::default());
+    (call.name, call.argument) = (Bytes::from_static(NAME.as_bytes()), program);
+    let command = command(call, attempt.repeated, attempt.age, &registers.now());
+    let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
+    let slot = attempt.idempotency_key.filter(|_| !planted::is(Bug::ProgramRepeated));
+    let decided = decide(registers, key, command, (slot, id), deadline).await;
+    let decided = match attempt.repeated {
+        true => decided?,
+        false => decided.map_err(lost::refusal)?,
+    };
+    let by = decided.proposer;
+    if decided.outcome.verdict() == Verdict::Refused {
+        let failure = pb::Failure::decode(decided.outcome.answer).map_err(super::unreadable)?;
+        return Err(forward::reported(by, failure));
+    }
+    let answer = applied(decided.outcome, None)?.answer;
+    Ok(Ran { answer, by })
+}
+
+/// The function. It adds its work to `work`.
+pub(super) fn apply<T>(
+    registers: &Registers<T>,
+    key: &ObjectKey,
+    now: &Now,
+    (argument, register): (&Bytes, &Register),
+    work: &mut u64,
+) -> Effect {
+    let Some(mut program) = Program::decode(argument.clone()) else {
+        return Effect::Refuse(Verdict::Unsupported, Bytes::new());
+    };
+    program.watched.take_if(|_| planted::is(Bug::WatchIgnored));
+    let keyspace = registers.keyspaces.get(key.keyspace());
+    let runner = Runner::at(registers, keyspace, now);
+    let mut effect = || {
+        let (answer, change) = runner.run(&program, key, found(key, register, now), work)?;
+        let (body, content_type, ttl) = match change {
+            Change::Delete => (None, None, Ttl::Never),
+            Change::Write {
+                body,
+                media_type,
+                expiry,
+            } => (Some(body), media_type, runner.ttl(expiry)?),
+            Change::Expire(expiry) => {
+                let (body, media_type) = (register.body.clone(), register.content_type.clone());
+                (body, media_type, runner.ttl(expiry)?)
+            }
+            _ => return Ok(Effect::Answer(answer)),
+        };
+        let growth = Usage::of_values(key, &body) - Usage::of_values(key, &register.body);
+        let quotas = &registers.features.quotas;
+        quotas.check_room(&keyspace, key.keyspace(), growth)?;
+        Ok(Effect::Write {
+            body,
+            content_type,
+            ttl,
+            answer,
+        })
+    };
+    effect().unwrap_or_else(|error: Error| {
+        let failure = pb::Failure::from(Failure::from(error));
+        Effect::Refuse(Verdict::Refused, failure.encode_to_vec().into())
+    })
+}

@@ -1,0 +1,165 @@
+//! Runs commands of Redis in the way of their keyspace.
+
+use std::time::Duration;
+
+use dynamokv_coordinator::{Error, GetRequest, Options, PutRequest};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_redis_core::{Change, Command, Entry, Expiry, Program};
+use dynamokv_register::functions::Ttl;
+use dynamokv_rpc::objects::{Amendment, Ran, Run};
+use dynamokv_storage::visible_values;
+use dynamokv_vclock::CausalContext;
+
+use super::time_left::TimeLeft;
+use super::{amend, gate, room};
+use crate::cluster_settings::first_use;
+use crate::data_path::DataPath;
+use crate::expiry;
+use crate::registers::programs::{self, Runner};
+use crate::transport::Transport;
+
+/// Checks that a keyspace with these settings can run a program.
+pub(super) fn admit<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    run: &Run,
+) -> Result<(), Error> {
+    let field = "Redis commands";
+    if !core.features.is_on(Feature::Receipts) {
+        Err(Error::ReceiptsOff { field })
+    } else if !core.features.is_on(Feature::WriteOrder) {
+        Err(Error::WriteOrderOff { field })
+    } else if keyspace.linearizable
+        || keyspace.last_writer
+        || first_use::is_due(&core.keyspaces, run.key.keyspace())
+    {
+        Ok(())
+    } else {
+        Err(Error::Malformed {
+            field: "keyspace",
+            rule: "it keeps siblings, which Redis commands cannot show; use one that was created with `--kind linearizable` or `--last-writer`",
+        })
+    }
+}
+
+pub(super) async fn run<T: Transport>(
+    core: &DataPath<T>,
+    mut keyspace: KeyspaceSettings,
+    run: Run,
+) -> Result<Ran, Error> {
+    let registers = &core.registers;
+    if keyspace.last_writer {
+        return Box::pin(by_last_writer(core, &keyspace, run)).await;
+    }
+    let is_created = std::mem::replace(&mut keyspace.linearizable, true);
+    match run.write {
+        Some(attempt) if is_created => {
+            let options = TimeLeft::of(core, &run.options).limit(run.options)?;
+            programs::write(registers, (&run.key, run.program), attempt, options).await
+        }
+        Some(_) => Err(Box::pin(first_use::create(core, &core.features)).await),
+        None => {
+            let (program, options) = (decode(&run)?, is_created.then_some(&run.options));
+            programs::read(registers, keyspace, (&run.key, &program), options).await
+        }
+    }
+}
+
+fn decode(run: &Run) -> Result<Program, Error> {
+    let program = Program::decode(run.program.clone()).ok_or(Error::FunctionUnknown)?;
+    match program.is_write() && run.write.is_none() {
+        true => Err(Error::Malformed {
+            field: "program",
+            rule: "a read has commands that write",
+        }),
+        false => Ok(program),
+    }
+}
+
+/// Reads the key unless the commands need no value, and then writes their result.
+async fn by_last_writer<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    run: Run,
+) -> Result<Ran, Error> {
+    let (program, time) = (decode(&run)?, TimeLeft::of(core, &run.options));
+    let all = |is: fn(&Command) -> bool| program.is_write() && program.commands.iter().all(is);
+    // A value that this side of a partition cannot read must be deleted too.
+    let deletes = all(|command| matches!(command.spec().name, "del" | "unlink"));
+    let found = match all(Command::is_blind) {
+        true => None,
+        false => match read(core, keyspace, &run, &time).await {
+            Err(_) if deletes => None,
+            found => found?,
+        },
+    };
+    let (runner, by) = (Runner::new(&core.registers, *keyspace), core.me);
+    let end_ms = found.as_ref().and_then(|found| found.expires_ms);
+    let (answer, change) = runner.run(&program, &run.key, (found, None), &mut 0)?;
+    let (amendment, value, content_type, expiry) = match change {
+        Change::Write {
+            body,
+            media_type,
+            expiry,
+        } => (Amendment::Replace, Some(body), media_type, Some(expiry)),
+        Change::Expire(expiry) => (Amendment::Touch, None, None, Some(expiry)),
+        _ if deletes || change == Change::Delete => (Amendment::Replace, None, None, None),
+        _ => return Ok(Ran { answer, by }),
+    };
+    let attempt = run.write.as_ref();
+    let mut terms = gate::terms(core, keyspace, attempt.is_some_and(|it| it.repeated));
+    let expiry = expiry.map(|expiry| match expiry {
+        Expiry::Keep => end_ms.map_or(Expiry::Never, Expiry::At),
+        stated => stated,
+    });
+    let ttl_ms = match expiry.map(|expiry| runner.ttl(expiry)).transpose()? {
+        Some(Ttl::Millis(ms)) => Some(ms),
+        Some(Ttl::Until(end_ms)) => {
+            terms.expires_ms = Some(end_ms);
+            Some(end_ms.saturating_sub(core.clock.now_ms()).max(1))
+        }
+        other => other.map(|_| 0),
+    };
+    let mut write = PutRequest {
+        key: run.key.clone(),
+        value,
+        content_type: content_type.map(Into::into),
+        context: CausalContext::new(),
+        return_values: false,
+        idempotency_key: attempt.and_then(|it| it.idempotency_key.clone()),
+        options: Options {
+            ttl: ttl_ms.map(Duration::from_millis),
+            ..time.limit(run.options)?
+        },
+    };
+    expiry::admit(&core.clock, &core.features, &mut write)?;
+    if write.value.is_some() && room::is_limited(keyspace) {
+        let read = |read| gate::read(core, keyspace, read);
+        room::check(core, keyspace, &mut write, true, read).await?;
+    }
+    let answer = match amend::object(core, keyspace, write, amendment, terms, None).await {
+        // The value has gone since the read.
+        Err(Error::NotFound) => runner.run(&program, &run.key, (None, None), &mut 0)?.0,
+        written => written.map(|_| answer)?,
+    };
+    Ok(Ran { answer, by })
+}
+
+/// Leaves half of the time to a write.
+async fn read<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    run: &Run,
+    time: &TimeLeft<'_>,
+) -> Result<Option<Entry>, Error> {
+    let mut options = time.limit(run.options)?;
+    if run.write.is_some() {
+        (options.quorum, options.timeout) = (None, options.timeout.map(|left| left / 2));
+    }
+    let key = run.key.clone();
+    let found = gate::read_visible(core, keyspace, GetRequest { key, options }).await?;
+    Ok(visible_values(&found.state).pop().and_then(|value| {
+        let media_type = value.content_type.as_deref().map(str::to_owned);
+        Some(Entry::new(value.body.clone()?, media_type, value.expires_ms))
+    }))
+}

@@ -1,0 +1,68 @@
+//! Redis clients identify themselves by a token, at a node as at a gateway.
+
+use dynamokv::rpc::pb::{CreateTokenRequest, RevokeTokenRequest};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::support::Redis;
+use super::*;
+
+async fn by_tls(certificates: &Certificates, address: &str) -> Redis<TlsStream<TcpStream>> {
+    let mut roots = rustls::RootCertStore::empty();
+    let authority = CertificateDer::from_pem_file(certificates.authority()).unwrap();
+    roots.add(authority).unwrap();
+    let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+    let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
+    let stream = TcpStream::connect(address).await.unwrap();
+    let stream = connector.connect("localhost".try_into().unwrap(), stream);
+    Redis::over(stream.await.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_has_its_roles_until_it_is_revoked() {
+    let (certificates, any) = (Certificates::new(), Some("127.0.0.1:0".to_owned()));
+    let local = ["localhost".to_owned()];
+    let issue = |identity: &str| {
+        let authority = Authority::open(certificates.0.path()).unwrap();
+        let issued = authority.issue(&identity.parse().unwrap(), &local, lifetime(DAY));
+        issued.unwrap().certificate
+    };
+    let node = single(issue("n1 node"), |config| config.redis_listen = any.clone()).await;
+    let gateway = gateways::gateway_with(&certificates, vec![node.address().into()], |config| {
+        (config.redis_listen, config.tls_cert) = (any, Some(issue("front gateway")));
+    })
+    .await;
+    let mut admin = raw(&certificates.client("operator operate"), node.address()).admin();
+    for address in [node.running().redis_address(), gateway.redis_address()] {
+        let mut create = async |role: &str| {
+            let request = CreateTokenRequest {
+                name: "shop".to_owned(),
+                roles: vec![role.to_owned()],
+                valid_for_s: 3_600,
+                ..Default::default()
+            };
+            admin.create_token(request).await.unwrap().into_inner().token
+        };
+        let (writer, reader) = (create("write/redis/cart").await, create("read").await);
+        let mut plain = Redis::connect(address).await;
+        plain.check(&format!("AUTH {writer}; GET cart"), "-WRONGPASS…TLS; -NOAUTH…TLS").await;
+
+        let mut redis = by_tls(&certificates, address.unwrap()).await;
+        redis.check("PING; HELLO 3; AUTH wrong", "-NOAUTH…; -NOAUTH…; -WRONGPASS…").await;
+        let sent = format!("HELLO 2 AUTH default {writer}; SET cart 1; SET till 1; KEYS cart*; FLUSHDB");
+        redis.check(&sent, "*14…; +OK; -NOPERM…; *1 $4 cart; -NOPERM…").await;
+        let sent = format!("AUTH {reader}; GET cart; INCR cart; MULTI; DEL cart; EXEC; GET cart");
+        redis.check(&sent, "+OK; $1 1; -NOPERM…; +OK; +QUEUED; -NOPERM…; $1 1").await;
+
+        let id = reader.parse::<dynamokv_client::Token>().unwrap().id().to_string();
+        let request = RevokeTokenRequest {
+            id,
+            ..Default::default()
+        };
+        admin.revoke_token(request).await.unwrap();
+        redis.check("GET cart", "-NOAUTH…revoked").await;
+    }
+}

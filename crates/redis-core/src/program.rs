@@ -1,0 +1,226 @@
+//! Commands for one key on their way to its value, and their replies on the way back.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{Change, Command, Key, Protocol, Reply};
+
+/// Commands that run on one key with nothing between them. One without commands only looks at the
+/// key, and is answered with its [`Stamp`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Program {
+    /// The commands.
+    pub commands: Vec<Command>,
+    /// The protocol of the replies.
+    pub protocol: Protocol,
+    /// They run only if the key has not changed since this stamp.
+    pub watched: Option<Stamp>,
+}
+
+/// The state of a key at one time.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[non_exhaustive]
+pub struct Stamp {
+    /// Tells the keyspace from earlier ones of its name.
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    /// That of the last write or delete; 0 if the store knows none.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// Whether the key has a value.
+    #[prost(bool, tag = "3")]
+    pub exists: bool,
+    /// The time, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "4")]
+    pub at_ms: u64,
+    /// For so many milliseconds the store remembers a delete.
+    #[prost(uint64, tag = "5")]
+    pub memory_ms: u64,
+}
+
+/// The result of a program.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[non_exhaustive]
+pub struct Answer {
+    /// One encoded reply for each command.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub replies: Vec<Bytes>,
+    /// Whether the watched key has changed, so that no command has run.
+    #[prost(bool, tag = "2")]
+    pub is_aborted: bool,
+    /// For a program without commands, if the store has versions.
+    #[prost(message, optional, tag = "3")]
+    pub stamp: Option<Stamp>,
+    /// For a program without commands: whether its keyspace accepts that a transaction over several
+    /// keys is not atomic.
+    #[prost(bool, tag = "4")]
+    pub is_non_atomic: bool,
+}
+
+#[derive(Message)]
+struct Encoded {
+    /// Required, so that no program is empty.
+    #[prost(bool, required, tag = "1")]
+    is_resp3: bool,
+    #[prost(message, repeated, tag = "2")]
+    commands: Vec<Words>,
+    #[prost(message, optional, tag = "3")]
+    watched: Option<Stamp>,
+}
+
+#[derive(Message)]
+struct Words {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    words: Vec<Bytes>,
+}
+
+impl Stamp {
+    /// Returns whether the key is certainly as it was `then`. One that has no version may have come
+    /// and gone before the memory of the store begins.
+    fn continues(&self, then: &Self) -> bool {
+        let state = |of: &Self| (of.incarnation, of.version, of.exists);
+        let is_remembered = self.at_ms.saturating_sub(then.at_ms) < self.memory_ms;
+        state(self) == state(then) && (self.version > 0 || is_remembered)
+    }
+}
+
+impl Program {
+    /// Greatest size of all replies to one program. It is above that of any value.
+    pub const REPLIES_BYTES_MAX: usize = 65 << 20;
+
+    /// Creates a program that watches nothing.
+    pub fn new(commands: Vec<Command>, protocol: Protocol) -> Self {
+        Self {
+            commands,
+            protocol,
+            watched: None,
+        }
+    }
+
+    /// Returns whether a command can change the key.
+    pub fn is_write(&self) -> bool {
+        self.commands.iter().any(|command| command.spec().is_write)
+    }
+
+    /// Returns the bytes in which it travels.
+    pub fn encode(&self) -> Bytes {
+        let words = |command: &Command| Words {
+            words: command.words().to_vec(),
+        };
+        let encoded = Encoded {
+            is_resp3: self.protocol == Protocol::Resp3,
+            commands: self.commands.iter().map(words).collect(),
+            watched: self.watched,
+        };
+        encoded.encode_to_vec().into()
+    }
+
+    /// Returns `None` if the bytes are no program, or have a command that this release lacks.
+    pub fn decode(bytes: Bytes) -> Option<Self> {
+        let encoded = Encoded::decode(bytes).ok()?;
+        let commands = encoded.commands.into_iter();
+        let commands = commands.map(|command| Command::parse(command.words).ok());
+        Some(Self {
+            commands: commands.collect::<Option<_>>()?,
+            protocol: match encoded.is_resp3 {
+                true => Protocol::Resp3,
+                false => Protocol::Resp2,
+            },
+            watched: encoded.watched,
+        })
+    }
+
+    /// Runs the commands on a key that has this stamp, and adds the [work](Key::work) to `work`.
+    /// Returns `None` if the replies exceed their [limit](Self::REPLIES_BYTES_MAX); nothing changes
+    /// then.
+    pub fn run(
+        &self,
+        mut key: Key,
+        stamp: Option<Stamp>,
+        work: &mut u64,
+    ) -> Option<(Answer, Change)> {
+        let is_kept = |then: &Stamp| stamp.is_some_and(|now| now.continues(then));
+        let mut answer = Answer {
+            is_aborted: !self.watched.as_ref().is_none_or(is_kept),
+            stamp: stamp.filter(|_| self.commands.is_empty()),
+            ..Answer::default()
+        };
+        let mut bytes = 0;
+        for command in self.commands.iter().filter(|_| !answer.is_aborted) {
+            let reply = key.run(command).encoded(self.protocol);
+            bytes += reply.len();
+            if bytes > Self::REPLIES_BYTES_MAX {
+                break;
+            }
+            answer.replies.push(reply);
+        }
+        *work += key.work() + bytes as u64;
+        (bytes <= Self::REPLIES_BYTES_MAX).then(|| (answer, key.finish()))
+    }
+}
+
+impl Reply {
+    /// Returns the bytes of [`encode`](Self::encode).
+    pub fn encoded(&self, protocol: Protocol) -> Bytes {
+        let length = match self {
+            Self::Bulk(bytes) => bytes.len(),
+            _ => 0,
+        };
+        let mut out = Vec::with_capacity(length + 24);
+        self.encode(protocol, &mut out);
+        out.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Context, Entry};
+
+    fn program(lines: &[&'static str]) -> Program {
+        let parse = |line: &&'static str| Command::parse(line.split(' ').map(Bytes::from).collect());
+        let commands = lines.iter().map(|line| parse(line).unwrap()).collect();
+        Program::decode(Program::new(commands, Protocol::Resp3).encode()).unwrap()
+    }
+
+    fn key(body: Option<Vec<u8>>) -> Key {
+        let entry = body.map(|body| Entry::new(body.into(), None, None));
+        Key::new("k".into(), entry, Context::at(0))
+    }
+
+    #[test]
+    fn a_watch_ends_with_any_change_that_may_have_happened() {
+        let stamp = |incarnation, version, exists, at_ms| Stamp {
+            incarnation,
+            version,
+            exists,
+            at_ms,
+            memory_ms: 100,
+        };
+        for (then, now, runs) in [
+            (stamp(0, 7, true, 0), Some(stamp(0, 7, true, 900)), true),
+            (stamp(0, 7, true, 0), Some(stamp(0, 8, true, 1)), false),
+            (stamp(0, 7, true, 0), Some(stamp(0, 7, false, 1)), false),
+            (stamp(0, 0, false, 0), Some(stamp(0, 0, false, 99)), true),
+            (stamp(0, 0, false, 0), Some(stamp(0, 9, false, 1)), false),
+            (stamp(0, 0, false, 0), Some(stamp(0, 0, false, 100)), false),
+            (stamp(0, 0, false, 0), Some(stamp(1, 0, false, 1)), false),
+            (stamp(0, 0, false, 0), None, false),
+        ] {
+            let mut program = program(&["GET k", "INCR k"]);
+            program.watched = Some(then);
+            let (answer, change) = program.run(key(None), now, &mut 0).unwrap();
+            let replies: &[&str] = if runs { &["_\r\n", ":1\r\n"] } else { &[] };
+            assert_eq!(answer.replies, replies, "{then:?} {now:?}");
+            assert_eq!([answer.is_aborted, change == Change::None], [!runs; 2]);
+        }
+    }
+
+    #[test]
+    fn replies_are_bounded() {
+        let large = || key(Some(vec![0; 4 << 20]));
+        assert!(program(&["GET k"; 16]).run(large(), None, &mut 0).is_some());
+        assert!(program(&["GET k"; 17]).run(large(), None, &mut 0).is_none());
+    }
+}

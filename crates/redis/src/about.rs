@@ -1,0 +1,138 @@
+//! What clients ask about the server.
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use dynamokv_redis_core::{Command, Context, Reply, Spec, matches};
+
+use crate::order::{VERBS, lower, unknown_subcommand};
+
+/// The release of Redis whose meanings the commands have.
+pub(crate) const VERSION: &str = "7.0.15";
+
+/// Settings of Redis, with the values that are true here.
+const FACTS: &[(&str, &str)] = &[
+    ("appendonly", "yes"),
+    ("maxmemory", "0"),
+    ("maxmemory-policy", "noeviction"),
+    ("notify-keyspace-events", ""),
+    ("save", ""),
+    ("timeout", "0"),
+];
+
+/// Settings that only choose how Redis keeps a collection in memory. No command shows that here, so
+/// they accept any value.
+const ENCODINGS: &[(&str, &str)] = &[
+    ("hash-max-listpack-entries", "128"),
+    ("hash-max-listpack-value", "64"),
+    ("list-compress-depth", "0"),
+    ("list-max-listpack-size", "-2"),
+    ("set-max-intset-entries", "512"),
+    ("zset-max-listpack-entries", "128"),
+    ("zset-max-listpack-value", "64"),
+];
+
+fn now() -> Duration {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.unwrap_or_default()
+}
+
+/// Returns the time and a random number, for the commands that have no key.
+pub(crate) fn context() -> Context {
+    let mut context = Context::at(now().as_millis() as u64);
+    context.seed = RandomState::new().hash_one(0);
+    context
+}
+
+pub(crate) fn time() -> Reply {
+    let now = now();
+    let parts = [now.as_secs(), now.subsec_micros().into()];
+    Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
+}
+
+pub(crate) fn info(asked: &[Bytes]) -> Reply {
+    let own = env!("CARGO_PKG_VERSION");
+    let server = format!("redis_version:{VERSION}\r\ndynamokv_version:{own}\r\nredis_mode:standalone");
+    let sections = [
+        ("Server", server.as_str()),
+        ("Memory", "maxmemory:0\r\nmaxmemory_policy:noeviction"),
+        ("Persistence", "loading:0"),
+        ("Replication", "role:master\r\nconnected_slaves:0"),
+        ("Cluster", "cluster_enabled:0"),
+    ];
+    let is_asked = |name: &str| {
+        let names = [name, "all", "default", "everything"].map(str::to_lowercase);
+        asked.is_empty() || asked.iter().any(|word| names.contains(&lower(word)))
+    };
+    let sections = sections.into_iter().filter(|(name, _)| is_asked(name));
+    let sections = sections.map(|(name, lines)| format!("# {name}\r\n{lines}\r\n"));
+    Reply::bulk(sections.collect::<Vec<_>>().join("\r\n"))
+}
+
+pub(crate) fn config(words: &[Bytes]) -> Reply {
+    let current = |name: &Bytes| lower(name).replace("ziplist", "listpack");
+    match (lower(&words[1]).as_str(), &words[2..]) {
+        ("get", patterns @ [_, ..]) => {
+            let found = FACTS.iter().chain(ENCODINGS).filter_map(|&(name, value)| {
+                let is_match = |it: &&Bytes| matches(current(it).as_bytes(), name.as_bytes());
+                let asked = lower(patterns.iter().find(is_match)?);
+                let name = match asked.contains("ziplist") {
+                    true => name.replace("listpack", "ziplist"),
+                    false => name.to_owned(),
+                };
+                Some((Reply::bulk(name), Reply::bulk(value)))
+            });
+            Reply::Map(found.collect())
+        }
+        ("set", pairs @ [_, ..]) if pairs.len() % 2 == 0 => {
+            let holds = |pair: &&[Bytes]| {
+                let name = current(&pair[0]);
+                ENCODINGS.iter().any(|(known, _)| *known == name)
+                    || FACTS.contains(&(&name, &lower(&pair[1])))
+            };
+            pairs.chunks(2).find(|pair| !holds(pair)).map_or(Reply::OK, |pair| {
+                let name = lower(&pair[0]);
+                Reply::error(format!("ERR DynamoKV cannot set '{name}': it has settings of its own"))
+            })
+        }
+        ("resetstat", []) => Reply::OK,
+        _ => unknown_subcommand(words),
+    }
+}
+
+pub(crate) fn command(words: &[Bytes]) -> Reply {
+    let of_keys = Spec::all().map(|spec| {
+        let flag = if spec.is_write { "write" } else { "readonly" };
+        let movable = (spec.keys.0 == 0).then_some("movablekeys");
+        (spec.name, spec.arity, [Some(flag), movable], spec.keys)
+    });
+    let own = VERBS.iter().map(|&(_, name, arity)| (name, arity, [None; 2], (0, 0, 0)));
+    let all: Vec<_> = of_keys.chain(own).collect();
+    let describe = |&(name, arity, flags, (first, last, step)): &(&'static str, i32, [_; 2], _)| {
+        let number = |number: i32| Reply::Integer(number.into());
+        let flags = Reply::Set(flags.into_iter().flatten().map(Reply::status).collect());
+        let mut parts = vec![Reply::bulk(name), number(arity), flags];
+        parts.extend([first, last, step].map(number));
+        // Categories, tips, key specifications and subcommands.
+        parts.resize(10, Reply::Array(Vec::new()));
+        Reply::Array(parts)
+    };
+    let arguments = words.get(2..).unwrap_or_default();
+    match (words.get(1).map(|word| lower(word)).as_deref(), arguments) {
+        (None | Some("info"), []) => Reply::Array(all.iter().map(describe).collect()),
+        (Some("info"), names) if names.len() <= all.len() => {
+            let find = |name: &Bytes| all.iter().find(|row| row.0 == lower(name));
+            let rows = names.iter().map(|name| find(name).map_or(Reply::Null, describe));
+            Reply::Array(rows.collect())
+        }
+        (Some("count"), []) => Reply::Integer(all.len() as i64),
+        (Some("list"), []) => Reply::Array(all.iter().map(|row| Reply::bulk(row.0)).collect()),
+        (Some("docs"), _) => Reply::Map(Vec::new()),
+        (Some("getkeys"), [_, ..]) => Command::parse(arguments.to_vec()).map_or_else(
+            |error| error,
+            |command| Reply::Array(command.keys().cloned().map(Reply::Bulk).collect()),
+        ),
+        _ => unknown_subcommand(words),
+    }
+}

@@ -1,0 +1,70 @@
+//! The settings of a front end.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The keyspace of database 0, unless a setting names another. Its first write creates it.
+pub const DEFAULT_KEYSPACE: &str = "redis";
+
+/// The settings of a [`FrontEnd`](crate::FrontEnd).
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// The keyspaces that `SELECT` chooses by a number.
+    pub databases: BTreeMap<u32, String>,
+    /// Whether clients may send scripts.
+    pub runs_scripts: bool,
+    /// The timeout of the store. A command is repeated for twice as long.
+    pub timeout: Duration,
+}
+
+/// Why settings are invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// An entry is malformed: correct it.
+    #[error(
+        "has {0:?}, but each must be NUMBER=KEYSPACE, such as `1=sessions`, with 1 to 64 characters of a-z, 0-9, `_` and `-`"
+    )]
+    Malformed(String),
+    /// Two entries have this number: remove one.
+    #[error("has the database {0} twice")]
+    Twice(u32),
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            databases: [(0, DEFAULT_KEYSPACE.to_owned())].into(),
+            runs_scripts: true,
+            timeout: Duration::from_secs(2),
+        }
+    }
+}
+
+impl Config {
+    /// Creates the default settings with further databases, each as `NUMBER=KEYSPACE`.
+    ///
+    /// # Errors
+    /// The first entry that is invalid.
+    pub fn new(databases: &[String]) -> Result<Self, Error> {
+        let mut named = BTreeMap::new();
+        for entry in databases {
+            let parts = entry.split_once('=').filter(|(_, name)| is_name(name));
+            let parts = parts.and_then(|(number, name)| Some((number.parse().ok()?, name)));
+            let (number, name) = parts.ok_or_else(|| Error::Malformed(entry.clone()))?;
+            if named.insert(number, name.to_owned()).is_some() {
+                return Err(Error::Twice(number));
+            }
+        }
+        let mut config = Self::default();
+        config.databases.extend(named);
+        Ok(config)
+    }
+}
+
+/// Returns whether a keyspace can have this name.
+pub(crate) fn is_name(name: &str) -> bool {
+    let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-');
+    (1..=64).contains(&name.len()) && name.bytes().all(is_allowed)
+}

@@ -1,0 +1,75 @@
+//! Why a command has no result, as the error that its client gets.
+
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_redis_core::Reply;
+
+#[derive(Debug)]
+pub(crate) enum Fault {
+    /// An error that is worded already.
+    Reply(Reply),
+    /// That of the store.
+    Store(Box<Failure>),
+}
+
+impl From<Reply> for Fault {
+    fn from(reply: Reply) -> Self {
+        Self::Reply(reply)
+    }
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        Self::Store(Box::new(failure))
+    }
+}
+
+impl Fault {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
+        Reply::error(text).into()
+    }
+
+    pub(crate) fn syntax() -> Self {
+        Self::new("ERR syntax error")
+    }
+
+    pub(crate) fn kind(&self) -> Option<ErrorKind> {
+        match self {
+            Self::Store(failure) => Some(failure.kind),
+            Self::Reply(_) => None,
+        }
+    }
+
+    /// Returns whether the command may still take effect.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.kind() == Some(ErrorKind::Unknown)
+    }
+
+    /// Returns the error of a command that has taken effect in part, as `done` says.
+    pub(crate) fn after(self, done: &str) -> Self {
+        match self.reply() {
+            Reply::Error(cause) if !self.is_unknown() => {
+                Self::new(format!("PARTIAL {done}: {}", String::from_utf8_lossy(&cause)))
+            }
+            _ => self,
+        }
+    }
+
+    pub(crate) fn reply(&self) -> Reply {
+        let failure = match self {
+            Self::Reply(reply) => return reply.clone(),
+            Self::Store(failure) => failure,
+        };
+        let code = match (failure.kind, failure.reason) {
+            (ErrorKind::Unknown, _) => "UNKNOWN the command may have been applied:",
+            (_, Reason::Unauthenticated) => "NOAUTH Authentication required:",
+            (ErrorKind::Denied, _) => "NOPERM",
+            (_, Reason::KeysQuota | Reason::BytesQuota) => "OOM",
+            (_, Reason::DiskFull | Reason::MemoryFull) => "OOM",
+            (ErrorKind::NotApplied | ErrorKind::Overloaded, _) => "NOTAPPLIED",
+            _ => "ERR",
+        };
+        let said = ["not applied: ", "unknown: "].into_iter();
+        let cause = said.fold(failure.message.as_str(), str::trim_start_matches);
+        Reply::error(format!("{code} {cause}"))
+    }
+}

@@ -1,0 +1,173 @@
+//! What a request is: a command on keys, one of the front end, or one that is refused.
+
+use std::fmt::Write;
+
+use bytes::Bytes;
+use dynamokv_redis_core::{Command, Group, Reply, Spec};
+
+/// A request with a known name and a valid number of arguments.
+pub(crate) enum Order {
+    /// The library runs it.
+    Keys(Command),
+    /// The front end does; with name and arguments.
+    Own(Verb, Vec<Bytes>),
+}
+
+macro_rules! verbs {
+    ($($verb:ident $name:literal $arity:literal)*) => {
+        /// The commands of the front end.
+        #[derive(Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Verb {
+            $($verb,)*
+        }
+
+        /// Each with its name and [arity](Spec::arity).
+        pub(crate) const VERBS: &[(Verb, &str, i32)] = &[$((Verb::$verb, $name, $arity),)*];
+    };
+}
+
+verbs! {
+    Auth "auth" -2
+    Client "client" -2
+    Command "command" -1
+    Config "config" -2
+    DbSize "dbsize" 1
+    Discard "discard" 1
+    Echo "echo" 2
+    EvalSha "evalsha" -3
+    EvalShaRo "evalsha_ro" -3
+    Exec "exec" 1
+    FlushAll "flushall" -1
+    FlushDb "flushdb" -1
+    Function "function" -2
+    Hello "hello" -1
+    Info "info" -1
+    Keys "keys" 2
+    Multi "multi" 1
+    Ping "ping" -1
+    Quit "quit" -1
+    RandomKey "randomkey" 1
+    Reset "reset" 1
+    Scan "scan" -2
+    Script "script" -2
+    Select "select" 2
+    Time "time" 1
+    Unwatch "unwatch" 1
+    Watch "watch" -2
+}
+
+/// The commands of Redis that are refused, after the reason.
+const REFUSED: &[(&str, &str)] = &[
+    (
+        "there are no blocking commands",
+        "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
+    ),
+    (
+        "there are no streams",
+        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
+         xrevrange xsetid xtrim",
+    ),
+    (
+        "there is no pub/sub",
+        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe \
+         unsubscribe",
+    ),
+    ("there are no modules or functions", "fcall fcall_ro module"),
+    (
+        "there is no Cluster or Sentinel; connect to any node as to a single server",
+        "asking cluster failover psync readonly readwrite replconf replicaof role sentinel slaveof \
+         sync",
+    ),
+    (
+        "a write is on the disks of a quorum before its reply",
+        "bgrewriteaof bgsave lastsave save wait waitaof",
+    ),
+    (
+        "there are no bitmaps, HyperLogLogs or geo indexes",
+        "bitcount bitfield bitfield_ro bitop bitpos geoadd geodist geohash geopos georadius \
+         georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore getbit pfadd \
+         pfcount pfmerge setbit",
+    ),
+    (
+        "it combines several keys",
+        "lcs migrate move sdiffstore sinterstore sort sort_ro sunionstore swapdb zdiff zdiffstore \
+         zinter zintercard zinterstore zrangestore zunion zunionstore",
+    ),
+    (
+        "the program `dynamokv` inspects and operates the cluster",
+        "acl debug latency memory monitor object shutdown slowlog",
+    ),
+];
+
+impl Order {
+    /// # Errors
+    /// The reply to a request that cannot run.
+    pub(crate) fn parse(words: Vec<Bytes>) -> Result<Self, Reply> {
+        let name = words.first().map_or(&[][..], Bytes::as_ref);
+        let is_named = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+        if Command::find(name).is_some() {
+            return Command::parse(words).map(Self::Keys);
+        }
+        if let Some(&(verb, name, arity)) = VERBS.iter().find(|(_, name, _)| is_named(name)) {
+            let least = arity.unsigned_abs() as usize;
+            return match words.len() == least || arity < 0 && words.len() > least {
+                true => Ok(Self::Own(verb, words)),
+                false => Err(Reply::wrong_arity(name)),
+            };
+        }
+        let refusal = REFUSED.iter().find_map(|(reason, names)| {
+            let name = names.split(' ').find(|name| is_named(name))?;
+            Some(format!("ERR DynamoKV does not support '{name}': {reason}"))
+        });
+        Err(refusal.map_or_else(|| Reply::unknown_command(&words), Reply::error))
+    }
+}
+
+/// Returns the word in lower case, for a comparison with options. A long one is cut.
+pub(crate) fn lower(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(128)]).to_ascii_lowercase()
+}
+
+/// Returns the error for a subcommand that is unknown, or has a wrong number of arguments.
+pub(crate) fn unknown_subcommand(words: &[Bytes]) -> Reply {
+    let (command, sub) = (lower(&words[0]), lower(&words[1]));
+    Reply::error(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{sub}' of '{command}'"
+    ))
+}
+
+/// Returns the commands that are served, and those that are refused, as tables in Markdown.
+pub fn command_table() -> String {
+    fn row<'a>(text: &mut String, first: &str, names: impl Iterator<Item = (&'a str, bool)>) {
+        let name = |(name, is_marked): (&str, bool)| {
+            format!("`{}`{}", name.to_uppercase(), if is_marked { "†" } else { "" })
+        };
+        let mut names: Vec<String> = names.map(name).collect();
+        names.sort();
+        // A string takes all text.
+        let _ = writeln!(text, "| {first} | {} |", names.join(" "));
+    }
+    let mut text = "| for | commands |\n|---|---|\n".to_owned();
+    for (group, title) in [
+        (Group::Keys, "keys and expiry"),
+        (Group::Strings, "strings and counters"),
+        (Group::Hashes, "hashes"),
+        (Group::Sets, "sets"),
+        (Group::SortedSets, "sorted sets"),
+        (Group::Lists, "lists"),
+        (Group::Scripts, "scripts"),
+    ] {
+        let specs = Spec::all().filter(|spec| spec.group == group);
+        row(&mut text, title, specs.map(|it| (it.name, !it.needs_agreement)));
+    }
+    let own = VERBS.iter().map(|&(verb, name, _)| {
+        let needs_agreement = matches!(verb, Verb::Watch | Verb::EvalSha | Verb::EvalShaRo);
+        (name, !needs_agreement)
+    });
+    row(&mut text, "connections, transactions, all keys", own);
+    text += "\n| refused, since | commands |\n|---|---|\n";
+    for (reason, names) in REFUSED {
+        row(&mut text, reason, names.split(' ').map(|name| (name, false)));
+    }
+    text
+}

@@ -1,0 +1,182 @@
+//! Commands by the number of their keys. Those with several go key by key.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynamokv_redis_core::{Command, Key, Program, Reply};
+use futures_util::future::join_all;
+
+use crate::about;
+use crate::fault::Fault;
+use crate::keyspace::Keyspace;
+use crate::order::lower;
+
+/// Keys of one command that are in progress at the same time.
+const AT_ONCE_MAX: usize = 128;
+
+/// The keys that commands name.
+#[derive(Clone, Copy)]
+pub(crate) enum Named<'a> {
+    None,
+    One(&'a Bytes),
+    /// With the first of them.
+    Several(&'a Bytes),
+}
+
+impl<'a> Named<'a> {
+    pub(crate) fn of(mut keys: impl Iterator<Item = &'a Bytes>) -> Self {
+        match keys.next() {
+            None => Self::None,
+            Some(first) if keys.all(|key| key == first) => Self::One(first),
+            Some(first) => Self::Several(first),
+        }
+    }
+}
+
+impl Keyspace<'_> {
+    /// Runs a command with any number of keys, and returns its encoded reply.
+    pub(crate) async fn command(&self, command: Command) -> Result<Bytes, Fault> {
+        let (name, words) = (command.spec().name, command.words());
+        let reply = match (Named::of(command.keys()), name) {
+            (Named::One(key), _) => return self.one(&key.clone(), command).await,
+            (Named::None, _) => {
+                // A script may take long, and others may follow it.
+                tokio::task::yield_now().await;
+                Key::none(about::context()).run(&command)
+            }
+            (_, "mget") => {
+                let values = self.each(name, words[1..].chunks(1)).await?.into_iter();
+                let values = values.flat_map(|reply| match reply {
+                    Reply::Array(value) => value,
+                    other => vec![other],
+                });
+                Reply::Array(values.collect())
+            }
+            (_, "mset") if words.len() % 2 == 0 => Reply::wrong_arity(name),
+            (_, "mset") => {
+                self.each(name, last_of_each(words[1..].chunks(2))).await?;
+                Reply::OK
+            }
+            (_, "exists" | "touch") => sum(self.each(name, words[1..].chunks(1)).await?),
+            (_, "del" | "unlink") => sum(self.each(name, last_of_each(words[1..].chunks(1))).await?),
+            (_, "rename" | "renamenx" | "copy") => self.transfer(name, words).await?,
+            _ => Reply::error(format!(
+                "ERR '{name}' names several keys, but it is atomic on only one"
+            )),
+        };
+        Ok(reply.encoded(self.protocol))
+    }
+
+    /// Runs a command once for each list of arguments, whose first is the key.
+    pub(crate) async fn each<'a>(
+        &self,
+        name: &'static str,
+        calls: impl IntoIterator<Item = &'a [Bytes]>,
+    ) -> Result<Vec<Reply>, Fault> {
+        let is_write = Command::find(name.as_bytes()).is_some_and(|spec| spec.is_write);
+        let calls: Vec<_> = calls.into_iter().collect();
+        let (mut replies, mut bytes) = (Vec::new(), 0);
+        for part in calls.chunks(if is_write { AT_ONCE_MAX } else { AT_ONCE_MAX / 4 }) {
+            let mut faults = Vec::new();
+            for result in join_all(part.iter().map(|arguments| self.call(name, arguments))).await {
+                match result {
+                    Ok((reply, length)) => {
+                        replies.push(reply);
+                        bytes += length;
+                    }
+                    Err(fault) => faults.push(fault),
+                }
+            }
+            match faults.into_iter().max_by_key(Fault::is_unknown) {
+                Some(fault) if is_write && !replies.is_empty() => {
+                    let (done, all) = (replies.len(), calls.len());
+                    return Err(fault.after(&format!("applied to {done} of {all} keys")));
+                }
+                Some(fault) => return Err(fault),
+                None => check_length(bytes)?,
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Returns the reply to a command on one key with its length, unless that is an error.
+    async fn call(&self, name: &'static str, arguments: &[Bytes]) -> Result<(Reply, usize), Fault> {
+        let command = Command::parse([&[name.into()], arguments].concat())?;
+        let encoded = self.one(&arguments[0], command).await?;
+        let length = encoded.len();
+        Ok((decode(encoded)?, length))
+    }
+
+    /// Fails unless the keyspace of this key accepts that `what` is not atomic.
+    pub(crate) async fn check_non_atomic(&self, key: &Bytes, what: &str) -> Result<(), Fault> {
+        if self.look(key).await?.is_non_atomic {
+            return Ok(());
+        }
+        Err(Fault::new(format!(
+            "ERR {what} on several keys is not atomic here; accept that by `dynamokv keyspace update {} --non-atomic`",
+            self.name
+        )))
+    }
+
+    /// Copies a key to another one, and for a rename then deletes it.
+    async fn transfer(&self, name: &str, words: &[Bytes]) -> Result<Reply, Fault> {
+        let (from, to) = (&words[1], &words[2]);
+        let replaces = match &words[3..] {
+            [] => name == "rename",
+            [option] if lower(option) == "replace" => true,
+            _ => return Err(Fault::syntax()),
+        };
+        self.check_non_atomic(from, &name.to_uppercase()).await?;
+        let read = ["dump", "pexpiretime"].map(|it| Command::parse(vec![it.into(), from.clone()]));
+        let read = Program::new(read.into_iter().collect::<Result<_, _>>()?, self.protocol);
+        let found = self.run(from, &read).await?.replies.into_iter().map(decode);
+        let (payload, end_ms) = match &found.collect::<Result<Vec<_>, _>>()?[..] {
+            [Reply::Bulk(payload), Reply::Integer(end_ms)] => (payload.clone(), *end_ms.max(&0)),
+            _ if name == "copy" => return Ok(Reply::Integer(0)),
+            _ => return Err(Fault::new("ERR no such key")),
+        };
+        let mut arguments = vec![to.clone(), end_ms.to_string().into(), payload, "ABSTTL".into()];
+        arguments.extend(replaces.then(|| "REPLACE".into()));
+        match self.call("restore", &arguments).await {
+            Err(Fault::Reply(Reply::Error(text))) if text.starts_with(b"BUSYKEY") => {
+                return Ok(Reply::Integer(0));
+            }
+            restored => restored?,
+        };
+        if name != "copy" {
+            let deleted = self.call("del", &words[1..2]).await;
+            deleted.map_err(|fault| fault.after("the new key is written, the old one stays"))?;
+        }
+        Ok(match name {
+            "rename" => Reply::OK,
+            _ => Reply::Integer(1),
+        })
+    }
+}
+
+/// Fails if a reply of so many bytes is too long.
+pub(crate) fn check_length(bytes: usize) -> Result<(), Fault> {
+    match bytes <= Program::REPLIES_BYTES_MAX {
+        true => Ok(()),
+        false => Err(Fault::new("ERR the reply exceeds 65 MiB; ask for less at once")),
+    }
+}
+
+fn decode(mut encoded: Bytes) -> Result<Reply, Fault> {
+    match Reply::decode(&mut encoded).ok_or_else(dynamokv_api::Failure::mismatch)? {
+        error @ Reply::Error(_) => Err(error.into()),
+        reply => Ok(reply),
+    }
+}
+
+/// Two writes of one key would have no order.
+fn last_of_each<'a>(calls: impl Iterator<Item = &'a [Bytes]>) -> Vec<&'a [Bytes]> {
+    let mut last = BTreeMap::new();
+    last.extend(calls.map(|arguments| (&arguments[0], arguments)));
+    last.into_values().collect()
+}
+
+fn sum(replies: Vec<Reply>) -> Reply {
+    let ones = replies.iter().filter(|reply| **reply == Reply::Integer(1));
+    Reply::Integer(ones.count() as i64)
+}

@@ -1,0 +1,50 @@
+//! Requests that have a program: commands of Redis for one key.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::{HybridTime, NodeId, Response, Value, Values};
+use dynamokv_coordinator::Options;
+use dynamokv_storage::ObjectKey;
+
+/// A program for a key.
+#[derive(Debug)]
+pub struct Run {
+    /// The key.
+    pub key: ObjectKey,
+    /// The encoded program.
+    pub program: Bytes,
+    /// Quorum, mode and timeout.
+    pub options: Options,
+    /// `None` if it may only read.
+    pub write: Option<Attempt>,
+}
+
+/// What relates a write to its other attempts.
+#[derive(Debug)]
+pub struct Attempt {
+    /// The same in all attempts.
+    pub idempotency_key: Option<Bytes>,
+    /// Whether an earlier one may have been applied.
+    pub repeated: bool,
+    /// The time since the first one was sent.
+    pub age: Option<Duration>,
+}
+
+/// The result of a [`Run`].
+#[derive(Debug)]
+pub struct Ran {
+    /// The encoded answer.
+    pub answer: Bytes,
+    /// The node that ran the program.
+    pub by: NodeId,
+}
+
+impl From<Ran> for Response {
+    fn from(ran: Ran) -> Self {
+        let mut values = Values::new(Bytes::new(), Vec::new(), ran.by);
+        values.values = vec![Value::new(ran.answer, HybridTime(0), String::new())];
+        values.siblings = 1;
+        values.into()
+    }
+}
