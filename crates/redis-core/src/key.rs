@@ -1,8 +1,12 @@
 //! One key while commands run on it.
 
-use bytes::Bytes;
+mod collections;
 
-use crate::{Command, Reply};
+use bytes::Bytes;
+use fastrand::Rng;
+
+use crate::value::{Kind, Value};
+use crate::{Command, Reply, cost, errors};
 
 /// A value as a store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,40 +101,78 @@ pub enum Expiry {
     At(u64),
 }
 
-/// A key on which commands run in order. Its value is decoded and encoded at most once.
+/// How much of a key the commands have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Changed {
+    Nothing,
+    Expiry,
+    Value,
+}
+
+/// A key on which commands run in order. Its value is decoded at most once.
 #[derive(Debug)]
 pub struct Key {
     name: Option<Bytes>,
-    found: Option<Entry>,
+    value: Value,
+    found_expires_ms: Option<u64>,
+    expiry: Expiry,
+    changed: Changed,
     context: Context,
+    rng: Rng,
     work: u64,
 }
 
 impl Key {
     /// Begins with what the store has found.
     pub fn new(name: Bytes, found: Option<Entry>, context: Context) -> Self {
-        Self {
-            name: Some(name),
-            found,
-            context,
-            work: 0,
+        let mut key = Self::none(context);
+        key.name = Some(name);
+        if let Some(entry) = found {
+            key.value = Value::Encoded(entry.body, entry.media_type);
+            key.found_expires_ms = entry.expires_ms;
+            key.expiry = Expiry::Keep;
         }
+        key
     }
 
     /// Begins without a key, for the commands that name none.
     pub fn none(context: Context) -> Self {
         Self {
             name: None,
-            found: None,
+            value: Value::Missing,
+            found_expires_ms: None,
+            expiry: Expiry::Unstated,
+            changed: Changed::Nothing,
             context,
+            rng: Rng::with_seed(context.seed),
             work: 0,
         }
     }
 
     /// Runs a command. One that fails changes nothing, except a script. One that names another key
-    /// fails.
+    /// fails. So does a read whose reply has more than 1,000,000 elements, or 64 MiB in its
+    /// elements.
     pub fn run(&mut self, command: &Command) -> Reply {
-        (command.spec().run)(self, command.words()).unwrap_or_else(|error| error)
+        self.try_run(command).unwrap_or_else(|error| error)
+    }
+
+    fn try_run(&mut self, command: &Command) -> Result<Reply, Reply> {
+        let spec = command.spec();
+        self.add_work(cost::of_words(command.words()));
+        if command.keys().any(|name| Some(name) != self.name()) {
+            return Err(errors::OTHER_KEY);
+        }
+        if spec.needs_agreement {
+            self.require_agreement(spec.name.as_bytes(), "")?;
+        }
+        let reply = (spec.run)(self, command.words())?;
+        let size = cost::ReplySize::of(&reply);
+        self.add_work(size.work());
+        // A write cannot fail any more, and returns no more than the value had.
+        if !spec.is_write {
+            size.check()?;
+        }
+        Ok(reply)
     }
 
     /// The work so far, in units of about a nanosecond. It depends on no clock.
@@ -140,7 +182,19 @@ impl Key {
 
     /// Returns the effect of all commands.
     pub fn finish(self) -> Change {
-        Change::None
+        let expiry = self.expiry;
+        match self.changed {
+            Changed::Nothing => Change::None,
+            Changed::Expiry => Change::Expire(expiry),
+            Changed::Value => match self.value.into_encoded() {
+                None => Change::Delete,
+                Some((body, media_type)) => Change::Write {
+                    body,
+                    media_type,
+                    expiry,
+                },
+            },
+        }
     }
 
     pub(crate) fn name(&self) -> Option<&Bytes> {
@@ -153,5 +207,113 @@ impl Key {
 
     pub(crate) fn add_work(&mut self, work: u64) {
         self.work = self.work.saturating_add(work);
+    }
+
+    /// Returns a generator that differs from those of earlier calls.
+    pub(crate) fn rng(&mut self) -> Rng {
+        self.rng.fork()
+    }
+
+    /// Refuses a command without agreement. `form` names the arguments that make it need one.
+    pub(crate) fn require_agreement(&self, command: &[u8], form: &str) -> Result<(), Reply> {
+        if self.context.has_agreement {
+            return Ok(());
+        }
+        Err(errors::no_agreement(command, form))
+    }
+
+    /// Refuses a value of this many bytes if it exceeds the limit.
+    fn require_room(&self, kind: Kind, size: usize) -> Result<(), Reply> {
+        let limit = self.context.value_bytes_max;
+        if size <= limit {
+            return Ok(());
+        }
+        Err(errors::too_large(kind, size, limit))
+    }
+
+    pub(crate) fn kind(&self) -> Option<Kind> {
+        self.value.kind()
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.kind().is_some()
+    }
+
+    /// Returns the body and media type of a value of any type.
+    pub(crate) fn encoded(&mut self) -> Option<(Bytes, Option<String>)> {
+        self.add_work(self.value.encoding_work());
+        self.value.to_encoded()
+    }
+
+    /// Returns the string, or `None` if the key does not exist.
+    pub(crate) fn string(&self) -> Result<Option<&Bytes>, Reply> {
+        match (self.kind(), &self.value) {
+            (None, _) => Ok(None),
+            (Some(Kind::String), Value::Encoded(body, _)) => Ok(Some(body)),
+            _ => Err(errors::WRONG_TYPE),
+        }
+    }
+
+    /// Turns the string, or an empty one, into one of `size` bytes with the same media type and
+    /// expiry.
+    pub(crate) fn edit_string(
+        &mut self,
+        size: usize,
+        edit: impl FnOnce(Bytes) -> Bytes,
+    ) -> Result<(), Reply> {
+        self.string()?;
+        self.require_room(Kind::String, size)?;
+        let old = std::mem::replace(&mut self.value, Value::Missing);
+        let (body, media_type) = old.into_encoded().unwrap_or_default();
+        self.value = Value::Encoded(edit(body), media_type);
+        self.changed = Changed::Value;
+        Ok(())
+    }
+
+    /// Replaces a value of any type.
+    pub(crate) fn replace(
+        &mut self,
+        body: Bytes,
+        media_type: Option<String>,
+        expiry: Expiry,
+    ) -> Result<(), Reply> {
+        self.require_room(Kind::of(media_type.as_deref()), body.len())?;
+        self.value = Value::Encoded(body, media_type);
+        self.changed = Changed::Value;
+        self.set_expiry(expiry);
+        Ok(())
+    }
+
+    pub(crate) fn delete(&mut self) {
+        self.value = Value::Missing;
+        self.expiry = Expiry::Unstated;
+        self.changed = Changed::Value;
+    }
+
+    /// Returns when the key ends, in milliseconds since the Unix epoch.
+    pub(crate) fn expires_ms(&self) -> Option<u64> {
+        match self.expiry {
+            Expiry::Keep => self.found_expires_ms,
+            Expiry::Unstated | Expiry::Never => None,
+            Expiry::After(ms) => Some(self.context.now_ms.saturating_add(ms)),
+            Expiry::At(ms) => Some(ms),
+        }
+    }
+
+    pub(crate) fn has_passed(&self, expiry: Expiry) -> bool {
+        expiry == Expiry::After(0) || matches!(expiry, Expiry::At(ms) if ms <= self.context.past_ms)
+    }
+
+    /// Gives an existing key an end, and deletes it if that has come.
+    pub(crate) fn set_expiry(&mut self, expiry: Expiry) {
+        match expiry {
+            Expiry::Keep => {}
+            _ if self.has_passed(expiry) => self.delete(),
+            Expiry::Never if self.expiry == Expiry::Keep && self.found_expires_ms.is_none() => {}
+            _ => {
+                self.expiry = expiry;
+                self.changed = self.changed.max(Changed::Expiry);
+            }
+        }
     }
 }

@@ -3,11 +3,20 @@
 
 mod command;
 mod commands;
+mod cost;
+mod decimal;
+mod errors;
+mod glob;
 mod key;
+mod number;
+mod options;
 mod reply;
 mod script;
+mod value;
 
 pub use command::{Command, Group, Spec};
+pub use glob::matches;
 pub use key::{Change, Context, Entry, Expiry, Key};
+pub use number::integer;
 pub use reply::{Protocol, Reply};
 pub use script::{Script, check_script};

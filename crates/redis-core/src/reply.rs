@@ -1,8 +1,12 @@
 //! Replies, and their bytes in both versions of the protocol.
 
+mod decode;
+
 use std::io::Write;
 
 use bytes::Bytes;
+
+use crate::number::score_text;
 
 /// The version of RESP that a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +68,16 @@ impl Reply {
         Self::Bulk(bytes.into())
     }
 
+    /// Creates the reply with a length, a rank or a number of elements.
+    pub(crate) fn count(count: impl TryInto<i64>) -> Self {
+        Self::Integer(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// Creates a bulk string, or the reply for no value.
+    pub(crate) fn optional(bytes: Option<&Bytes>) -> Self {
+        bytes.cloned().map_or(Self::Null, Self::Bulk)
+    }
+
     /// Appends the bytes that a client gets. Line breaks in a status or error become spaces, so
     /// that no text of a client can end it early.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
@@ -76,8 +90,8 @@ impl Reply {
             Self::Null | Self::NullArray if is_3 => out.extend_from_slice(b"_\r\n"),
             Self::Null => head(b'$', -1, out),
             Self::NullArray => head(b'*', -1, out),
-            Self::Double(number) if is_3 => head(b',', number, out),
-            Self::Double(number) => bulk(number.to_string().as_bytes(), out),
+            Self::Double(number) if is_3 => head(b',', score_text(*number), out),
+            Self::Double(number) => bulk(score_text(*number).as_bytes(), out),
             Self::Boolean(truth) if is_3 => head(b'#', if *truth { 't' } else { 'f' }, out),
             Self::Boolean(truth) => head(b':', u8::from(*truth), out),
             Self::Array(replies) | Self::Set(replies) => {

@@ -1,0 +1,131 @@
+//! Commands on hashes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::members::{Members, random, scan};
+use super::{Outcome, each, len};
+use crate::Group::Hashes;
+use crate::decimal::Decimal;
+use crate::errors::{self, error};
+use crate::number::increase;
+use crate::options::pairs;
+use crate::value::{Hash, element};
+use crate::{Key, Reply, Spec, integer};
+
+pub(super) const COMMANDS: &[Spec] = &[
+    Hashes.write("hset", -4, hset),
+    Hashes.write("hmset", -4, |key, words| {
+        hset(key, words).and(Ok(Reply::OK))
+    }),
+    Hashes.write("hsetnx", 4, hsetnx),
+    Hashes.write("hincrby", 4, hincrby),
+    Hashes.write("hincrbyfloat", 4, hincrbyfloat),
+    Hashes.write("hdel", -3, hdel),
+    Hashes.read("hget", 3, |key, words| get(key, words).map(Reply::optional)),
+    Hashes.read("hmget", -3, hmget),
+    Hashes.read("hexists", 3, |key, words| {
+        Ok(Reply::count(get(key, words)?.is_some()))
+    }),
+    Hashes.read("hstrlen", 3, |key, words| {
+        Ok(Reply::count(get(key, words)?.map_or(0, Bytes::len)))
+    }),
+    Hashes.read("hlen", 2, len::<Hash>),
+    Hashes.read("hkeys", 2, |key, _| {
+        all(key, |field, _| field).map(Reply::Array)
+    }),
+    Hashes.read("hvals", 2, |key, _| {
+        all(key, |_, value| value).map(Reply::Array)
+    }),
+    Hashes.read("hgetall", 2, |key, _| {
+        all(key, |field, value| (field, value)).map(Reply::Map)
+    }),
+    Hashes.read("hrandfield", -2, random::<Hash>),
+    Hashes.read("hscan", -3, scan::<Hash>),
+];
+
+impl Members for Hash {
+    const WITH_VALUES: Option<&[u8]> = Some(b"withvalues");
+
+    fn entries(&self) -> impl Iterator<Item = (&Bytes, Reply)> {
+        self.iter()
+            .map(|(field, value)| (field, Reply::Bulk(value.clone())))
+    }
+}
+
+/// Returns the value of the field that follows the key.
+fn get<'a>(key: &'a mut Key, words: &[Bytes]) -> Result<Option<&'a Bytes>, Reply> {
+    Ok(key.read::<Hash>()?.get(&words[2]))
+}
+
+fn hmget(key: &mut Key, words: &[Bytes]) -> Outcome {
+    each(key, words, |hash: &Hash, field| {
+        Reply::optional(hash.get(field))
+    })
+}
+
+fn all<T>(key: &mut Key, select: fn(Reply, Reply) -> T) -> Result<Vec<T>, Reply> {
+    let entries = key.read_all::<Hash>()?.entries();
+    Ok(entries
+        .map(|(field, value)| select(Reply::Bulk(field.clone()), value))
+        .collect())
+}
+
+/// Sets fields, and replies with the number of new ones.
+fn put(key: &mut Key, pairs: &[[Bytes; 2]]) -> Outcome {
+    let hash = key.read::<Hash>()?;
+    let last_values: BTreeMap<_, _> = pairs.iter().map(|[field, value]| (field, value)).collect();
+    let (mut new_fields, mut added, mut freed) = (0, 0, 0);
+    for (field, value) in last_values {
+        added += element::size(value);
+        if let Some(old) = hash.get(field) {
+            freed += element::size(old);
+        } else {
+            added += element::size(field);
+            new_fields += 1;
+        }
+    }
+    let hash = key.change::<Hash>(added, freed)?;
+    pairs
+        .iter()
+        .for_each(|[field, value]| hash.insert(field, value));
+    Ok(Reply::Integer(new_fields))
+}
+
+fn hset(key: &mut Key, words: &[Bytes]) -> Outcome {
+    put(key, pairs(words, 2)?)
+}
+
+fn hsetnx(key: &mut Key, words: &[Bytes]) -> Outcome {
+    match get(key, words)? {
+        Some(_) => Ok(Reply::Integer(0)),
+        None => hset(key, words),
+    }
+}
+
+fn hincrby(key: &mut Key, words: &[Bytes]) -> Outcome {
+    let increment = integer(&words[3])?;
+    let counter = get(key, words)?.map_or(Ok(0), |text| integer(text));
+    let counter = counter.or(Err(error("ERR hash value is not an integer")))?;
+    let sum = increase(counter, increment)?;
+    put(key, &[[words[2].clone(), sum.to_string().into()]])?;
+    Ok(Reply::Integer(sum))
+}
+
+fn hincrbyfloat(key: &mut Key, words: &[Bytes]) -> Outcome {
+    let increment = Decimal::parse(&words[3]).ok_or(errors::NOT_A_FLOAT)?;
+    if increment.is_infinite() {
+        return Err(error("ERR value is NaN or Infinity"));
+    }
+    let old = Decimal::parse(get(key, words)?.map_or(b"0", |text| text));
+    let old = old.ok_or(error("ERR hash value is not a float"))?;
+    key.add_work(old.work() + increment.work());
+    let sum = old.add(&increment)?;
+    put(key, &[[words[2].clone(), sum.clone()]])?;
+    Ok(Reply::Bulk(sum))
+}
+
+fn hdel(key: &mut Key, words: &[Bytes]) -> Outcome {
+    key.remove(|hash: &mut Hash| words[2..].iter().for_each(|field| hash.remove(field)))
+}

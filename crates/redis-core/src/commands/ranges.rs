@@ -1,0 +1,208 @@
+//! Commands on ranges of sorted sets. Each finds the ranks of its range first.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use self::By::{Lex, Rank, Score};
+use super::Outcome;
+use super::sorted_sets::pair;
+use crate::Group::SortedSets;
+use crate::errors::{self, error};
+use crate::number::{magnitude, parse, positions};
+use crate::options::Options;
+use crate::value::{Collection, Scored, SortedSet};
+use crate::{Key, Reply, Spec, cost, integer};
+
+pub(super) const COMMANDS: &[Spec] = &[
+    SortedSets.read("zrange", -4, |key, words| range(key, words, None, None)),
+    SortedSets.read("zrevrange", -4, |key, words| {
+        range(key, words, Some(Rank), Some(true))
+    }),
+    SortedSets.read("zrangebyscore", -4, |key, words| {
+        range(key, words, Some(Score), Some(false))
+    }),
+    SortedSets.read("zrevrangebyscore", -4, |key, words| {
+        range(key, words, Some(Score), Some(true))
+    }),
+    SortedSets.read("zrangebylex", -4, |key, words| {
+        range(key, words, Some(Lex), Some(false))
+    }),
+    SortedSets.read("zrevrangebylex", -4, |key, words| {
+        range(key, words, Some(Lex), Some(true))
+    }),
+    SortedSets.read("zcount", 4, |key, words| count(key, words, Score)),
+    SortedSets.read("zlexcount", 4, |key, words| count(key, words, Lex)),
+    SortedSets.write("zremrangebyrank", 4, |key, words| remove(key, words, Rank)),
+    SortedSets.write("zremrangebyscore", 4, |key, words| {
+        remove(key, words, Score)
+    }),
+    SortedSets.write("zremrangebylex", 4, |key, words| remove(key, words, Lex)),
+];
+
+/// What the two ends of a range are.
+#[derive(Clone, Copy, PartialEq)]
+enum By {
+    Rank,
+    Score,
+    Lex,
+}
+
+/// A place between two members. The flag says whether the equal ones are below it.
+enum Cut<'a> {
+    Start,
+    Score(f64, bool),
+    Member(&'a [u8], bool),
+    End,
+}
+
+impl<'a> Cut<'a> {
+    fn parse(word: &'a [u8], by: By, is_max: bool) -> Result<Self, Reply> {
+        // An empty number is 0 to the parser of Redis.
+        let score = |text: &[u8], is_after| {
+            let score = if text.is_empty() {
+                Some(0.0)
+            } else {
+                parse(text.trim_ascii_start())
+            };
+            let score = score.filter(|score: &f64| !score.is_nan());
+            Ok(Self::Score(
+                score.ok_or(error("ERR min or max is not a float"))?,
+                is_after,
+            ))
+        };
+        match (by, word) {
+            (Lex, b"-") => Ok(Self::Start),
+            (Lex, b"+") => Ok(Self::End),
+            (Lex, [b'(', member @ ..]) => Ok(Self::Member(member, !is_max)),
+            (Lex, [b'[', member @ ..]) => Ok(Self::Member(member, is_max)),
+            (Lex, _) => Err(error("ERR min or max not valid string range item")),
+            (_, [b'(', text @ ..]) => score(text, !is_max),
+            (_, text) => score(text, is_max),
+        }
+    }
+
+    fn is_above(&self, scored: &Scored) -> bool {
+        match *self {
+            Self::Start => false,
+            Self::Score(score, is_after) => {
+                scored.score < score || (is_after && scored.score == score)
+            }
+            Self::Member(member, is_after) => {
+                scored.member < member || (is_after && scored.member == member)
+            }
+            Self::End => true,
+        }
+    }
+}
+
+/// Returns the ranks from the lowest score on. A reverse range begins at its high end.
+fn ranks(key: &mut Key, words: &[Bytes], by: By, is_reverse: bool) -> Result<Range<usize>, Reply> {
+    let (ranks, visits) = if by == Rank {
+        let (first, last) = (integer(&words[2])?, integer(&words[3])?);
+        let len = key.read::<SortedSet>()?.len();
+        let Range { start, end } = positions(first, last, len);
+        let ranks = if is_reverse {
+            len - end..len - start
+        } else {
+            start..end
+        };
+        (ranks, end.min(len - start))
+    } else {
+        let (min, max) = if is_reverse { (3, 2) } else { (2, 3) };
+        let (min, max) = (
+            Cut::parse(&words[min], by, false)?,
+            Cut::parse(&words[max], by, true)?,
+        );
+        let mut members = key.read::<SortedSet>()?.iter().peekable();
+        let mut pass = |cut: Cut| {
+            std::iter::from_fn(|| members.next_if(|scored| cut.is_above(scored))).count()
+        };
+        let start = pass(min);
+        let end = start + pass(max);
+        (start..end, end)
+    };
+    key.add_work(cost::of_visits(visits));
+    Ok(ranks)
+}
+
+/// Returns what `LIMIT` leaves of the ranks. A negative offset leaves none, a negative count all.
+fn limited(ranks: Range<usize>, (offset, count): (i64, i64), is_reverse: bool) -> Range<usize> {
+    let at_most = |number: i64, len: usize| {
+        if number < 0 {
+            len
+        } else {
+            magnitude(number).min(len)
+        }
+    };
+    let skipped = at_most(offset, ranks.len());
+    let len = at_most(count, ranks.len() - skipped);
+    let start = if is_reverse {
+        ranks.end - skipped - len
+    } else {
+        ranks.start + skipped
+    };
+    start..start + len
+}
+
+/// Runs `ZRANGE`. The older commands say in their name what it takes as options.
+fn range(
+    key: &mut Key,
+    words: &[Bytes],
+    mut by: Option<By>,
+    mut is_reverse: Option<bool>,
+) -> Outcome {
+    let (mut with_scores, mut limit) = (false, (0, -1));
+    let mut options = Options::new(&words[4..]);
+    while let Some(option) = options.next() {
+        match &*option {
+            b"withscores" => with_scores = true,
+            b"rev" if is_reverse.is_none() => is_reverse = Some(true),
+            b"byscore" if by.is_none() => by = Some(Score),
+            b"bylex" if by.is_none() => by = Some(Lex),
+            b"limit" => {
+                let (offset, count) = (options.value()?, options.value()?);
+                limit = (integer(offset)?, integer(count)?);
+            }
+            _ => return Err(errors::SYNTAX),
+        }
+    }
+    let (by, is_reverse) = (by.unwrap_or(Rank), is_reverse.unwrap_or(false));
+    if by == Rank && limit.1 != -1 {
+        return Err(error(
+            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+        ));
+    }
+    if by == Lex && with_scores {
+        return Err(error(
+            "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
+        ));
+    }
+    let mut ranks = ranks(key, words, by, is_reverse)?;
+    if by != Rank {
+        ranks = limited(ranks, limit, is_reverse);
+    }
+    let mut members = key.read::<SortedSet>()?.slice(ranks);
+    if is_reverse {
+        members.reverse();
+    }
+    let pairs = members.into_iter().map(pair);
+    Ok(if with_scores {
+        Reply::Pairs(pairs.collect())
+    } else {
+        Reply::Array(pairs.map(|(member, _)| member).collect())
+    })
+}
+
+fn count(key: &mut Key, words: &[Bytes], by: By) -> Outcome {
+    Ok(Reply::count(ranks(key, words, by, false)?.len()))
+}
+
+fn remove(key: &mut Key, words: &[Bytes], by: By) -> Outcome {
+    let ranks = ranks(key, words, by, false)?;
+    key.remove(|set: &mut SortedSet| {
+        set.slice(ranks)
+            .iter()
+            .for_each(|scored| set.remove(&scored.member))
+    })
+}

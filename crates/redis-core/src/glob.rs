@@ -1,0 +1,71 @@
+//! The patterns of `KEYS` and `MATCH`.
+
+/// Returns whether a text matches a pattern of Redis, with `*`, `?`, `[a-z]`, `[^a]` and `\`.
+///
+/// The time is at most proportional to the product of the two lengths.
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    matches_within(pattern, text, &mut { u64::MAX }) == Some(true)
+}
+
+/// Takes a step from `steps` for each byte of the pattern that it reads. Returns `None` if they run
+/// out.
+pub(crate) fn matches_within(mut pattern: &[u8], mut text: &[u8], steps: &mut u64) -> Option<bool> {
+    if text.is_empty() {
+        return Some(matches!(pattern, b"" | b"*"));
+    }
+    // Only the latest star ever needs to take more of the text.
+    let mut after_star: Option<(&[u8], &[u8])> = None;
+    loop {
+        *steps = steps.checked_sub(1)?;
+        match (pattern, text) {
+            ([], []) | ([b'*'], _) => return Some(true),
+            ([b'*', rest @ ..], _) => {
+                pattern = rest;
+                after_star = Some((pattern, text));
+                continue;
+            }
+            (_, []) => return Some(false),
+            (_, [byte, later @ ..]) => {
+                let (is_match, rest) = match_byte(pattern, *byte);
+                *steps = steps.checked_sub((pattern.len() - rest.len()) as u64)?;
+                if is_match {
+                    (pattern, text) = (rest, later);
+                    continue;
+                }
+            }
+        }
+        let Some((rest, [_, later @ ..])) = after_star else {
+            return Some(false);
+        };
+        (pattern, text) = (rest, later);
+        after_star = Some((pattern, text));
+    }
+}
+
+/// Returns whether the start of a pattern matches a byte, and the rest of the pattern.
+fn match_byte(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
+    match pattern {
+        [] => (false, pattern),
+        [b'?', rest @ ..] => (true, rest),
+        [b'[', b'^', class @ ..] => {
+            let (is_in_class, rest) = match_class(class, byte);
+            (!is_in_class, rest)
+        }
+        [b'[', class @ ..] => match_class(class, byte),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte, rest),
+    }
+}
+
+fn match_class(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
+    let mut is_match = false;
+    loop {
+        let (from, to, rest) = match class {
+            [b']', rest @ ..] | rest @ [] => return (is_match, rest),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
+            [from, b'-', to, rest @ ..] => (from, to, rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        is_match |= (from.min(to)..=from.max(to)).contains(&&byte);
+        class = rest;
+    }
+}

@@ -1,0 +1,140 @@
+//! The value of a key, and the types of values.
+
+pub(crate) mod element;
+mod hash;
+mod list;
+mod set;
+mod sorted_set;
+
+use std::any::Any;
+use std::fmt::Debug;
+
+use bytes::Bytes;
+
+pub(crate) use hash::Hash;
+pub(crate) use list::List;
+pub(crate) use set::Set;
+pub(crate) use sorted_set::{Scored, SortedSet};
+
+use crate::cost;
+
+/// The media type of a collection is this, and the name of its kind.
+const MEDIA_TYPE_PREFIX: &str = "application/vnd.dynamokv.";
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    String,
+    Hash,
+    Set,
+    SortedSet,
+    List,
+}
+
+impl Kind {
+    pub(crate) fn of(media_type: Option<&str>) -> Self {
+        let name = media_type.and_then(|name| name.strip_prefix(MEDIA_TYPE_PREFIX));
+        let mut collections = [Self::Hash, Self::Set, Self::SortedSet, Self::List].into_iter();
+        let kind = name.and_then(|name| collections.find(|kind| kind.name() == name));
+        kind.unwrap_or(Self::String)
+    }
+
+    /// The reply to `TYPE`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::List => "list",
+        }
+    }
+}
+
+/// A decoded hash, set, sorted set or list.
+pub(crate) trait Collection: Any + Debug + Send + Sync {
+    fn len(&self) -> usize;
+
+    fn encode(&self, out: &mut Vec<u8>);
+}
+
+/// A type of collection.
+pub(crate) trait Decode: Collection + Default {
+    const KIND: Kind;
+
+    /// Returns `None` if the body is no encoding of this type.
+    fn decode(body: Bytes) -> Option<Self>;
+}
+
+/// What a key has.
+#[derive(Debug)]
+pub(crate) enum Value {
+    Missing,
+    /// The body and media type of a string, or of a collection that no command has looked into.
+    Encoded(Bytes, Option<String>),
+    /// A collection. An empty one is as good as missing.
+    Decoded {
+        kind: Kind,
+        collection: Box<dyn Collection>,
+        /// At least the bytes of the encoding. Removals do not lower it.
+        size_bound: usize,
+    },
+}
+
+impl Value {
+    pub(crate) fn decoded<T: Decode>(collection: T, size: usize) -> Self {
+        Self::Decoded {
+            kind: T::KIND,
+            collection: Box::new(collection),
+            size_bound: size,
+        }
+    }
+
+    /// Returns `None` if the key does not exist.
+    pub(crate) fn kind(&self) -> Option<Kind> {
+        match self {
+            Self::Missing => None,
+            Self::Encoded(_, media_type) => Some(Kind::of(media_type.as_deref())),
+            Self::Decoded {
+                kind, collection, ..
+            } => (collection.len() > 0).then_some(*kind),
+        }
+    }
+
+    /// Returns the body and media type, or `None` if the key does not exist.
+    pub(crate) fn to_encoded(&self) -> Option<(Bytes, Option<String>)> {
+        match self {
+            Self::Missing => None,
+            Self::Encoded(body, media_type) => Some((body.clone(), media_type.clone())),
+            Self::Decoded {
+                collection,
+                size_bound,
+                ..
+            } => {
+                let media_type = [MEDIA_TYPE_PREFIX, self.kind()?.name()].concat();
+                let mut body = Vec::with_capacity(*size_bound);
+                collection.encode(&mut body);
+                Some((body.into_boxed_slice().into(), Some(media_type)))
+            }
+        }
+    }
+
+    /// Returns the same as [`Self::to_encoded`], without a copy of the media type.
+    pub(crate) fn into_encoded(self) -> Option<(Bytes, Option<String>)> {
+        match self {
+            Self::Encoded(body, media_type) => Some((body, media_type)),
+            other => other.to_encoded(),
+        }
+    }
+
+    pub(crate) fn encoding_work(&self) -> u64 {
+        match self {
+            Self::Decoded {
+                collection,
+                size_bound,
+                ..
+            } => cost::of_coding(collection.len(), *size_bound),
+            _ => 0,
+        }
+    }
+}
