@@ -47,6 +47,10 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// Members with scores: an array of pairs, or in RESP2 a flat one.
     Pairs(Vec<(Reply, Reply)>),
+    /// The digits of a whole number of any size, from a script.
+    BigNumber(Bytes),
+    /// A format such as `txt`, and a text in it, from a script.
+    Verbatim([u8; 3], Bytes),
 }
 
 impl Reply {
@@ -86,7 +90,14 @@ impl Reply {
             Self::Status(text) => line(b'+', text, out),
             Self::Error(text) => line(b'-', text, out),
             Self::Integer(number) => head(b':', number, out),
-            Self::Bulk(bytes) => bulk(bytes, out),
+            Self::BigNumber(digits) if is_3 => line(b'(', digits, out),
+            Self::Verbatim(format, text) if is_3 => {
+                head(b'=', text.len() + 4, out);
+                out.extend([format, &b":"[..], text, b"\r\n"].concat());
+            }
+            Self::Bulk(bytes) | Self::BigNumber(bytes) | Self::Verbatim(_, bytes) => {
+                bulk(bytes, out)
+            }
             Self::Null | Self::NullArray if is_3 => out.extend_from_slice(b"_\r\n"),
             Self::Null => head(b'$', -1, out),
             Self::NullArray => head(b'*', -1, out),
