@@ -88,17 +88,23 @@ pub(crate) fn score(word: &[u8]) -> Result<f64, Reply> {
 
 /// Prints a score with 17 significant digits, as `%.17g` does in C.
 pub(crate) fn score_text(score: f64) -> String {
-    if score.fract() == 0.0 && score.abs() < 1e15 {
-        return score.to_string();
+    significant(score, 17)
+}
+
+/// Prints a number with at most this many significant digits, as `%g` does in C.
+pub(crate) fn significant(number: f64, digits: u8) -> String {
+    let last = i32::from(digits) - 1;
+    if number.fract() == 0.0 && number.abs() < 10_f64.powi(digits.min(15).into()) {
+        return number.to_string();
     }
-    let scientific = format!("{score:.16e}");
+    let scientific = format!("{number:.*e}", last as usize);
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific.to_ascii_lowercase();
     };
     match exponent.parse::<i32>().unwrap_or_default() {
-        exponent @ -4..=16 => {
-            let decimals = (16 - exponent) as usize;
-            without_trailing_zeros(&format!("{score:.decimals$}")).to_owned()
+        exponent if (-4..=last).contains(&exponent) => {
+            let decimals = (last - exponent) as usize;
+            without_trailing_zeros(&format!("{number:.decimals$}")).to_owned()
         }
         exponent => format!("{}e{exponent:+03}", without_trailing_zeros(mantissa)),
     }

@@ -1,5 +1,24 @@
 //! Scripts in Lua 5.1.
 
+#[cfg(feature = "scripts")]
+mod lua;
+
+/// Stands in for the interpreter.
+#[cfg(not(feature = "scripts"))]
+mod lua {
+    use super::{Bytes, Key, Reply, Script};
+
+    const ABSENT: &str = "ERR this program was built without the feature `scripts`";
+
+    pub(super) fn check(_: &[u8]) -> Result<Script, Reply> {
+        Err(Reply::error(ABSENT))
+    }
+
+    pub(super) fn eval(_: &mut Key, _: &[Bytes]) -> Result<Reply, Reply> {
+        Err(Reply::error(ABSENT))
+    }
+}
+
 use bytes::Bytes;
 
 use crate::{Key, Reply};
@@ -16,11 +35,14 @@ pub struct Script {
 ///
 /// # Errors
 /// The reply of Redis to a script that does not compile, or that this build has no scripts.
-pub fn check_script(_source: &[u8]) -> Result<Script, Reply> {
-    Err(Reply::error("ERR no scripts"))
+pub fn check_script(source: &[u8]) -> Result<Script, Reply> {
+    lua::check(source)
 }
 
 /// Runs `EVAL` or `EVAL_RO`.
-pub(crate) fn eval(_key: &mut Key, _words: &[Bytes]) -> Result<Reply, Reply> {
-    Err(Reply::error("ERR no scripts"))
+pub(crate) fn eval(key: &mut Key, words: &[Bytes]) -> Result<Reply, Reply> {
+    if cfg!(feature = "scripts") && !key.context().runs_scripts {
+        return Err(Reply::error("ERR the setting `redis-scripts` is off"));
+    }
+    lua::eval(key, words)
 }

@@ -1,0 +1,123 @@
+//! The arguments of a library function, checked with the messages of Lua.
+
+use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
+
+use super::errors;
+use super::session::{self, charge};
+
+/// Arguments count from 1, as in Lua.
+pub(super) struct Args<'a> {
+    pub(super) lua: &'a Lua,
+    pub(super) values: MultiValue,
+}
+
+impl Args<'_> {
+    pub(super) fn get(&self, position: usize) -> &Value {
+        self.values.get(position - 1).unwrap_or(&Value::Nil)
+    }
+
+    pub(super) fn string(&self, position: usize) -> Result<LuaString> {
+        let string = self.lua.coerce_string(self.get(position).clone())?;
+        string.ok_or_else(|| self.expected(position, "string"))
+    }
+
+    pub(super) fn table(&self, position: usize) -> Result<&Table> {
+        self.get(position)
+            .as_table()
+            .ok_or_else(|| self.expected(position, "table"))
+    }
+
+    pub(super) fn number(&self, position: usize) -> Result<f64> {
+        charge(self.lua, 2 * length(self.get(position)))?;
+        let number = self.lua.coerce_number(self.get(position).clone())?;
+        number.ok_or_else(|| self.expected(position, "number"))
+    }
+
+    pub(super) fn integer(&self, position: usize) -> Result<i64> {
+        Ok(self.number(position)? as i64)
+    }
+
+    pub(super) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
+        match self.get(position) {
+            Value::Nil => Ok(default),
+            _ => self.integer(position),
+        }
+    }
+
+    /// The total length of the strings.
+    pub(super) fn bytes(&self) -> usize {
+        self.values
+            .iter()
+            .map(length)
+            .fold(0, usize::saturating_add)
+    }
+
+    pub(super) fn give(&self, results: impl IntoLuaMulti) -> Result<MultiValue> {
+        results.into_lua_multi(self.lua)
+    }
+
+    /// Calls a function of Lua's own library in place of the running one, and charges its results.
+    pub(super) fn forward(self, library: &str, name: &str) -> Result<MultiValue> {
+        let lua = self.lua;
+        let native: Value = super::library::native::<Table>(lua, library)?.raw_get(name)?;
+        match errors::attempt(lua, native, self.values)? {
+            Ok(values) => {
+                let mut strings = values.iter().filter_map(Value::as_string);
+                strings.try_for_each(|string| session::charge_string(lua, &string.as_bytes()))?;
+                Ok(values)
+            }
+            Err(Value::String(message)) if !message.as_bytes().starts_with(b"user_script:") => {
+                let message = message.to_string_lossy();
+                Err(errors::raise(
+                    lua,
+                    message.replacen("'?'", &format!("'{name}'"), 1),
+                ))
+            }
+            Err(error) => Err(errors::throw(lua, error)),
+        }
+    }
+
+    pub(super) fn expected(&self, position: usize, kind: &str) -> Error {
+        let found = self.values.get(position - 1).map_or("no value", type_name);
+        self.bad(position, &format!("{kind} expected, got {found}"))
+    }
+
+    pub(super) fn bad(&self, position: usize, why: &str) -> Error {
+        let call = self.lua.inspect_stack(0, |frame| {
+            let names = frame.names();
+            Some((names.name?.into_owned(), names.name_what == Some("method")))
+        });
+        let (name, is_method) = call.flatten().unwrap_or_else(|| ("?".into(), false));
+        let position = position - usize::from(is_method);
+        errors::raise(
+            self.lua,
+            format!("bad argument #{position} to '{name}' ({why})"),
+        )
+    }
+}
+
+/// Returns the length of a string, or 0 for any other value.
+pub(super) fn length(value: &Value) -> usize {
+    value
+        .as_string()
+        .map_or(0, |string| string.as_bytes().len())
+}
+
+/// Returns a number of either of the kinds that `mlua` tells apart.
+pub(super) fn as_number(value: &Value) -> Option<f64> {
+    value
+        .as_number()
+        .or(value.as_integer().map(|whole| whole as f64))
+}
+
+pub(super) fn is_true(value: &Value) -> bool {
+    !matches!(value, Value::Nil | Value::Boolean(false))
+}
+
+pub(super) fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Integer(_) => "number",
+        Value::LightUserData(_) => "userdata",
+        other => other.type_name(),
+    }
+}

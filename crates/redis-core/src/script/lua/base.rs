@@ -1,0 +1,114 @@
+//! The base functions that differ from Lua's own.
+
+use mlua::{MultiValue, Nil, Result, Value};
+
+use super::args::Args;
+use super::session::{self, Session, append, charge};
+use super::{errors, library, source};
+
+/// As in Redis, the error of a command is caught as its text.
+pub(super) fn pcall(mut args: Args) -> Result<MultiValue> {
+    let function = args.values.pop_front().unwrap_or_default();
+    let lua = args.lua;
+    match errors::attempt(lua, function, args.values)? {
+        Ok(values) => lua.pack_multi((true, values)),
+        Err(Value::Table(error)) => match error.raw_get("err")? {
+            Value::String(text) => lua.pack_multi((false, text)),
+            _ => lua.pack_multi((false, error)),
+        },
+        Err(error) => lua.pack_multi((false, error)),
+    }
+}
+
+/// The handler runs after the stack has unwound: for an error of the hook, Lua would run it with
+/// the hook turned off.
+pub(super) fn xpcall(args: Args) -> Result<MultiValue> {
+    match errors::attempt(args.lua, args.get(1), ())? {
+        Ok(values) => args.give((true, values)),
+        Err(error) => match errors::attempt(args.lua, args.get(2), error)? {
+            Ok(mut values) => args.give((false, values.pop_front())),
+            Err(_) => args.give((false, "error in error handling")),
+        },
+    }
+}
+
+/// Throws its value, of which `mlua` would keep only a text if Lua's own function raised it.
+pub(super) fn error(args: Args) -> Result<MultiValue> {
+    let (lua, level) = (args.lua, args.integer_or(2, 1)?);
+    Err(match lua.coerce_string(args.get(1).clone())? {
+        Some(message) if level > 0 => {
+            let text = [
+                errors::position(lua, level as usize).as_bytes(),
+                &message.as_bytes(),
+            ]
+            .concat();
+            errors::throw(lua, session::string(lua, &text)?)
+        }
+        _ => errors::throw(lua, args.get(1)),
+    })
+}
+
+pub(super) fn load_string(args: Args) -> Result<MultiValue> {
+    let code = args.string(1)?.as_bytes();
+    compile(&args, &code, &code)
+}
+
+pub(super) fn load(args: Args) -> Result<MultiValue> {
+    let reader = args
+        .get(1)
+        .as_function()
+        .ok_or_else(|| args.expected(1, "function"))?;
+    let mut code = Vec::new();
+    while let Value::String(piece) = errors::call(args.lua, reader, ())?
+        && piece != ""
+    {
+        append(args.lua, &mut code, &piece.as_bytes())?;
+    }
+    compile(&args, &code, b"=(load)")
+}
+
+fn compile(args: &Args, code: &[u8], default_name: &[u8]) -> Result<MultiValue> {
+    let given = args.get(2).as_string().map(|name| name.as_bytes());
+    let name = given.as_deref().unwrap_or(default_name).iter();
+    let name: Vec<u8> = name
+        .copied()
+        .take_while(|&byte| byte != 0)
+        .take(256)
+        .collect();
+    match source::compile(args.lua, code, &String::from_utf8_lossy(&name))? {
+        Ok(function) => args.give(function),
+        Err(message) => args.give((Nil, message)),
+    }
+}
+
+/// A script cannot tune the collector, which could then run in full at each allocation.
+pub(super) fn collect_garbage(args: Args) -> Result<MultiValue> {
+    let lua = args.lua;
+    match args.get(1).as_string() {
+        Some(option) if option == "count" => args.give(lua.used_memory() as f64 / 1024.0),
+        Some(option) if option != "collect" && option != "step" => args.give(0),
+        option => {
+            charge(lua, lua.used_memory())?;
+            lua.gc_collect()?;
+            if option.is_some_and(|option| option == "step") {
+                args.give(true)
+            } else {
+                args.give(0)
+            }
+        }
+    }
+}
+
+pub(super) fn set_metatable(args: Args) -> Result<MultiValue> {
+    check_writable(&args)?;
+    Session::of(args.lua)?.has_metatables = true;
+    args.forward("_G", "setmetatable")
+}
+
+/// Refuses a library as the first argument. The call costs no further work.
+pub(super) fn check_writable(args: &Args) -> Result<usize> {
+    if library::is_library(args.lua, args.table(1)?)? {
+        return Err(errors::throw(args.lua, library::READ_ONLY));
+    }
+    Ok(0)
+}

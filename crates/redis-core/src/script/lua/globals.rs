@@ -1,0 +1,61 @@
+//! The list of all that a script can reach.
+
+use bytes::Bytes;
+use mlua::{Lua, LuaString, Result, Table, Value};
+
+use super::library::{self, Members, charged, function};
+use super::{base, bit, errors, json, math, msgpack, redis, session, strings, structs, tables};
+
+pub(super) fn install(lua: &Lua, keys: &[Bytes], arguments: &[Bytes]) -> Result<()> {
+    lua.set_named_registry_value(library::NATIVES, lua.globals())?;
+    let known = lua.create_table_with_capacity(0, 8)?;
+    known.raw_set("KEYS", list(lua, keys)?)?;
+    known.raw_set("ARGV", list(lua, arguments)?)?;
+    // The methods of strings would lead to Lua's own library otherwise.
+    let string = library::create(lua, strings::member)?;
+    let methods = lua.create_table_from([("__index", &string), ("__metatable", &string)])?;
+    lua.set_type_metatable::<LuaString>(Some(methods));
+    known.raw_set("string", string)?;
+    lua.set_globals(library::create_with(lua, known, member)?)
+}
+
+fn list(lua: &Lua, words: &[Bytes]) -> Result<Table> {
+    let list = lua.create_table_with_capacity(words.len(), 0)?;
+    for word in words {
+        list.raw_push(session::string(lua, word)?)?;
+    }
+    Ok(list)
+}
+
+fn member(lua: &Lua, name: &str) -> Result<Value> {
+    let library = |members: Members| library::create(lua, members).map(Value::Table);
+    match name {
+        "_G" => Ok(Value::Table(lua.globals())),
+        "bit" => library(bit::member),
+        "cjson" => library(json::member),
+        "cmsgpack" => library(msgpack::member),
+        "math" => library(math::member),
+        "redis" => library(redis::member),
+        "struct" => library(structs::member),
+        "table" => library(tables::member),
+        "_VERSION" | "assert" | "gcinfo" | "getfenv" | "getmetatable" | "ipairs" | "next"
+        | "pairs" | "rawequal" | "rawget" | "select" | "setfenv" | "tostring" | "type" => {
+            library::native(lua, name)
+        }
+        "collectgarbage" => function(lua, base::collect_garbage),
+        "error" => function(lua, base::error),
+        "load" => function(lua, base::load),
+        "loadstring" => function(lua, base::load_string),
+        "pcall" => function(lua, base::pcall),
+        "xpcall" => function(lua, base::xpcall),
+        "rawset" => charged(lua, "_G", name, base::check_writable),
+        "setmetatable" => function(lua, base::set_metatable),
+        "tonumber" | "unpack" => {
+            charged(lua, "_G", name, |args| Ok(args.bytes().saturating_mul(2)))
+        }
+        _ => Err(errors::raise(
+            lua,
+            format!("Script attempted to access nonexistent global variable '{name}'"),
+        )),
+    }
+}

@@ -1,0 +1,90 @@
+//! Read-only tables whose members are created on first use, which keeps the start of a script short.
+
+use mlua::{FromLua, Lua, MultiValue, Result, Table, Value};
+
+use super::args::Args;
+use super::errors;
+use super::session::charge;
+
+/// The name in the registry of Lua's own globals, which no script can reach.
+pub(super) const NATIVES: &str = "natives";
+/// The name in the registry of the function that refuses a write.
+const REFUSE: &str = "refuse";
+
+/// Returns the member of a library that has this name, or nil.
+pub(super) type Members = fn(&Lua, &str) -> Result<Value>;
+
+pub(super) fn create(lua: &Lua, members: Members) -> Result<Table> {
+    create_with(lua, lua.create_table()?, members)
+}
+
+/// Creates a library that has the entries of `known` too.
+pub(super) fn create_with(lua: &Lua, known: Table, members: Members) -> Result<Table> {
+    let find = lua.create_function(move |lua, (known, name): (Table, Value)| {
+        charge(lua, 500 + super::args::length(&name))?;
+        let member = match &name {
+            Value::String(name) => members(lua, &name.to_string_lossy())?,
+            _ => return Ok(Value::Nil),
+        };
+        known.raw_set(name, &member)?;
+        Ok(member)
+    })?;
+    known.set_metatable(Some(lua.create_table_from([("__index", find)])?))?;
+    let guard = lua.create_table_with_capacity(0, 3)?;
+    let library = lua.create_table()?;
+    guard.raw_set("__index", known)?;
+    guard.raw_set("__newindex", refuse(lua)?)?;
+    // `getmetatable` returns the library itself, which is as read-only as Redis' metatable.
+    guard.raw_set("__metatable", &library)?;
+    library.set_metatable(Some(guard))?;
+    Ok(library)
+}
+
+fn refuse(lua: &Lua) -> Result<Value> {
+    let mut refuse: Value = lua.named_registry_value(REFUSE)?;
+    if refuse.is_nil() {
+        refuse = function(lua, |args| Err(errors::raise(args.lua, READ_ONLY)))?;
+        lua.set_named_registry_value(REFUSE, &refuse)?;
+    }
+    Ok(refuse)
+}
+
+pub(super) const READ_ONLY: &str = "Attempt to modify a readonly table";
+
+pub(super) fn is_library(lua: &Lua, table: &Table) -> Result<bool> {
+    match table.metatable() {
+        Some(guard) => Ok(guard.raw_get::<Value>("__newindex")? == refuse(lua)?),
+        None => Ok(false),
+    }
+}
+
+/// Creates a function whose calls are charged.
+pub(super) fn function(
+    lua: &Lua,
+    body: impl Fn(Args) -> Result<MultiValue> + 'static,
+) -> Result<Value> {
+    let function = lua.create_function(move |lua, values: MultiValue| {
+        charge(lua, 150 + 30 * values.len())?;
+        body(Args { lua, values })
+    });
+    function.map(Value::Function)
+}
+
+/// Returns a global of Lua's own.
+pub(super) fn native<T: FromLua>(lua: &Lua, name: &str) -> Result<T> {
+    lua.named_registry_value::<Table>(NATIVES)?.raw_get(name)
+}
+
+/// Returns a function of Lua's own library, behind a charge for what its arguments make it do.
+pub(super) fn charged(
+    lua: &Lua,
+    library: &'static str,
+    name: &str,
+    work: fn(&Args) -> Result<usize>,
+) -> Result<Value> {
+    let name = name.to_owned();
+    function(lua, move |args| {
+        charge(args.lua, work(&args)?)?;
+        args.forward(library, &name)
+    })
+}

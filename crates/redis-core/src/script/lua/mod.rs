@@ -1,0 +1,105 @@
+//! Runs each script in an interpreter of its own, so that no state passes to the next.
+
+mod args;
+mod base;
+mod bit;
+mod convert;
+mod errors;
+mod globals;
+mod json;
+mod library;
+mod math;
+mod meter;
+mod msgpack;
+mod pattern;
+mod redis;
+mod session;
+mod source;
+mod strings;
+mod structs;
+mod tables;
+
+use std::mem;
+
+use bytes::Bytes;
+use mlua::{Function, Lua, LuaOptions, StdLib, Value};
+
+use self::session::{Limit, Session};
+use self::source::Source;
+use super::Script;
+use crate::{Context, Key, Reply, number};
+
+/// The work of creating and closing an interpreter.
+const START_WORK: usize = 40_000;
+
+pub(super) fn check(text: &[u8]) -> Result<Script, Reply> {
+    let source = Source::parse(text)?;
+    let mut key = Key::none(Context::at(0));
+    interpret(&mut key, true, |lua| Ok(source.compile(lua)?.map(drop)))?;
+    let digest = source.digest();
+    Ok(Script { digest })
+}
+
+pub(super) fn eval(key: &mut Key, words: &[Bytes]) -> Result<Reply, Reply> {
+    let [name, text, count, rest @ ..] = words else {
+        return Err(Reply::error("ERR wrong number of arguments"));
+    };
+    let count = usize::try_from(number::integer(count)?)
+        .map_err(|_| Reply::error("ERR Number of keys can't be negative"))?;
+    let (keys, arguments) = rest
+        .split_at_checked(count)
+        .ok_or_else(|| Reply::error("ERR Number of keys can't be greater than number of args"))?;
+    let source = Source::parse(text)?;
+    let may_write = source.may_write(name.eq_ignore_ascii_case(b"eval_ro"))?;
+    interpret(key, may_write, |lua| {
+        globals::install(lua, keys, arguments)?;
+        match source.compile(lua)? {
+            Ok(script) => run(lua, script, &source).map(Ok),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    })
+}
+
+/// Lends the key to a new interpreter. A limit that is exceeded overrides the job's result.
+fn interpret<T>(
+    key: &mut Key,
+    may_write: bool,
+    job: impl FnOnce(&Lua) -> mlua::Result<Result<T, Reply>>,
+) -> Result<T, Reply> {
+    let failed = |error| Reply::error(format!("ERR the interpreter failed: {error}"));
+    let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
+    let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(failed)?;
+    let stand_in = Key::none(*key.context());
+    let result = Session::begin(&lua, mem::replace(key, stand_in), may_write)
+        .and_then(|()| session::charge(&lua, START_WORK))
+        .and_then(|()| job(&lua));
+    if result.as_ref().is_err_and(errors::is_out_of_memory) {
+        Session::of(&lua).map_err(failed)?.exceed(Limit::Memory);
+    }
+    Session::of(&lua).map_err(failed)?.end(key)?;
+    result.map_err(failed)?
+}
+
+fn run(lua: &Lua, script: Function, source: &Source) -> mlua::Result<Reply> {
+    // Only a handler sees the line, since it runs before the stack unwinds.
+    let handler = lua.create_function(|lua, error: Value| {
+        let report = lua.create_table()?;
+        report.raw_push(errors::caught(lua, error)?)?;
+        report.raw_push(errors::origin(lua))?;
+        Ok(report)
+    })?;
+    let xpcall: Function = library::native(lua, "xpcall")?;
+    // Only one result reaches `xpcall`, which with many fails an assertion of a debug build.
+    let caller = lua.load("local f = ... return function() return (f()) end");
+    let script: Function = caller.set_name("=").call(script)?;
+    let (error, origin): (Value, Option<String>) = match xpcall.call((script, handler))? {
+        (true, value) => return convert::to_reply(lua, &value, 0),
+        (false, Value::Table(report)) => (report.raw_get(1)?, report.raw_get(2)?),
+        (false, error) => (errors::caught(lua, error)?, None),
+    };
+    let mut text = errors::text(lua, error)?;
+    if let Some(origin) = origin {
+        text.extend(format!(" script: {}, on {origin}.", source.digest()).bytes());
+    }
+    Ok(Reply::Error(text.into()))
+}

@@ -1,0 +1,116 @@
+//! The text of a script: its shebang, digest and compilation.
+
+use mlua::chunk::ChunkMode;
+use mlua::{Error, Function, Lua};
+
+use super::meter;
+use super::session::charge;
+use crate::Reply;
+
+/// Flags that have no meaning here.
+const IGNORED_FLAGS: [&str; 4] = [
+    "allow-oom",
+    "allow-stale",
+    "no-cluster",
+    "allow-cross-slot-keys",
+];
+
+pub(super) struct Source<'a> {
+    text: &'a [u8],
+    /// What follows the shebang, from its line break on, so that lines keep their numbers.
+    code: &'a [u8],
+    /// Whether the shebang allows writes, if there is one.
+    declares_writes: Option<bool>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn parse(text: &'a [u8]) -> Result<Self, Reply> {
+        let (mut code, mut declares_writes) = (text, None);
+        if text.starts_with(b"#!") {
+            let end = text.iter().position(|&byte| byte == b'\n');
+            let end = end.ok_or_else(|| Reply::error("ERR Invalid script shebang"))?;
+            code = &text[end..];
+            declares_writes = Some(allows_writes(&String::from_utf8_lossy(&text[..end]))?);
+        }
+        Ok(Self {
+            text,
+            code,
+            declares_writes,
+        })
+    }
+
+    pub(super) fn digest(&self) -> String {
+        digest(self.text)
+    }
+
+    pub(super) fn may_write(&self, is_eval_ro: bool) -> Result<bool, Reply> {
+        match self.declares_writes {
+            Some(true) if is_eval_ro => Err(Reply::error(
+                "ERR Can not execute a script with write flag using *_ro command.",
+            )),
+            declared => Ok(declared.unwrap_or(!is_eval_ro)),
+        }
+    }
+
+    pub(super) fn compile(&self, lua: &Lua) -> mlua::Result<Result<Function, Reply>> {
+        let refuse =
+            |why| Reply::error(format!("ERR Error compiling script (new function): {why}"));
+        Ok(compile(lua, self.code, "@user_script")?.map_err(refuse))
+    }
+}
+
+fn allows_writes(shebang: &str) -> Result<bool, Reply> {
+    let refuse = |what, word| Reply::error(format!("ERR {what}: {word}"));
+    let mut words = shebang.split_ascii_whitespace();
+    if let Some(engine) = words.next().filter(|&engine| engine != "#!lua") {
+        return Err(refuse("Unexpected engine in script shebang", engine));
+    }
+    let mut allows = true;
+    for option in words {
+        let flags = option.strip_prefix("flags=");
+        let flags = flags.ok_or_else(|| refuse("Unknown lua shebang option", option))?;
+        for flag in flags.split_terminator(',') {
+            if flag == "no-writes" {
+                allows = false;
+            } else if !IGNORED_FLAGS.contains(&flag) {
+                return Err(refuse("Unexpected flag in script shebang", flag));
+            }
+        }
+    }
+    Ok(allows)
+}
+
+pub(super) fn digest(bytes: &[u8]) -> String {
+    sha1_smol::Sha1::from(bytes).digest().to_string()
+}
+
+/// Compiles text, never bytecode. The inner error is the message of a syntax error.
+pub(super) fn compile(
+    lua: &Lua,
+    code: &[u8],
+    name: &str,
+) -> mlua::Result<Result<Function, String>> {
+    // The compiler takes quadratic time for a chain of `or` or `elseif`.
+    charge(
+        lua,
+        code.len().saturating_mul(30 + code.len() / 256) + 2_000,
+    )?;
+    let load = |code: &[u8]| {
+        lua.load(code)
+            .set_name(name)
+            .set_mode(ChunkMode::Text)
+            .into_function()
+    };
+    // Syntax errors come from the code as it was written.
+    let function = load(code).and_then(|plain| match meter::insert(lua, code)? {
+        Some(chunk) => {
+            charge(lua, 20 * chunk.len())?;
+            load(&chunk)?.call(meter::create(lua)?)
+        }
+        None => Ok(plain),
+    });
+    match function {
+        Err(Error::SyntaxError { message, .. }) => Ok(Err(message)),
+        other => other.map(Ok),
+    }
+}
