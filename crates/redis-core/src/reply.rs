@@ -1,8 +1,12 @@
 //! Replies, and their bytes in both versions of the protocol.
 
+mod decode;
+
 use std::io::Write;
 
 use bytes::Bytes;
+
+use crate::number::score_text;
 
 /// The version of RESP that a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +47,10 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// Members with scores: an array of pairs, or in RESP2 a flat one.
     Pairs(Vec<(Reply, Reply)>),
+    /// The digits of a whole number of any size, from a script.
+    BigNumber(Bytes),
+    /// A format such as `txt`, and a text in it, from a script.
+    Verbatim([u8; 3], Bytes),
 }
 
 impl Reply {
@@ -64,6 +72,16 @@ impl Reply {
         Self::Bulk(bytes.into())
     }
 
+    /// Creates the reply with a length, a rank or a number of elements.
+    pub(crate) fn count(count: impl TryInto<i64>) -> Self {
+        Self::Integer(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// Creates a bulk string, or the reply for no value.
+    pub(crate) fn optional(bytes: Option<&Bytes>) -> Self {
+        bytes.cloned().map_or(Self::Null, Self::Bulk)
+    }
+
     /// Appends the bytes that a client gets. Line breaks in a status or error become spaces, so
     /// that no text of a client can end it early.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
@@ -72,12 +90,19 @@ impl Reply {
             Self::Status(text) => line(b'+', text, out),
             Self::Error(text) => line(b'-', text, out),
             Self::Integer(number) => head(b':', number, out),
-            Self::Bulk(bytes) => bulk(bytes, out),
+            Self::BigNumber(digits) if is_3 => line(b'(', digits, out),
+            Self::Verbatim(format, text) if is_3 => {
+                head(b'=', text.len() + 4, out);
+                out.extend([format, &b":"[..], text, b"\r\n"].concat());
+            }
+            Self::Bulk(bytes) | Self::BigNumber(bytes) | Self::Verbatim(_, bytes) => {
+                bulk(bytes, out)
+            }
             Self::Null | Self::NullArray if is_3 => out.extend_from_slice(b"_\r\n"),
             Self::Null => head(b'$', -1, out),
             Self::NullArray => head(b'*', -1, out),
-            Self::Double(number) if is_3 => head(b',', number, out),
-            Self::Double(number) => bulk(number.to_string().as_bytes(), out),
+            Self::Double(number) if is_3 => head(b',', score_text(*number), out),
+            Self::Double(number) => bulk(score_text(*number).as_bytes(), out),
             Self::Boolean(truth) if is_3 => head(b'#', if *truth { 't' } else { 'f' }, out),
             Self::Boolean(truth) => head(b':', u8::from(*truth), out),
             Self::Array(replies) | Self::Set(replies) => {
