@@ -111,7 +111,10 @@ impl Prepared {
     pub(crate) fn is_linearizable(&self) -> bool {
         match &self.request {
             Request::Put(put) => {
-                put.if_version.is_some() || put.increment.is_some() || put.settle.is_some() || put.is_program
+                put.if_version.is_some()
+                    || put.increment.is_some()
+                    || put.settle.is_some()
+                    || put.is_program
             }
             Request::Delete(delete) => delete.if_version.is_some(),
             _ => false,

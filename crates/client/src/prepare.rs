@@ -35,6 +35,7 @@ impl<T: Transport> Client<T> {
                 mode: mode(self.options.mode),
                 timeout_ms: None,
                 after: after.as_bytes().clone(),
+                program: Bytes::new(),
                 item,
             }),
         }

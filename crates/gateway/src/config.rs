@@ -212,7 +212,8 @@ impl GatewayConfig {
 
     pub(crate) fn redis(&self) -> Result<dynamokv_redis::Config, Invalid> {
         let config = dynamokv_redis::Config::new(&self.redis_databases);
-        let mut config = config.map_err(|error| Invalid::new("redis-databases", error.to_string()))?;
+        let mut config =
+            config.map_err(|error| Invalid::new("redis-databases", error.to_string()))?;
         config.runs_scripts = self.redis_scripts;
         config.timeout = Duration::from_millis(self.timeout_ms);
         Ok(config)

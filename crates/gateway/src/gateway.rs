@@ -111,7 +111,8 @@ impl Gateway {
                 let (store, random) = (Arc::new(upstream.clone()), RandomState::new().hash_one(0));
                 let front_end = FrontEnd::new(store, config.redis()?, random);
                 let (max, guard) = (config.connections_max, Arc::clone(&guard));
-                let server = RedisServer::start(address, front_end, max, guard, Some(Arc::clone(&pauses)));
+                let server =
+                    RedisServer::start(address, front_end, max, guard, Some(Arc::clone(&pauses)));
                 Some(server.await.map_err(|reason| listen(address, reason))?)
             }
             None => None,

@@ -74,7 +74,10 @@ impl OpenFiles {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
         let quarter = limit / 4;
-        let listeners = 1 + [&config.http_listen, &config.redis_listen].into_iter().flatten().count();
+        let listeners = 1 + [&config.http_listen, &config.redis_listen]
+            .into_iter()
+            .flatten()
+            .count();
         let connections = config.connections_max.min(quarter / listeners).max(1);
         let tables = (limit - quarter).saturating_sub(connections * listeners);
         let tables = u32::try_from(tables).ok();

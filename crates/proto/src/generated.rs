@@ -35,6 +35,10 @@ pub struct GetRequest {
     /// Names an item instead of an ordinary key; `key` is then empty.
     #[prost(message, optional, tag = "7")]
     pub item: ::core::option::Option<ItemKey>,
+    /// For gateways: commands of Redis that only read, as in `PutRequest.is_program`. `after` is then
+    /// the bytes `if`.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub program: ::prost::bytes::Bytes,
 }
 /// The response to a read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -148,6 +152,11 @@ pub struct PutRequest {
     /// half of `idempotency-window-s`.
     #[prost(uint64, optional, tag = "20")]
     pub age_ms: ::core::option::Option<u64>,
+    /// For gateways: whether `value` is commands of Redis that run on the key, as the crate
+    /// `dynamokv-redis-core` encodes them. The only value of the response has their replies. `context`
+    /// is then the bytes `if`, so earlier releases refuse the write.
+    #[prost(bool, tag = "21")]
+    pub is_program: bool,
 }
 /// An addition to a signed 64-bit number. A key that does not exist counts as 0.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

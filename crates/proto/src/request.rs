@@ -186,7 +186,10 @@ impl pb::PutRequest {
     #[doc(hidden)]
     #[must_use]
     pub fn guarded(mut self) -> Self {
-        self.context = guard(self.context, self.replace || self.keep_ttl || self.is_program);
+        self.context = guard(
+            self.context,
+            self.replace || self.keep_ttl || self.is_program,
+        );
         self
     }
 }

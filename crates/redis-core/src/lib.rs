@@ -10,7 +10,9 @@ mod glob;
 mod key;
 mod number;
 mod options;
+mod program;
 mod reply;
+mod request;
 mod script;
 mod value;
 
@@ -18,5 +20,7 @@ pub use command::{Command, Group, Spec};
 pub use glob::matches;
 pub use key::{Change, Context, Entry, Expiry, Key};
 pub use number::integer;
+pub use program::{Answer, Program, Stamp};
 pub use reply::{Protocol, Reply};
+pub use request::{Parser, Received};
 pub use script::{Script, check_script};

@@ -179,7 +179,8 @@ mod tests {
     use crate::{Context, Entry};
 
     fn program(lines: &[&'static str]) -> Program {
-        let parse = |line: &&'static str| Command::parse(line.split(' ').map(Bytes::from).collect());
+        let parse =
+            |line: &&'static str| Command::parse(line.split(' ').map(Bytes::from).collect());
         let commands = lines.iter().map(|line| parse(line).unwrap()).collect();
         Program::decode(Program::new(commands, Protocol::Resp3).encode()).unwrap()
     }

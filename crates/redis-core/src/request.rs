@@ -172,7 +172,9 @@ fn quoted<'a>(quote: u8, mut text: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [
         let byte;
         (byte, text) = match (quote, text) {
             (_, [first, rest @ ..]) if *first == quote => return Some(rest),
-            (b'"', [b'\\', b'x', high, low, rest @ ..]) if digit(high).and(digit(low)).is_some() => {
+            (b'"', [b'\\', b'x', high, low, rest @ ..])
+                if digit(high).and(digit(low)).is_some() =>
+            {
                 (digit(high)? << 4 | digit(low)?, rest)
             }
             (b'"', [b'\\', escaped, rest @ ..]) => {
@@ -217,7 +219,10 @@ mod tests {
     #[test]
     fn inline_commands_have_quotes_and_escapes() {
         let sent = b"\r\n*0\r\n*-5\r\n  PING \nset \"a b\\x41\\n\\\"\" 'it\\'s\\n' x\"\"\r\n";
-        let expected = [words(&["PING"]), words(&["set", "a bA\n\"", "it's\\n", "x"])];
+        let expected = [
+            words(&["PING"]),
+            words(&["set", "a bA\n\"", "it's\\n", "x"]),
+        ];
         assert_eq!(received(sent, 3, 100), expected);
     }
 
@@ -237,7 +242,10 @@ mod tests {
             (&long("*1\r\n$"), "too big bulk count string"),
         ] {
             let reply = Reply::error(format!("ERR Protocol error: {reason}"));
-            assert_eq!(received(sent.as_bytes(), 7, 100), [Received::Malformed(reply)]);
+            assert_eq!(
+                received(sent.as_bytes(), 7, 100),
+                [Received::Malformed(reply)]
+            );
         }
     }
 

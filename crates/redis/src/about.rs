@@ -53,7 +53,8 @@ pub(crate) fn time() -> Reply {
 
 pub(crate) fn info(asked: &[Bytes]) -> Reply {
     let own = env!("CARGO_PKG_VERSION");
-    let server = format!("redis_version:{VERSION}\r\ndynamokv_version:{own}\r\nredis_mode:standalone");
+    let server =
+        format!("redis_version:{VERSION}\r\ndynamokv_version:{own}\r\nredis_mode:standalone");
     let sections = [
         ("Server", server.as_str()),
         ("Memory", "maxmemory:0\r\nmaxmemory_policy:noeviction"),
@@ -91,10 +92,15 @@ pub(crate) fn config(words: &[Bytes]) -> Reply {
                 ENCODINGS.iter().any(|(known, _)| *known == name)
                     || FACTS.contains(&(&name, &lower(&pair[1])))
             };
-            pairs.chunks(2).find(|pair| !holds(pair)).map_or(Reply::OK, |pair| {
-                let name = lower(&pair[0]);
-                Reply::error(format!("ERR DynamoKV cannot set '{name}': it has settings of its own"))
-            })
+            pairs
+                .chunks(2)
+                .find(|pair| !holds(pair))
+                .map_or(Reply::OK, |pair| {
+                    let name = lower(&pair[0]);
+                    Reply::error(format!(
+                        "ERR DynamoKV cannot set '{name}': it has settings of its own"
+                    ))
+                })
         }
         ("resetstat", []) => Reply::OK,
         _ => unknown_subcommand(words),
@@ -107,7 +113,9 @@ pub(crate) fn command(words: &[Bytes]) -> Reply {
         let movable = (spec.keys.0 == 0).then_some("movablekeys");
         (spec.name, spec.arity, [Some(flag), movable], spec.keys)
     });
-    let own = VERBS.iter().map(|&(_, name, arity)| (name, arity, [None; 2], (0, 0, 0)));
+    let own = VERBS
+        .iter()
+        .map(|&(_, name, arity)| (name, arity, [None; 2], (0, 0, 0)));
     let all: Vec<_> = of_keys.chain(own).collect();
     let describe = |&(name, arity, flags, (first, last, step)): &(&'static str, i32, [_; 2], _)| {
         let number = |number: i32| Reply::Integer(number.into());
@@ -123,7 +131,9 @@ pub(crate) fn command(words: &[Bytes]) -> Reply {
         (None | Some("info"), []) => Reply::Array(all.iter().map(describe).collect()),
         (Some("info"), names) if names.len() <= all.len() => {
             let find = |name: &Bytes| all.iter().find(|row| row.0 == lower(name));
-            let rows = names.iter().map(|name| find(name).map_or(Reply::Null, describe));
+            let rows = names
+                .iter()
+                .map(|name| find(name).map_or(Reply::Null, describe));
             Reply::Array(rows.collect())
         }
         (Some("count"), []) => Reply::Integer(all.len() as i64),

@@ -122,7 +122,9 @@ impl<'a> Client<'a> {
             (Verb::Function, [sub, options @ ..]) if lower(sub) == "flush" => {
                 check_flush(options).map(|()| Reply::OK)?
             }
-            (Verb::Function, _) => Reply::error("ERR DynamoKV does not support functions; use EVAL"),
+            (Verb::Function, _) => {
+                Reply::error("ERR DynamoKV does not support functions; use EVAL")
+            }
             (Verb::Keys, [pattern]) => keyspace.keys(pattern).await?,
             (Verb::Scan, _) => keyspace.scan(&words).await?,
             (Verb::DbSize, _) => keyspace.size().await?,
@@ -146,7 +148,10 @@ impl<'a> Client<'a> {
                 self.watch = None;
                 Reply::OK
             }
-            _ => Reply::error(format!("ERR {} without MULTI", lower(&words[0]).to_uppercase())),
+            _ => Reply::error(format!(
+                "ERR {} without MULTI",
+                lower(&words[0]).to_uppercase()
+            )),
         };
         Ok(reply.encoded(self.protocol))
     }
@@ -200,13 +205,18 @@ impl<'a> Client<'a> {
         let facts = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(about::VERSION)),
-            ("proto", Reply::Integer(2 + i64::from(protocol == Protocol::Resp3))),
+            (
+                "proto",
+                Reply::Integer(2 + i64::from(protocol == Protocol::Resp3)),
+            ),
             ("id", Reply::Integer(self.id)),
             ("mode", Reply::bulk("standalone")),
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
         ];
-        Ok(Reply::Map(facts.map(|(name, fact)| (Reply::bulk(name), fact)).into()))
+        Ok(Reply::Map(
+            facts.map(|(name, fact)| (Reply::bulk(name), fact)).into(),
+        ))
     }
 
     fn client(&mut self, words: &[Bytes]) -> Result<Reply, Fault> {
@@ -242,7 +252,9 @@ impl<'a> Client<'a> {
             }
             Err(_) => {
                 let name = str::from_utf8(database).ok().filter(|name| is_name(name));
-                name.ok_or_else(|| Fault::new("ERR invalid DB index: give a number, or a keyspace"))?
+                name.ok_or_else(|| {
+                    Fault::new("ERR invalid DB index: give a number, or a keyspace")
+                })?
             }
         };
         // One attempt: a key that the caller may not or cannot read says nothing against the rest.

@@ -47,9 +47,10 @@ impl Fault {
     /// Returns the error of a command that has taken effect in part, as `done` says.
     pub(crate) fn after(self, done: &str) -> Self {
         match self.reply() {
-            Reply::Error(cause) if !self.is_unknown() => {
-                Self::new(format!("PARTIAL {done}: {}", String::from_utf8_lossy(&cause)))
-            }
+            Reply::Error(cause) if !self.is_unknown() => Self::new(format!(
+                "PARTIAL {done}: {}",
+                String::from_utf8_lossy(&cause)
+            )),
             _ => self,
         }
     }

@@ -140,7 +140,11 @@ pub(crate) fn unknown_subcommand(words: &[Bytes]) -> Reply {
 pub fn command_table() -> String {
     fn row<'a>(text: &mut String, first: &str, names: impl Iterator<Item = (&'a str, bool)>) {
         let name = |(name, is_marked): (&str, bool)| {
-            format!("`{}`{}", name.to_uppercase(), if is_marked { "†" } else { "" })
+            format!(
+                "`{}`{}",
+                name.to_uppercase(),
+                if is_marked { "†" } else { "" }
+            )
         };
         let mut names: Vec<String> = names.map(name).collect();
         names.sort();
@@ -158,7 +162,11 @@ pub fn command_table() -> String {
         (Group::Scripts, "scripts"),
     ] {
         let specs = Spec::all().filter(|spec| spec.group == group);
-        row(&mut text, title, specs.map(|it| (it.name, !it.needs_agreement)));
+        row(
+            &mut text,
+            title,
+            specs.map(|it| (it.name, !it.needs_agreement)),
+        );
     }
     let own = VERBS.iter().map(|&(verb, name, _)| {
         let needs_agreement = matches!(verb, Verb::Watch | Verb::EvalSha | Verb::EvalShaRo);
@@ -167,7 +175,11 @@ pub fn command_table() -> String {
     row(&mut text, "connections, transactions, all keys", own);
     text += "\n| refused, since | commands |\n|---|---|\n";
     for (reason, names) in REFUSED {
-        row(&mut text, reason, names.split(' ').map(|name| (name, false)));
+        row(
+            &mut text,
+            reason,
+            names.split(' ').map(|name| (name, false)),
+        );
     }
     text
 }

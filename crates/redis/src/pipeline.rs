@@ -72,7 +72,9 @@ impl<S: Connection> Pipeline<'_, S> {
             // A page in a browser can send lines to any port of its machine.
             Received::Words(words) if is_http(&words[0]) => {
                 self.has_ended = true;
-                Err(Reply::error("ERR this port speaks the Redis protocol, not HTTP"))
+                Err(Reply::error(
+                    "ERR this port speaks the Redis protocol, not HTTP",
+                ))
             }
             Received::Words(words) => Order::parse(words),
             Received::TooLong(error) => Err(error),
@@ -150,11 +152,17 @@ impl<S: Connection> Pipeline<'_, S> {
             Err(fault) => Err(fault),
         };
         match answered {
-            Ok(answer) => answer.replies.iter().for_each(|reply| self.link.push(reply)),
+            Ok(answer) => answer
+                .replies
+                .iter()
+                .for_each(|reply| self.link.push(reply)),
             // The refusal may be meant for only one of them.
             Err(fault)
                 if program.commands.len() > 1
-                    && matches!(fault.kind(), Some(ErrorKind::Invalid | ErrorKind::Precondition)) =>
+                    && matches!(
+                        fault.kind(),
+                        Some(ErrorKind::Invalid | ErrorKind::Precondition)
+                    ) =>
             {
                 for command in program.commands {
                     Box::pin(self.run(Ok(Order::Keys(command)))).await;

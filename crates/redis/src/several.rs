@@ -58,7 +58,9 @@ impl Keyspace<'_> {
                 Reply::OK
             }
             (_, "exists" | "touch") => sum(self.each(name, words[1..].chunks(1)).await?),
-            (_, "del" | "unlink") => sum(self.each(name, last_of_each(words[1..].chunks(1))).await?),
+            (_, "del" | "unlink") => {
+                sum(self.each(name, last_of_each(words[1..].chunks(1))).await?)
+            }
             (_, "rename" | "renamenx" | "copy") => self.transfer(name, words).await?,
             _ => Reply::error(format!(
                 "ERR '{name}' names several keys, but it is atomic on only one"
@@ -76,7 +78,11 @@ impl Keyspace<'_> {
         let is_write = Command::find(name.as_bytes()).is_some_and(|spec| spec.is_write);
         let calls: Vec<_> = calls.into_iter().collect();
         let (mut replies, mut bytes) = (Vec::new(), 0);
-        for part in calls.chunks(if is_write { AT_ONCE_MAX } else { AT_ONCE_MAX / 4 }) {
+        for part in calls.chunks(if is_write {
+            AT_ONCE_MAX
+        } else {
+            AT_ONCE_MAX / 4
+        }) {
             let mut faults = Vec::new();
             for result in join_all(part.iter().map(|arguments| self.call(name, arguments))).await {
                 match result {
@@ -135,7 +141,12 @@ impl Keyspace<'_> {
             _ if name == "copy" => return Ok(Reply::Integer(0)),
             _ => return Err(Fault::new("ERR no such key")),
         };
-        let mut arguments = vec![to.clone(), end_ms.to_string().into(), payload, "ABSTTL".into()];
+        let mut arguments = vec![
+            to.clone(),
+            end_ms.to_string().into(),
+            payload,
+            "ABSTTL".into(),
+        ];
         arguments.extend(replaces.then(|| "REPLACE".into()));
         match self.call("restore", &arguments).await {
             Err(Fault::Reply(Reply::Error(text))) if text.starts_with(b"BUSYKEY") => {
@@ -158,7 +169,9 @@ impl Keyspace<'_> {
 pub(crate) fn check_length(bytes: usize) -> Result<(), Fault> {
     match bytes <= Program::REPLIES_BYTES_MAX {
         true => Ok(()),
-        false => Err(Fault::new("ERR the reply exceeds 65 MiB; ask for less at once")),
+        false => Err(Fault::new(
+            "ERR the reply exceeds 65 MiB; ask for less at once",
+        )),
     }
 }
 

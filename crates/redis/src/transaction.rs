@@ -57,7 +57,9 @@ impl Client<'_> {
         access: &Access,
     ) -> Result<Reply, Fault> {
         let before = self.watch.replace(Watch::Failed);
-        let (selected, several) = (self.keyspace(access), || Fault::new(format!("ERR {ONE_KEY}")));
+        let (selected, several) = (self.keyspace(access), || {
+            Fault::new(format!("ERR {ONE_KEY}"))
+        });
         let Named::One(key) = Named::of(keys.iter()) else {
             return Err(several());
         };
@@ -93,7 +95,9 @@ impl Client<'_> {
                 return Ok(Reply::OK.encoded(self.protocol));
             }
             Ok(Order::Own(Verb::Multi, _)) => Err(Fault::new("ERR MULTI calls can not be nested")),
-            Ok(Order::Own(Verb::Watch, _)) => Err(Fault::new("ERR WATCH inside MULTI is not allowed")),
+            Ok(Order::Own(Verb::Watch, _)) => {
+                Err(Fault::new("ERR WATCH inside MULTI is not allowed"))
+            }
             order => open.add(order).inspect_err(|_| open.has_failed = true),
         };
         self.transaction = Some(open);
@@ -104,7 +108,11 @@ impl Client<'_> {
         let watched = match self.watch.take() {
             _ if transaction.has_failed => return Err(Fault::new(DISCARDED)),
             Some(Watch::Failed) => return Err(Fault::new(DISCARDED)),
-            Some(Watch::Key { keyspace, key, stamp }) => Some((keyspace, key, stamp)),
+            Some(Watch::Key {
+                keyspace,
+                key,
+                stamp,
+            }) => Some((keyspace, key, stamp)),
             None => None,
         };
         let access = self.access().await?;
@@ -115,14 +123,18 @@ impl Client<'_> {
         let keys = watched.iter().map(|(_, key, _)| key);
         let named = Named::of(keys.chain(commands().flat_map(Command::keys)));
         let is_alone = !orders.iter().any(is_of_all_keys)
-            && watched.as_ref().is_none_or(|(name, ..)| name == keyspace.name);
+            && watched
+                .as_ref()
+                .is_none_or(|(name, ..)| name == keyspace.name);
         let decided = match named {
             Named::None => Vec::new(),
             Named::One(key) if is_alone => {
                 let mut program = Program::new(commands().cloned().collect(), self.protocol);
                 program.watched = watched.as_ref().map(|(.., stamp)| *stamp);
                 match keyspace.run(key, &program).await? {
-                    answer if answer.is_aborted => return Ok(Reply::NullArray.encoded(self.protocol)),
+                    answer if answer.is_aborted => {
+                        return Ok(Reply::NullArray.encoded(self.protocol));
+                    }
                     answer => answer.replies,
                 }
             }
@@ -132,7 +144,10 @@ impl Client<'_> {
                 Vec::new()
             }
         };
-        let (mut out, mut decided) = (format!("*{}\r\n", orders.len()).into_bytes(), decided.into_iter());
+        let (mut out, mut decided) = (
+            format!("*{}\r\n", orders.len()).into_bytes(),
+            decided.into_iter(),
+        );
         for (done, order) in orders.into_iter().enumerate() {
             let reply = match (with_keys(&order).and_then(|_| decided.next()), order) {
                 (Some(reply), _) => Ok(reply),
@@ -163,5 +178,11 @@ fn with_keys(order: &Result<Order, Reply>) -> Option<&Command> {
 
 fn is_of_all_keys(order: &Result<Order, Reply>) -> bool {
     use Verb::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
-    matches!(order, Ok(Order::Own(DbSize | FlushAll | FlushDb | Keys | RandomKey | Scan, _)))
+    matches!(
+        order,
+        Ok(Order::Own(
+            DbSize | FlushAll | FlushDb | Keys | RandomKey | Scan,
+            _
+        ))
+    )
 }

@@ -38,7 +38,9 @@ impl Memory {
         if let Some(plan) = self.plans.lock().get_mut(&request.key) {
             let next = plan[0];
             plan.drain(..usize::from(plan.len() > 1));
-            next.map_or(Ok(()), |kind| Err(Failure::new(kind, Reason::Other, "as planned")))?;
+            next.map_or(Ok(()), |kind| {
+                Err(Failure::new(kind, Reason::Other, "as planned"))
+            })?;
         }
         let program = match request.operation {
             Operation::Get(get) => get.program,
@@ -48,7 +50,9 @@ impl Memory {
         let (entries, program) = (&mut *self.entries.lock(), Program::decode(program).unwrap());
         let found = entries.get(&request.key).cloned();
         let key = Key::new(request.key.clone(), found, Context::at(0));
-        let (mut answer, change) = program.run(key, None, &mut 0).ok_or(Failure::malformed("long"))?;
+        let (mut answer, change) = program
+            .run(key, None, &mut 0)
+            .ok_or(Failure::malformed("long"))?;
         if let Change::Write { body, .. } = change {
             entries.insert(request.key, Entry::new(body, None, None));
         }
@@ -117,12 +121,18 @@ async fn what_follows_an_unknown_command_is_refused_until_the_client_knows() {
     }
     // A part of the pipeline arrives late.
     store.plan("a", &[UNKNOWN]);
-    redis.stream.write_all(b"SET a 1\nMULTI\nSET b").await.unwrap();
+    redis
+        .stream
+        .write_all(b"SET a 1\nMULTI\nSET b")
+        .await
+        .unwrap();
     sleep(Duration::from_millis(4_500)).await;
     redis.check(" 1", "-UNKNOWN…").await;
     assert_eq!(redis.reply().await.unwrap(), "+OK");
     assert!(redis.reply().await.unwrap().starts_with("-NOTAPPLIED"));
-    redis.check("SET b 2; EXEC; GET b", "+QUEUED; -EXECABORT…; $-1").await;
+    redis
+        .check("SET b 2; EXEC; GET b", "+QUEUED; -EXECABORT…; $-1")
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,28 +140,46 @@ async fn a_pipeline_goes_on_behind_a_command_without_effect_and_fails_quickly() 
     let ((mut redis, store), began) = (connect(), Instant::now());
     store.plan("a", &[NOT_APPLIED]);
     let expected = "-NOTAPPLIED as planned; ".repeat(100) + ":1";
-    redis.check(&("GET a; INCR a; ".repeat(50) + "INCR b"), &expected).await;
+    redis
+        .check(&("GET a; INCR a; ".repeat(50) + "INCR b"), &expected)
+        .await;
     assert!(began.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test(start_paused = true)]
 async fn commands_on_one_key_share_a_request_and_not_a_refusal() {
     let (mut redis, store) = connect();
-    redis.check("INCR a; INCR a; GET a; STRLEN a; INCR b", ":1; :2; $1 2; :1; :1").await;
+    redis
+        .check(
+            "INCR a; INCR a; GET a; STRLEN a; INCR b",
+            ":1; :2; $1 2; :1; :1",
+        )
+        .await;
     assert_eq!(store.requests.lock().len(), 3);
     let invalid = Some(ErrorKind::Invalid);
     store.plan("a", &[invalid, None, invalid, None]);
-    redis.check("INCR a; INCR a; INCR a", ":3; -ERR as planned; :4").await;
+    redis
+        .check("INCR a; INCR a; INCR a", ":3; -ERR as planned; :4")
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_command_on_several_keys_says_how_far_it_has_come() {
     let (mut redis, store) = connect();
     store.plan("b", &[NOT_APPLIED]);
-    redis.check("MSET a 0 b 2 a 1; GET a", "-PARTIAL applied to 1 of 2 keys…; $1 1").await;
-    redis.check("MGET a b; RENAME a b", "-NOTAPPLIED…; -NOTAPPLIED…").await;
+    redis
+        .check(
+            "MSET a 0 b 2 a 1; GET a",
+            "-PARTIAL applied to 1 of 2 keys…; $1 1",
+        )
+        .await;
+    redis
+        .check("MGET a b; RENAME a b", "-NOTAPPLIED…; -NOTAPPLIED…")
+        .await;
     let queued = "+OK; +QUEUED; +QUEUED; +QUEUED; -PARTIAL the first 1 commands…; $-1";
-    redis.check("MULTI; INCR a; INCR b; INCR c; EXEC; GET c", queued).await;
+    redis
+        .check("MULTI; INCR a; INCR b; INCR c; EXEC; GET c", queued)
+        .await;
     store.plan("b", &[UNKNOWN]);
     redis.check("MSET a 1 b 2", "-UNKNOWN…").await;
 }
@@ -176,14 +204,38 @@ async fn a_client_may_read_late_but_not_never() {
 async fn clients_get_what_they_ask_at_their_start_and_a_reason_for_the_rest() {
     let (mut redis, _) = connect();
     for (sent, expected) in [
-        ("HELLO 4; HELLO 3 SETNAME x; GET a", "-NOPROTO…; %7…proto :3; _"),
-        ("CLIENT SETINFO LIB-NAME x; CLIENT GETNAME; CLIENT MAINT ON", "+OK; $1 x; -ERR unknown…"),
-        ("RESET; GET a; INFO; COMMAND DOCS", "+RESET; $-1; $…loading:0; *0"),
-        ("COMMAND INFO get; CONFIG GET save", "*1 *10 $3 get :2…; *2 $4 save $0 "),
-        ("CONFIG SET maxmemory 0; CONFIG SET maxmemory 1", "+OK; -ERR…'maxmemory'"),
-        ("SELECT 1; SELECT A; SELECT carts", "-ERR…redis-databases; -ERR…; +OK"),
-        ("BLPOP a 0; SUBSCRIBE a; CLUSTER INFO", "-ERR…blocking; -ERR…pub/sub; -ERR…Cluster"),
-        ("NO \"a\\r\\n+OK\"; ECHO; EXEC", "-ERR unknown…; -ERR wrong…; -ERR EXEC without MULTI"),
+        (
+            "HELLO 4; HELLO 3 SETNAME x; GET a",
+            "-NOPROTO…; %7…proto :3; _",
+        ),
+        (
+            "CLIENT SETINFO LIB-NAME x; CLIENT GETNAME; CLIENT MAINT ON",
+            "+OK; $1 x; -ERR unknown…",
+        ),
+        (
+            "RESET; GET a; INFO; COMMAND DOCS",
+            "+RESET; $-1; $…loading:0; *0",
+        ),
+        (
+            "COMMAND INFO get; CONFIG GET save",
+            "*1 *10 $3 get :2…; *2 $4 save $0 ",
+        ),
+        (
+            "CONFIG SET maxmemory 0; CONFIG SET maxmemory 1",
+            "+OK; -ERR…'maxmemory'",
+        ),
+        (
+            "SELECT 1; SELECT A; SELECT carts",
+            "-ERR…redis-databases; -ERR…; +OK",
+        ),
+        (
+            "BLPOP a 0; SUBSCRIBE a; CLUSTER INFO",
+            "-ERR…blocking; -ERR…pub/sub; -ERR…Cluster",
+        ),
+        (
+            "NO \"a\\r\\n+OK\"; ECHO; EXEC",
+            "-ERR unknown…; -ERR wrong…; -ERR EXEC without MULTI",
+        ),
         ("POST / HTTP/1.1; SET a 1", "-ERR…HTTP; closed"),
     ] {
         redis.check(sent, expected).await;
@@ -192,7 +244,8 @@ async fn clients_get_what_they_ask_at_their_start_and_a_reason_for_the_rest() {
 
 #[test]
 fn databases_are_numbers_with_names() {
-    let config = |entries: &str| Config::new(&entries.split(' ').map(Into::into).collect::<Vec<_>>());
+    let config =
+        |entries: &str| Config::new(&entries.split(' ').map(Into::into).collect::<Vec<_>>());
     let names: Vec<_> = config("7=carts").unwrap().databases.into_iter().collect();
     assert_eq!(names, [(0, "redis".into()), (7, "carts".into())]);
     assert_eq!(config("0=a 0=b").unwrap_err(), Error::Twice(0));
@@ -211,6 +264,9 @@ fn the_manual_has_the_table_of_commands() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, &current).unwrap();
     } else {
-        assert!(page == current, "UPDATE_DOCS=1 cargo test --workspace --test front_end");
+        assert!(
+            page == current,
+            "UPDATE_DOCS=1 cargo test --workspace --test front_end"
+        );
     }
 }

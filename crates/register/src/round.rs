@@ -96,7 +96,8 @@ impl Round {
                 return Outcome::new(Verdict::ExpiryInDoubt, 0);
             }
             let known = self.read.take().filter(|(call, _)| *call == command.call);
-            let read = known.unwrap_or_else(|| (command.call.clone(), self.run(command, functions)));
+            let read =
+                known.unwrap_or_else(|| (command.call.clone(), self.run(command, functions)));
             return self.read.insert(read).1.clone();
         };
         self.read = None;
@@ -145,7 +146,12 @@ impl Round {
         self.content.pack()
     }
 
-    fn apply_without_receipts(&mut self, command: &Command, proposed: Option<u64>, functions: &mut Functions<'_>) -> Outcome {
+    fn apply_without_receipts(
+        &mut self,
+        command: &Command,
+        proposed: Option<u64>,
+        functions: &mut Functions<'_>,
+    ) -> Outcome {
         let write = Write {
             id: command.id,
             if_version: command.call.if_version(),

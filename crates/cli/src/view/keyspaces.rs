@@ -152,7 +152,8 @@ impl Keyspace {
             }),
             self.ttl_max_s
                 .map(|ttl_s| format!("values expire within {}", span(ttl_s * 1_000))),
-            self.non_atomic.then(|| "Redis transactions may be non-atomic".to_owned()),
+            self.non_atomic
+                .then(|| "Redis transactions may be non-atomic".to_owned()),
         ];
         limits.into_iter().flatten().collect()
     }

@@ -61,7 +61,8 @@ async fn main() -> Result<()> {
             serde_json::to_string(&lease::takeovers(&holder, &rival).await?)?
         }
         other => {
-            let known = "redis, resp, etcd, counter, redis-counter, resp-counter, etcd-counter or lease";
+            let known =
+                "redis, resp, etcd, counter, redis-counter, resp-counter, etcd-counter or lease";
             return Err(format!("unknown load {other:?}: use {known}").into());
         }
     };

@@ -42,8 +42,12 @@ impl Redis {
         if !self.waits {
             return Ok(self.ask([command]).await.map_err(failed)?[0]);
         }
-        match self.ask([command, &[b"WAIT", b"1", b"0"]]).await.map_err(failed)? {
-            [number, 1..] => Ok(number),
+        match self
+            .ask([command, &[b"WAIT", b"1", b"0"]])
+            .await
+            .map_err(failed)?
+        {
+            [number, replicas] if replicas >= 1 => Ok(number),
             _ => Err(failed("no replica has it")),
         }
     }
@@ -120,6 +124,7 @@ impl Target for Redis {
 
 impl Counter for Redis {
     async fn add(&self, key: Bytes, by: i64) -> Result<i64, Failure> {
-        self.change(&[b"INCRBY", &key, by.to_string().as_bytes()]).await
+        self.change(&[b"INCRBY", &key, by.to_string().as_bytes()])
+            .await
     }
 }

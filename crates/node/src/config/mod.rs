@@ -441,7 +441,8 @@ impl NodeConfig {
     /// Limits of the HTTP port for keys.
     pub(crate) fn redis(&self) -> Result<dynamokv_redis::Config, ConfigError> {
         let config = dynamokv_redis::Config::new(&self.redis_databases);
-        let mut config = config.map_err(|error| ConfigError::new("redis-databases", error.to_string()))?;
+        let mut config =
+            config.map_err(|error| ConfigError::new("redis-databases", error.to_string()))?;
         config.runs_scripts = self.redis_scripts;
         config.timeout = Duration::from_millis(self.timeout_ms);
         Ok(config)

@@ -306,8 +306,16 @@ impl Node {
         };
         let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
         let (guard, pauses) = (self.parts.guard(), Arc::clone(self.parts.pauses()));
-        let server = RedisServer::start(address, front_end, config.connections_max, guard, Some(pauses));
-        let server = server.await.map_err(|reason| Error::listen(address, reason))?;
+        let server = RedisServer::start(
+            address,
+            front_end,
+            config.connections_max,
+            guard,
+            Some(pauses),
+        );
+        let server = server
+            .await
+            .map_err(|reason| Error::listen(address, reason))?;
         tracing::info!(address = server.address(), "listening for Redis clients");
         self.redis = Some(server);
         Ok(())

@@ -43,7 +43,9 @@ impl Runner {
     fn at<T>(registers: &Registers<T>, keyspace: KeyspaceSettings, now: &Now) -> Self {
         let (config, mut context) = (&registers.config, Context::at(now.ms));
         (context.past_ms, context.now_ms) = now.bounds_ms.unwrap_or((0, now.ms));
-        let limit = keyspace.value_bytes_max.map_or(usize::MAX, |it| it as usize);
+        let limit = keyspace
+            .value_bytes_max
+            .map_or(usize::MAX, |it| it as usize);
         context.value_bytes_max = limit.min(config.value_bytes_max);
         context.has_agreement = !keyspace.last_writer;
         (context.runs_scripts, context.seed) = (config.redis_scripts, registers.ballots.random());
@@ -145,7 +147,9 @@ pub(crate) async fn write<T: Transport>(
     (call.name, call.argument) = (Bytes::from_static(NAME.as_bytes()), program);
     let command = command(call, attempt.repeated, attempt.age, &registers.now());
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
-    let slot = attempt.idempotency_key.filter(|_| !planted::is(Bug::ProgramRepeated));
+    let slot = attempt
+        .idempotency_key
+        .filter(|_| !planted::is(Bug::ProgramRepeated));
     let decided = decide(registers, key, command, (slot, id), deadline).await;
     let decided = match attempt.repeated {
         true => decided?,

@@ -202,7 +202,11 @@ impl Queue {
         found: Register,
         last: u64,
     ) -> Option<Vec<(u64, Outcome)>> {
-        let batch = self.state.lock().apply((registers, key), found, 0, last).ok()?;
+        let batch = self
+            .state
+            .lock()
+            .apply((registers, key), found, 0, last)
+            .ok()?;
         (!batch.is_changed).then_some(batch.outcomes)
     }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Ticket};
-use dynamokv_coordinator::{Answer, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest};
+use dynamokv_coordinator::{
+    Answer, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
+};
 use dynamokv_register::functions::{
     Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
 };

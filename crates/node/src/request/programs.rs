@@ -160,6 +160,10 @@ async fn read<T: Transport>(
     let found = gate::read_visible(core, keyspace, GetRequest { key, options }).await?;
     Ok(visible_values(&found.state).pop().and_then(|value| {
         let media_type = value.content_type.as_deref().map(str::to_owned);
-        Some(Entry::new(value.body.clone()?, media_type, value.expires_ms))
+        Some(Entry::new(
+            value.body.clone()?,
+            media_type,
+            value.expires_ms,
+        ))
     }))
 }

@@ -52,24 +52,38 @@ async fn first_writes_at_all_nodes_create_one_keyspace_and_count_exactly() {
     let all: BTreeSet<String> = (1..=350).map(|number| format!(":{number}")).collect();
     assert_eq!(told.into_iter().collect::<BTreeSet<_>>(), all);
 
-    let client = Client::connect([nodes[0].address()]).await.unwrap().in_keyspace("redis");
+    let client = Client::connect([nodes[0].address()])
+        .await
+        .unwrap()
+        .in_keyspace("redis");
     assert_eq!(client.get("n").await.unwrap().values[0].bytes, "350");
     client.put("n", "7").await.unwrap();
     clients[2].check("INCR n", ":8").await;
     nodes[1].kill().await;
     let reply = clients[0].say("INCR n").await.remove(0);
-    assert!(reply.starts_with("-NOTAPPLIED") || reply.starts_with("-UNKNOWN"), "{reply}");
+    assert!(
+        reply.starts_with("-NOTAPPLIED") || reply.starts_with("-UNKNOWN"),
+        "{reply}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_keyspace_with_siblings_is_refused_and_keeps_its_keys() {
     let nodes = cluster().await;
-    let client = Client::connect([nodes[0].address()]).await.unwrap().in_keyspace("redis");
+    let client = Client::connect([nodes[0].address()])
+        .await
+        .unwrap()
+        .in_keyspace("redis");
     client.put("mine", "1").await.unwrap();
     let mut redis = at(&nodes[0]).await;
-    redis.check("SELECT default; SET a 1", "-ERR…siblings; -ERR…siblings").await;
+    redis
+        .check("SELECT default; SET a 1", "-ERR…siblings; -ERR…siblings")
+        .await;
     eventually("the keyspace serves again", async || {
-        client.get("mine").await.is_ok_and(|found| found.values.len() == 1)
+        client
+            .get("mine")
+            .await
+            .is_ok_and(|found| found.values.len() == 1)
     })
     .await;
 }
@@ -85,14 +99,17 @@ async fn a_watch_notices_each_change_of_its_key() {
         ("EXPIRE k 100", "*-1"),
         ("FLUSHDB", "*-1"),
     ] {
-        ours.check("WATCH k; MULTI; INCR k; PING", "+OK; +OK; +QUEUED; +QUEUED").await;
+        ours.check("WATCH k; MULTI; INCR k; PING", "+OK; +OK; +QUEUED; +QUEUED")
+            .await;
         theirs.say(meanwhile).await;
         ours.check("EXEC", result).await;
     }
     let expected = "+OK; -ERR…one key; +OK; +QUEUED; -EXECABORT…";
-    ours.check("WATCH k; WATCH l; MULTI; INCR k; EXEC", expected).await;
+    ours.check("WATCH k; WATCH l; MULTI; INCR k; EXEC", expected)
+        .await;
     let expected = "+OK; +OK; +QUEUED; -EXECABORT…one key; :0";
-    ours.check("WATCH k; MULTI; INCR l; EXEC; EXISTS k l", expected).await;
+    ours.check("WATCH k; MULTI; INCR l; EXEC; EXISTS k l", expected)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,17 +117,36 @@ async fn several_keys_go_one_by_one_and_some_need_the_setting() {
     let nodes = cluster().await;
     let mut redis = other(&nodes, "linearizable").await;
     let expected = "+OK; *3 $1 1 $-1 $1 2; :3; :1; :1";
-    redis.check("MSET a 1 b 2; MGET a x b; EXISTS a a b; DEL b x b; HSET h f v", expected).await;
-    let (both, refusal) = ("MULTI; INCR a; INCR b; EXEC", "-ERR…update other --non-atomic");
-    redis.check(both, &format!("+OK; +QUEUED; +QUEUED; {refusal}")).await;
-    redis.check("RENAME a b; MSETNX a 1 b 2", &format!("{refusal}; -ERR…several keys")).await;
+    redis
+        .check(
+            "MSET a 1 b 2; MGET a x b; EXISTS a a b; DEL b x b; HSET h f v",
+            expected,
+        )
+        .await;
+    let (both, refusal) = (
+        "MULTI; INCR a; INCR b; EXEC",
+        "-ERR…update other --non-atomic",
+    );
+    redis
+        .check(both, &format!("+OK; +QUEUED; +QUEUED; {refusal}"))
+        .await;
+    redis
+        .check(
+            "RENAME a b; MSETNX a 1 b 2",
+            &format!("{refusal}; -ERR…several keys"),
+        )
+        .await;
 
     set_keyspace(&nodes, "other", "linearizable non-atomic").await;
     redis.check(both, "+OK; +QUEUED; +QUEUED; *2 :2 :1").await;
     let end = now_ms() + 100_000;
     let moves = format!("PEXPIREAT h {end}; RENAMENX h a; RENAME h a; HGET a f; PEXPIRETIME a");
-    redis.check(&moves, &format!(":1; :0; +OK; $1 v; :{end}")).await;
-    redis.check("RENAME h a; COPY a c; HLEN c", "-ERR no such key; :1; :1").await;
+    redis
+        .check(&moves, &format!(":1; :0; +OK; $1 v; :{end}"))
+        .await;
+    redis
+        .check("RENAME h a; COPY a c; HLEN c", "-ERR no such key; :1; :1")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,9 +160,16 @@ async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
     clients[0].check(&fill, "+OK; :1; +OK").await;
     let (mut cursor, mut found) = (0, Vec::new());
     for turn in 0.. {
-        let page = clients[turn % 4].say(&format!("SCAN {cursor} MATCH k* TYPE string")).await;
+        let page = clients[turn % 4]
+            .say(&format!("SCAN {cursor} MATCH k* TYPE string"))
+            .await;
         let words = page[0].split(' ');
-        found.extend(words.clone().filter(|word| word.starts_with('k')).map(str::to_owned));
+        found.extend(
+            words
+                .clone()
+                .filter(|word| word.starts_with('k'))
+                .map(str::to_owned),
+        );
         cursor = words.clone().nth(2).unwrap().parse::<u64>().unwrap();
         assert!(cursor < 1 << 53);
         if cursor == 0 {
@@ -138,16 +181,25 @@ async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
     keys.sort();
     assert_eq!(found, keys);
     let expected = ":452; *1 $4 kset; $…; +OK; :0; $-1";
-    clients[3].check("DBSIZE; KEYS ?s*; RANDOMKEY; FLUSHALL; DBSIZE; RANDOMKEY", expected).await;
+    clients[3]
+        .check(
+            "DBSIZE; KEYS ?s*; RANDOMKEY; FLUSHALL; DBSIZE; RANDOMKEY",
+            expected,
+        )
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_never_expires_early() {
     let nodes = cluster().await;
     let (mut holder, mut rival) = (at(&nodes[0]).await, at(&nodes[1]).await);
-    holder.check("SET far 1 EX 2147483647; TTL far", "+OK; :214748364…").await;
+    holder
+        .check("SET far 1 EX 2147483647; TTL far", "+OK; :214748364…")
+        .await;
     let sent = Instant::now();
-    holder.check("SET lock a NX PX 300; APPEND lock b", "+OK; :…").await;
+    holder
+        .check("SET lock a NX PX 300; APPEND lock b", "+OK; :…")
+        .await;
     eventually("the rival gets the lock", async || {
         rival.say("SET lock c NX").await == ["+OK"] || rival.say("GET lock").await == ["$1 b"]
     })
@@ -160,9 +212,13 @@ async fn the_limits_of_a_keyspace_hold_for_the_result() {
     let nodes = cluster().await;
     let settings = "keys-max=2 linearizable ttl-max-s=900 ttl-s=500 value-bytes-max=8";
     let mut redis = other(&nodes, settings).await;
-    redis.check("SET a 1234; APPEND a 56789; TTL a", "+OK; -ERR…8; :…").await;
+    redis
+        .check("SET a 1234; APPEND a 56789; TTL a", "+OK; -ERR…8; :…")
+        .await;
     let expected = "-ERR…900 s; :1; -ERR…900 s";
-    redis.check("PERSIST a; EXPIRE a 800; EXPIRE a 901", expected).await;
+    redis
+        .check("PERSIST a; EXPIRE a 800; EXPIRE a 901", expected)
+        .await;
     let mut number = 0;
     eventually("the quota is reached", async || {
         number += 1;
@@ -176,12 +232,21 @@ async fn the_limits_of_a_keyspace_hold_for_the_result() {
 async fn where_the_last_writer_wins_nothing_is_approximated() {
     let mut nodes = cluster().await;
     let mut redis = other(&nodes, "last-writer read-quorum=2 write-quorum=1").await;
-    eventually("the clocks are compared", async || redis.say("SETEX a 900 1").await == ["+OK"]).await;
+    eventually("the clocks are compared", async || {
+        redis.say("SETEX a 900 1").await == ["+OK"]
+    })
+    .await;
     for (sent, expected) in [
         ("SET a 2 KEEPTTL; GET a; TTL a", "+OK; $1 2; :…"),
         ("PERSIST a; TTL a; EXPIRE x 5", ":1; :-1; :0"),
-        ("EXPIREAT a 4000000000; EXPIRETIME a; GET a", ":1; :4000000000; $1 2"),
-        ("SET a 3 NX; INCR a; HSET h f v", "-ERR…agreement; -ERR…agreement; -ERR…agreement"),
+        (
+            "EXPIREAT a 4000000000; EXPIRETIME a; GET a",
+            ":1; :4000000000; $1 2",
+        ),
+        (
+            "SET a 3 NX; INCR a; HSET h f v",
+            "-ERR…agreement; -ERR…agreement; -ERR…agreement",
+        ),
         ("WATCH a; UNWATCH; GET a", "-ERR…agreement; +OK; $1 2"),
         ("MSET b 1 c 2; DEL b x; MGET b c", "+OK; :1; *2 $-1 $1 2"),
     ] {
@@ -191,5 +256,8 @@ async fn where_the_last_writer_wins_nothing_is_approximated() {
     nodes[2].kill().await;
     redis.check("SET d 1; DEL c", "+OK; :0").await;
     nodes[1].restart().await.unwrap();
-    eventually("both writes hold", async || redis.say("MGET c d").await == ["*2 $-1 $1 1"]).await;
+    eventually("both writes hold", async || {
+        redis.say("MGET c d").await == ["*2 $-1 $1 1"]
+    })
+    .await;
 }

@@ -14,7 +14,12 @@ async fn by_tls(certificates: &Certificates, address: &str) -> Redis<TlsStream<T
     let mut roots = rustls::RootCertStore::empty();
     let authority = CertificateDer::from_pem_file(certificates.authority()).unwrap();
     roots.add(authority).unwrap();
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    let config = config
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots);
     let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
     let stream = TcpStream::connect(address).await.unwrap();
     let stream = connector.connect("localhost".try_into().unwrap(), stream);
@@ -44,25 +49,45 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
                 valid_for_s: 3_600,
                 ..Default::default()
             };
-            admin.create_token(request).await.unwrap().into_inner().token
+            admin
+                .create_token(request)
+                .await
+                .unwrap()
+                .into_inner()
+                .token
         };
         let (writer, reader) = (create("write/redis/cart").await, create("read").await);
         let mut plain = Redis::connect(address).await;
-        plain.check(&format!("AUTH {writer}; GET cart"), "-WRONGPASS…TLS; -NOAUTH…TLS").await;
+        plain
+            .check(
+                &format!("AUTH {writer}; GET cart"),
+                "-WRONGPASS…TLS; -NOAUTH…TLS",
+            )
+            .await;
 
         let mut redis = by_tls(&certificates, address.unwrap()).await;
-        redis.check("PING; HELLO 3; AUTH wrong", "-NOAUTH…; -NOAUTH…; -WRONGPASS…").await;
-        let sent = format!("HELLO 2 AUTH default {writer}; SET cart 1; SET till 1; KEYS cart*; FLUSHDB");
-        redis.check(&sent, "*14…; +OK; -NOPERM…; *1 $4 cart; -NOPERM…").await;
+        redis
+            .check(
+                "PING; HELLO 3; AUTH wrong",
+                "-NOAUTH…; -NOAUTH…; -WRONGPASS…",
+            )
+            .await;
+        let sent =
+            format!("HELLO 2 AUTH default {writer}; SET cart 1; SET till 1; KEYS cart*; FLUSHDB");
+        redis
+            .check(&sent, "*14…; +OK; -NOPERM…; *1 $4 cart; -NOPERM…")
+            .await;
         let sent = format!("AUTH {reader}; GET cart; INCR cart; MULTI; DEL cart; EXEC; GET cart");
-        redis.check(&sent, "+OK; $1 1; -NOPERM…; +OK; +QUEUED; -NOPERM…; $1 1").await;
+        redis
+            .check(&sent, "+OK; $1 1; -NOPERM…; +OK; +QUEUED; -NOPERM…; $1 1")
+            .await;
 
-        let id = reader.parse::<dynamokv_client::Token>().unwrap().id().to_string();
-        let request = RevokeTokenRequest {
-            id,
-            ..Default::default()
-        };
-        admin.revoke_token(request).await.unwrap();
+        let id = reader
+            .parse::<dynamokv_client::Token>()
+            .unwrap()
+            .id()
+            .to_string();
+        admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
         redis.check("GET cart", "-NOAUTH…revoked").await;
     }
 }

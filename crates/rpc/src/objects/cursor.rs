@@ -32,7 +32,10 @@ pub(super) fn decode(cursor: &Bytes, listed: &Keyspace) -> Result<Option<ObjectK
     if cursor.is_empty() {
         return Ok(None);
     }
-    if let Some(Ok(token)) = cursor.strip_prefix(ListKeys::TOKEN_PREFIX).map(TryInto::try_into) {
+    if let Some(Ok(token)) = cursor
+        .strip_prefix(ListKeys::TOKEN_PREFIX)
+        .map(TryInto::try_into)
+    {
         return Ok(key_at(listed, Token(u64::from_be_bytes(token))));
     }
     let (keyspace, after) = match ObjectKey::decode(cursor) {
