@@ -66,7 +66,7 @@ impl Args<'_> {
                 strings.try_for_each(|string| session::charge_string(lua, &string.as_bytes()))?;
                 Ok(values)
             }
-            Err(Value::String(message)) if !message.as_bytes().starts_with(b"user_script:") => {
+            Err(Value::String(message)) if lacks_position(&message.as_bytes()) => {
                 let message = message.to_string_lossy();
                 Err(errors::raise(
                     lua,
@@ -94,6 +94,11 @@ impl Args<'_> {
             format!("bad argument #{position} to '{name}' ({why})"),
         )
     }
+}
+
+/// Returns whether Lua would have begun a message with the position of a call from a script.
+fn lacks_position(message: &[u8]) -> bool {
+    !message.starts_with(b"user_script:") && !message.starts_with(b"attempt to ")
 }
 
 /// Returns the length of a string, or 0 for any other value.

@@ -84,8 +84,8 @@ fn run(lua: &Lua, script: Function, source: &Source) -> mlua::Result<Reply> {
     // Only a handler sees the line, since it runs before the stack unwinds.
     let handler = lua.create_function(|lua, error: Value| {
         let report = lua.create_table()?;
-        report.raw_push(errors::caught(lua, error)?)?;
-        report.raw_push(errors::origin(lua))?;
+        report.raw_set(1, errors::caught(lua, error)?)?;
+        report.raw_set(2, errors::origin(lua))?;
         Ok(report)
     })?;
     let xpcall: Function = library::native(lua, "xpcall")?;

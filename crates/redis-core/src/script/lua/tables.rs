@@ -2,7 +2,7 @@
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
-use super::args::{Args, as_number, is_true, length};
+use super::args::{Args, as_number, is_true, length, type_name};
 use super::base::check_writable;
 use super::library::{charged, function, native};
 use super::session::{Session, charge, step};
@@ -86,6 +86,14 @@ fn is_less(args: Args) -> Result<MultiValue> {
     if let (Value::String(left), Value::String(right)) = (left, right) {
         charge(args.lua, args.bytes() / 8)?;
         return args.give(*left.as_bytes() < *right.as_bytes());
+    }
+    if let (left, right) = (type_name(left), type_name(right))
+        && left != right
+    {
+        return Err(errors::throw(
+            args.lua,
+            format!("attempt to compare {left} with {right}"),
+        ));
     }
     let compare = source::compile(args.lua, b"local a, b = ... return a < b", "=sort")?;
     let compare = compare.map_err(mlua::Error::runtime)?;
