@@ -1,0 +1,163 @@
+//! Scripts: their replies beside those of `redis-server`, and their limits.
+
+#![allow(clippy::unwrap_used)]
+
+use bytes::Bytes;
+use dynamokv_redis_core::{Change, Command, Context, Key, Protocol, Reply, check_script};
+
+fn key() -> Key {
+    Key::new("k".into(), None, Context::at(1_700_000_000_123))
+}
+
+fn run(key: &mut Key, words: &[&str]) -> Reply {
+    let words = words
+        .iter()
+        .map(|word| Bytes::copy_from_slice(word.as_bytes()));
+    key.run(&Command::parse(words.collect()).unwrap())
+}
+
+fn eval(key: &mut Key, script: &str) -> Reply {
+    run(key, &["eval", script, "1", "k"])
+}
+
+fn text(reply: &Reply) -> String {
+    let mut bytes = Vec::new();
+    reply.encode(Protocol::Resp2, &mut bytes);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn scripts(file: &str) -> impl Iterator<Item = String> {
+    let lines = file.lines().filter(|line| !line.starts_with("--"));
+    lines.map(|line| line.replace("\\n ", "\n"))
+}
+
+#[test]
+fn a_script_that_exceeds_a_limit_has_no_effect() {
+    for script in scripts(include_str!("endless.lua")) {
+        let mut key = key();
+        let reply = text(&eval(
+            &mut key,
+            &format!("redis.pcall('set', 'k', 1) {script}"),
+        ));
+        assert!(reply.contains("had no effect"), "{script}: {reply:.200}");
+        assert_eq!(key.finish(), Change::None, "{script}");
+    }
+}
+
+#[test]
+fn a_limit_is_named_and_keeps_earlier_commands() {
+    let mut key = key();
+    run(&mut key, &["rpush", "k", "a"]);
+    let reply = eval(
+        &mut key,
+        "redis.call('lpop', 'k') pcall(string.rep, 'x', 2^30)",
+    );
+    assert!(text(&reply).contains("limit of memory (64 MiB)"));
+    assert_eq!(run(&mut key, &["llen", "k"]), Reply::Integer(1));
+}
+
+#[test]
+fn the_scripts_of_a_transaction_share_their_work() {
+    let mut key = key();
+    let mut replies = (0..1000).map(|_| eval(&mut key, "for i = 1, 1e5 do end"));
+    assert_eq!(replies.next(), Some(Reply::Null));
+    assert!(text(&replies.last().unwrap()).contains("limit of work"));
+}
+
+#[test]
+fn ordinary_loads_stay_within_the_limits() {
+    let mut transaction = key();
+    for count in 1..=1000 {
+        assert_eq!(
+            eval(&mut transaction, "return redis.call('incr', KEYS[1])"),
+            Reply::Integer(count)
+        );
+    }
+    for script in [
+        "for i = 1, 1e5 do redis.call('ping') end",
+        "for i = 1, 5000 do redis.call('hset', 'k', 'f' .. i, i) end redis.call('hgetall', 'k')",
+        "redis.call('set', 'k', ('x'):rep(4e6)) redis.call('get', 'k')",
+        "local t = {} for i = 1, 2000 do t[i] = {id = i} end cjson.decode(cjson.encode(t))",
+        "local t = {} for i = 1, 1e4 do t[i] = math.random() end table.sort(t)",
+    ] {
+        assert_eq!(eval(&mut key(), script), Reply::Null, "{script}");
+    }
+}
+
+#[test]
+fn deep_recursion_is_an_error_on_a_small_stack() {
+    let recurse = || {
+        for script in scripts(include_str!("deep.lua")) {
+            let reply = text(&eval(&mut key(), &script));
+            assert!(reply.contains("-ERR"), "{script}: {reply:.200}");
+        }
+    };
+    let thread = std::thread::Builder::new().stack_size(2 << 20);
+    thread.spawn(recurse).unwrap().join().unwrap();
+}
+
+#[test]
+fn nothing_leads_out_of_the_sandbox() {
+    for name in
+        "os io debug package require module dofile loadfile print newproxy coroutine".split(' ')
+    {
+        let reply = eval(&mut key(), &format!("return getfenv(0).{name}"));
+        assert!(text(&reply).contains("nonexistent global"), "{name}");
+    }
+    for script in [
+        "return string.dump or ('').dump",
+        "return getmetatable('').__index",
+        "return rawget(getfenv(type), 'dofile')",
+        "return (loadstring('\\27Lua'))",
+    ] {
+        let reply = eval(
+            &mut key(),
+            &format!("return type((function() {script} end)())"),
+        );
+        assert_eq!(reply, Reply::bulk("nil"), "{script}");
+    }
+    assert!(text(&check_script(b"\x1bLua").unwrap_err()).contains("binary chunk"));
+}
+
+#[test]
+fn no_state_passes_to_the_next_script() {
+    let mut key = key();
+    eval(
+        &mut key,
+        "cjson.encode_number_precision(1) redis.setresp(3)",
+    );
+    let reply = eval(&mut key, "return {cjson.encode(1.25), false}");
+    assert_eq!(reply, Reply::Array(vec![Reply::bulk("1.25"), Reply::Null]));
+}
+
+#[test]
+fn time_and_randomness_come_from_the_context() {
+    let time = Reply::Array(vec![Reply::bulk("1700000000"), Reply::bulk("123000")]);
+    assert_eq!(eval(&mut key(), "return redis.call('time')"), time);
+    let random = |seed| {
+        let mut context = Context::at(0);
+        context.seed = seed;
+        run(
+            &mut Key::none(context),
+            &["eval", "return math.random(1e9)", "0"],
+        )
+    };
+    assert_eq!(random(1), random(1));
+    assert_ne!(random(1), random(2));
+}
+
+#[test]
+fn a_setting_turns_scripts_off() {
+    let mut context = Context::at(0);
+    context.runs_scripts = false;
+    let reply = run(&mut Key::none(context), &["eval", "return 1", "0"]);
+    assert!(text(&reply).contains("`redis-scripts` is off"));
+}
+
+#[test]
+fn a_check_compiles_without_running() {
+    let script = check_script(b"return 'loaded'").unwrap();
+    assert_eq!(script.digest, "b534286061d4b9e4026607613b95c06c06015ae8");
+    assert!(check_script(b"while true do end").is_ok());
+    assert!(text(&check_script(b"x x").unwrap_err()).starts_with("-ERR Error compiling"));
+}
