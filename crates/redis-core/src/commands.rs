@@ -54,7 +54,7 @@ fn each<T: Decode>(key: &mut Key, words: &[Bytes], look_up: fn(&T, &Bytes) -> Re
     Ok(Reply::Array(replies.collect()))
 }
 
-/// Returns the words after the keys, whose number is the second word, or `None` if keys are missing.
+/// Returns the words after the keys that the second word counts, or `None` if keys are missing.
 fn after_counted_keys(words: &[Bytes]) -> Result<Option<&[Bytes]>, Reply> {
     let count = at_least(1, &words[1], "ERR numkeys should be greater than 0")?;
     Ok(words[2..].get(count..))

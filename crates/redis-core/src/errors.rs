@@ -49,8 +49,8 @@ pub(crate) fn too_large(kind: Kind, size: usize, limit: usize) -> Reply {
 pub(crate) fn undecodable(kind: Kind) -> Reply {
     let kind = kind.name();
     Reply::error(format!(
-        "ERR the value has the media type of a {kind}, but is not encoded as one; delete the key or \
-         replace its value"
+        "ERR the value has the media type of a {kind}, but is not encoded as one; delete the key \
+         or replace its value"
     ))
 }
 

@@ -197,6 +197,21 @@ impl Key {
         }
     }
 
+    /// Returns a copy to go back to, and counts the work of making it.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn save(&mut self) -> Self {
+        let value = match self.encoded() {
+            Some((body, media_type)) => Value::Encoded(body, media_type),
+            None => Value::Missing,
+        };
+        Self {
+            name: self.name.clone(),
+            value,
+            rng: self.rng.clone(),
+            ..*self
+        }
+    }
+
     pub(crate) fn name(&self) -> Option<&Bytes> {
         self.name.as_ref()
     }

@@ -11,8 +11,8 @@ impl Reply {
     /// Takes the first reply from bytes in RESP2 or RESP3. Strings are slices of the input. Pairs
     /// become the arrays that they were sent as.
     ///
-    /// Returns `None` and leaves the input as it is if the reply is incomplete, malformed, or nested
-    /// more than 128 deep.
+    /// Returns `None` and leaves the input as it is if the reply is incomplete, malformed, or
+    /// nested more than 128 deep.
     pub fn decode(input: &mut Bytes) -> Option<Self> {
         let mut rest = input.clone();
         let reply = take_reply(&mut rest, NESTING_MAX)?;
