@@ -224,20 +224,6 @@ impl Key {
         self.work = self.work.saturating_add(work);
     }
 
-    /// Returns a copy, by which a script that exceeds a limit is undone.
-    #[cfg(feature = "scripts")]
-    pub(crate) fn save(&mut self) -> Self {
-        let encoded = self.encoded();
-        Self {
-            name: self.name.clone(),
-            value: encoded.map_or(Value::Missing, |(body, media_type)| {
-                Value::Encoded(body, media_type)
-            }),
-            rng: self.rng.clone(),
-            ..*self
-        }
-    }
-
     /// Returns a generator that differs from those of earlier calls.
     pub(crate) fn rng(&mut self) -> Rng {
         self.rng.fork()
