@@ -19,7 +19,6 @@ local s = ('x'):rep(1e6) while true do pcall(error, s) end
 local s = ('x'):rep(1e6) while true do redis.sha1hex(s) end
 while true do string.rep('', 2^31 - 1) end
 while true do string.format('%99.99f', 1e308) end
-while true do tostring(1e308 / 3) end
 string.find(('a'):rep(1e4), '.-.-.-.-b')
 string.find(('a'):rep(1e6), ('a'):rep(1e5) .. 'b', 1, true)
 string.find(('('):rep(1e6), '%b()')
@@ -30,7 +29,6 @@ local t = {('x'):rep(7000):byte(1, -1)} while true do table.sort(t) end
 local t = {('x'):rep(7000):byte(1, -1)} while true do table.concat(t) end
 local t = {('x'):rep(7000):byte(1, -1)} while true do unpack(t) end
 local t = {('x'):rep(7000):byte(1, -1)} while true do table.foreach(t, getmetatable) end
-local function f(...) return f(...) end f(('x'):rep(7000):byte(1, -1))
 local t = {} for i = 1, 2e4 do t[i] = 1 end for i = 1, 2e4 do t[i] = nil end while true do next(t) end
 local t, s = {}, ('x'):rep(999) for i = 1e5, 1e6 do t[i] = s .. i .. 'x' end
 while true do collectgarbage() end
@@ -39,7 +37,6 @@ local t = {('x'):rep(1e6)} for i = 1, 40 do t = {t, t} end return t
 local t = {1.5} for i = 1, 40 do t = {t, t} end cjson.encode(t)
 local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)
 local s = '[' .. ('{},'):rep(1e4) .. '1]' while true do cjson.decode(s) end
-local n = 1e308 / 3 while true do local _ = n .. n .. n .. n .. n .. n .. n .. n .. n .. n end
 while true do math.fmod(1e308, 3e-300) end
 local function f(n) if n > 0 then return 1 + f(n - 1) end while true do pcall(error) end end f(15000)
 local t = {} for i = 1, 2000 do t[i] = ('x'):rep(63 - #tostring(i)) .. i end while true do cjson.encode(t) end

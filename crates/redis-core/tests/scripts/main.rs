@@ -1,4 +1,4 @@
-//! Scripts: their replies beside those of `redis-server`, and their limits.
+//! Scripts: their limits and their sandbox. The test `oracle` compares their replies with Redis.
 
 #![allow(clippy::unwrap_used)]
 
@@ -26,9 +26,8 @@ fn text(reply: &Reply) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn scripts(file: &str) -> impl Iterator<Item = String> {
-    let lines = file.lines().filter(|line| !line.starts_with("--"));
-    lines.map(|line| line.replace("\\n ", "\n"))
+fn scripts(file: &str) -> impl Iterator<Item = &str> {
+    file.lines().skip(1)
 }
 
 #[test]
@@ -88,7 +87,7 @@ fn ordinary_loads_stay_within_the_limits() {
 fn deep_recursion_is_an_error_on_a_small_stack() {
     let recurse = || {
         for script in scripts(include_str!("deep.lua")) {
-            let reply = text(&eval(&mut key(), &script));
+            let reply = text(&eval(&mut key(), script));
             assert!(reply.contains("-ERR"), "{script}: {reply:.200}");
         }
     };

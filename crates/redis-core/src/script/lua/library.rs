@@ -1,15 +1,19 @@
-//! Read-only tables whose members are created on first use, which keeps the start of a script short.
+//! Read-only tables whose members are created on first use, so that a script starts sooner.
 
 use mlua::{FromLua, Lua, MultiValue, Result, Table, Value};
 
 use super::args::Args;
 use super::errors;
-use super::session::charge;
+use super::session::{Session, charge};
 
 /// The name in the registry of Lua's own globals, which no script can reach.
 pub(super) const NATIVES: &str = "natives";
 /// The name in the registry of the function that refuses a write.
 const REFUSE: &str = "refuse";
+
+/// Greatest number of library functions that run within each other. Lua's own limit is too high
+/// for a stack of 2 MiB in a build without optimization.
+const NESTING_MAX: usize = 32;
 
 /// Returns the member of a library that has this name, or nil.
 pub(super) type Members = fn(&Lua, &str) -> Result<Value>;
@@ -65,7 +69,13 @@ pub(super) fn function(
 ) -> Result<Value> {
     let function = lua.create_function(move |lua, values: MultiValue| {
         charge(lua, 150 + 30 * values.len())?;
-        body(Args { lua, values })
+        if Session::of(lua)?.nesting == NESTING_MAX {
+            return Err(errors::throw(lua, "C stack overflow"));
+        }
+        Session::of(lua)?.nesting += 1;
+        let results = body(Args { lua, values });
+        Session::of(lua)?.nesting -= 1;
+        results
     });
     function.map(Value::Function)
 }

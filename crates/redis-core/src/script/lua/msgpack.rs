@@ -9,7 +9,7 @@ use super::session::{self, append, charge};
 
 /// As in Redis, a table that lies deeper is packed as nil.
 const PACK_DEPTH_MAX: usize = 16;
-const UNPACK_DEPTH_MAX: usize = 1000;
+const UNPACK_DEPTH_MAX: usize = 128;
 
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {

@@ -73,7 +73,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Matches the rest of a pattern, and returns the end. A mismatch leaves the captures unchanged.
+    /// Matches the rest of a pattern, and returns the end. A mismatch changes no capture.
     fn rest(&mut self, mut pattern: &[u8], mut at: usize, depth: usize) -> Result<Option<usize>> {
         if depth > DEPTH_MAX {
             return Err("pattern too complex");

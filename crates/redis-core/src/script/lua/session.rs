@@ -30,6 +30,8 @@ pub(super) struct Session {
     longest_numeral: usize,
     /// Whether a `__concat` may get strings that the meter has not seen.
     pub(super) has_metatables: bool,
+    /// The number of library functions that are running.
+    pub(super) nesting: usize,
     /// The protocol in which the script sees replies.
     pub(super) protocol: Protocol,
     pub(super) random: fastrand::Rng,
@@ -46,6 +48,7 @@ impl Session {
             may_write,
             longest_numeral: 0,
             has_metatables: false,
+            nesting: 0,
             protocol,
             random,
         });
@@ -75,7 +78,8 @@ impl Session {
             *place = saved;
         }
         Err(Reply::error(format!(
-            "ERR the script exceeded the limit of {limit} and had no effect; split it into smaller ones"
+            "ERR the script exceeded the limit of {limit} and had no effect; \
+             split it into smaller ones"
         )))
     }
 

@@ -269,7 +269,9 @@ mod tests {
         local subject, pattern, start = ...
         local function show(is_ok, ...)
             local values = {is_ok and select('#', ...) or 'error'}
-            for i = 1, is_ok and select('#', ...) or 0 do values[i + 1] = tostring((select(i, ...))) end
+            for i = 1, is_ok and select('#', ...) or 0 do
+                values[i + 1] = tostring((select(i, ...)))
+            end
             return table.concat(values, '|')
         end
         local next = subject:gmatch(pattern)
@@ -289,7 +291,8 @@ mod tests {
             pattern in r"([ab.()*+?^$\[\]%-]|%[aDsw12]|%b\(\)|%f\[a\]|\[\^?a-b\]|\(.[*-]\)){0,6}",
             start in -3..4,
         ) {
-            let probe = |lua: &Lua| lua.load(PROBE).call::<Vec<String>>((&*subject, &*pattern, start));
+            let arguments = (&*subject, &*pattern, start);
+            let probe = |lua: &Lua| lua.load(PROBE).call::<Vec<String>>(arguments);
             let ours = interpret(&mut Key::none(Context::at(0)), false, |lua| {
                 globals::install(lua, &[], &[])?;
                 probe(lua).map(Ok)

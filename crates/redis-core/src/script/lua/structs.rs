@@ -22,7 +22,7 @@ enum Kind {
     Unsigned,
     Float,
     Padding,
-    /// With a size of 0, all of the string when packed, and as the previous number says when unpacked.
+    /// A size of 0 packs a whole string, and unpacks as many bytes as the previous number says.
     Chars,
     ZeroTerminated,
 }

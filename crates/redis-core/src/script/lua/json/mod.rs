@@ -8,8 +8,8 @@ use mlua::{Lua, MultiValue, Result, Value};
 use super::args::{Args, is_true};
 use super::library::function;
 
-/// Greatest nesting, whatever a script sets.
-const DEPTH_MAX: usize = 1000;
+/// Greatest nesting, whatever a script sets. Each level takes stack.
+const DEPTH_MAX: usize = 128;
 
 #[derive(Clone, Copy)]
 struct Settings {
