@@ -36,6 +36,11 @@ fn take_reply(input: &mut Bytes, nesting: usize) -> Option<Reply> {
         (b'_', b"") | (b'$', b"-1") => Reply::Null,
         (b'*', b"-1") => Reply::NullArray,
         (b'$', _) => Reply::Bulk(take_line(input, len()?)?),
+        (b'(', _) => Reply::BigNumber(line),
+        (b'=', _) => {
+            let text = take_line(input, len().filter(|len| *len >= 4)?)?;
+            Reply::Verbatim(*text.first_chunk()?, text.slice(4..))
+        }
         (b'*', _) => Reply::Array(repeat(len()?, inner)?),
         (b'~', _) => Reply::Set(repeat(len()?, inner)?),
         (b'%', _) => Reply::Map(repeat(len()?, || Some((inner()?, inner()?)))?),

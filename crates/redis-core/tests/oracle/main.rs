@@ -5,6 +5,8 @@
 
 mod grammar;
 mod pair;
+#[cfg(feature = "scripts")]
+mod scripts;
 mod server;
 
 use std::collections::BTreeSet;
