@@ -112,7 +112,9 @@ impl Pair {
         (sets_end && ["1", "2", "3", "5", "7", "10", "20", "300"].into_iter().any(has))
             // These overflow in Redis.
             || ((name.ends_with("mpop") || name == "restore") && has("9223372036854775807"))
-            || (name == "lpos" && has("-9223372036854775808"))
+            || ((name == "lpos" || !self.is_redis_7_0) && has("-9223372036854775808"))
+            // Later releases refuse more cursors.
+            || (!self.is_redis_7_0 && name.ends_with("scan") && command.get(2).is_some_and(|cursor| cursor != "0"))
             // A range of members has a meaning only if all scores are equal.
             || ((name.contains("lex") || has("bylex")) && self.has_several_scores())
     }

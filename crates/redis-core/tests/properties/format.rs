@@ -69,13 +69,14 @@ fn a_payload_has_these_bytes_and_is_refused_with_any_other() {
 
 #[test]
 fn an_invalid_body_can_be_replaced_but_not_read() {
-    let bodies: [&[u8]; 4] = [
-        b"\x01a\x00\x01a\x00",
-        b"\x01a\x01a",
-        b"\0\0\0\0\0\0\xf8\x7f\x00",
-        b"\x02a",
+    let (repeats, nan, cut_off) = ("\x01a".repeat(4), [&[0xff; 8][..], b"\0"].concat(), "\x02a");
+    let bodies = [
+        repeats.as_bytes(),
+        repeats.as_bytes(),
+        &nan,
+        cut_off.as_bytes(),
     ];
-    for ((kind, write, read), body) in KINDS.into_iter().zip(bodies) {
+    for ((kind, write, read), body) in KINDS.into_iter().zip(bodies.map(Vec::from)) {
         for found in [entry(kind, body), entry(kind, "")].map(Some) {
             assert_error(run(&mut key(found.clone()), read), "is not encoded as one");
             assert_eq!(run(&mut key(found.clone()), "type k"), Reply::status(kind));
