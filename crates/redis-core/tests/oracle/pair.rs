@@ -108,13 +108,14 @@ impl Pair {
                 .any(|other| other.eq_ignore_ascii_case(word.as_bytes()))
         };
         let sets_end = name.contains("ex") || name == "set" || name == "restore";
+        let starts_scan = command.get(2).is_none_or(|cursor| cursor == "0");
         // Such a key would expire during the test.
         (sets_end && ["1", "2", "3", "5", "7", "10", "20", "300"].into_iter().any(has))
             // These overflow in Redis.
             || ((name.ends_with("mpop") || name == "restore") && has("9223372036854775807"))
             || ((name == "lpos" || !self.is_redis_7_0) && has("-9223372036854775808"))
             // Later releases refuse more cursors.
-            || (!self.is_redis_7_0 && name.ends_with("scan") && command.get(2).is_some_and(|cursor| cursor != "0"))
+            || (!self.is_redis_7_0 && name.ends_with("scan") && !starts_scan)
             // A range of members has a meaning only if all scores are equal.
             || ((name.contains("lex") || has("bylex")) && self.has_several_scores())
     }
