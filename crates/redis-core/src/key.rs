@@ -197,6 +197,21 @@ impl Key {
         }
     }
 
+    /// Returns a copy to go back to, and counts the work of making it.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn save(&mut self) -> Self {
+        let value = match self.encoded() {
+            Some((body, media_type)) => Value::Encoded(body, media_type),
+            None => Value::Missing,
+        };
+        Self {
+            name: self.name.clone(),
+            value,
+            rng: self.rng.clone(),
+            ..*self
+        }
+    }
+
     pub(crate) fn name(&self) -> Option<&Bytes> {
         self.name.as_ref()
     }
@@ -207,20 +222,6 @@ impl Key {
 
     pub(crate) fn add_work(&mut self, work: u64) {
         self.work = self.work.saturating_add(work);
-    }
-
-    /// Returns a copy, by which a script that exceeds a limit is undone.
-    #[cfg(feature = "scripts")]
-    pub(crate) fn save(&mut self) -> Self {
-        let encoded = self.encoded();
-        Self {
-            name: self.name.clone(),
-            value: encoded.map_or(Value::Missing, |(body, media_type)| {
-                Value::Encoded(body, media_type)
-            }),
-            rng: self.rng.clone(),
-            ..*self
-        }
     }
 
     /// Returns a generator that differs from those of earlier calls.

@@ -11,8 +11,8 @@ impl Reply {
     /// Takes the first reply from bytes in RESP2 or RESP3. Strings are slices of the input. Pairs
     /// become the arrays that they were sent as.
     ///
-    /// Returns `None` and leaves the input as it is if the reply is incomplete, malformed, or nested
-    /// more than 128 deep.
+    /// Returns `None` and leaves the input as it is if the reply is incomplete, malformed, or
+    /// nested more than 128 deep.
     pub fn decode(input: &mut Bytes) -> Option<Self> {
         let mut rest = input.clone();
         let reply = take_reply(&mut rest, NESTING_MAX)?;
@@ -36,6 +36,11 @@ fn take_reply(input: &mut Bytes, nesting: usize) -> Option<Reply> {
         (b'_', b"") | (b'$', b"-1") => Reply::Null,
         (b'*', b"-1") => Reply::NullArray,
         (b'$', _) => Reply::Bulk(take_line(input, len()?)?),
+        (b'(', _) => Reply::BigNumber(line),
+        (b'=', _) => {
+            let text = take_line(input, len().filter(|len| *len >= 4)?)?;
+            Reply::Verbatim(*text.first_chunk()?, text.slice(4..))
+        }
         (b'*', _) => Reply::Array(repeat(len()?, inner)?),
         (b'~', _) => Reply::Set(repeat(len()?, inner)?),
         (b'%', _) => Reply::Map(repeat(len()?, || Some((inner()?, inner()?)))?),
