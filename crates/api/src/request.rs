@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_quorum::{Error, QuorumMode};
 
-use crate::Failure;
+use crate::{Failure, Reason};
 
 /// A request: what all operations have in common, and the operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -301,6 +301,21 @@ impl Write {
         }
     }
 
+    /// Checks that a program is no longer than a value, the longest key, and some further words.
+    ///
+    /// # Errors
+    /// Its length and the limit.
+    pub fn check_program(program: &[u8], value_bytes_max: usize) -> Result<(), Failure> {
+        let (bytes, limit) = (program.len(), value_bytes_max + (128 << 10));
+        if bytes <= limit {
+            return Ok(());
+        }
+        let message = format!(
+            "the commands for one key have {bytes} bytes, but a value may have {value_bytes_max}"
+        );
+        Err(Failure::beyond(Reason::Length, limit as u64, message))
+    }
+
     /// Returns whether an earlier attempt may have been applied.
     pub fn is_repeat(&self) -> bool {
         self.repeated || self.settle || self.age.is_some()
@@ -371,7 +386,6 @@ operations!(Get Write Range ListKeys DeleteRange);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Reason;
 
     #[test]
     fn a_request_does_not_start_after_its_timeout() {

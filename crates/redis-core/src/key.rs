@@ -2,6 +2,8 @@
 
 mod collections;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use fastrand::Rng;
 
@@ -48,6 +50,9 @@ pub struct Context {
     pub has_agreement: bool,
     /// Whether scripts may run.
     pub runs_scripts: bool,
+    /// Reads a monotonic clock. Without one, only the instructions of a script are limited, and some
+    /// can take minutes.
+    pub stopwatch: Option<fn() -> Duration>,
 }
 
 impl Context {
@@ -60,6 +65,7 @@ impl Context {
             value_bytes_max: 4 << 20,
             has_agreement: true,
             runs_scripts: true,
+            stopwatch: None,
         }
     }
 }
@@ -175,7 +181,7 @@ impl Key {
         Ok(reply)
     }
 
-    /// The work so far, in units of about a nanosecond. It depends on no clock.
+    /// The work so far, in units of about a nanosecond. Only that of scripts depends on a clock.
     pub fn work(&self) -> u64 {
         self.work
     }

@@ -1,7 +1,8 @@
 //! What clients ask about the server.
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Command, Context, Reply, Spec, matches};
@@ -42,7 +43,14 @@ fn now() -> Duration {
 pub(crate) fn context() -> Context {
     let mut context = Context::at(now().as_millis() as u64);
     context.seed = RandomState::new().hash_one(0);
+    context.stopwatch = Some(stopwatch);
     context
+}
+
+/// Returns the time since its first call, for [`Context::stopwatch`].
+pub fn stopwatch() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
 }
 
 pub(crate) fn time() -> Reply {

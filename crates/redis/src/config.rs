@@ -16,6 +16,8 @@ pub struct Config {
     pub runs_scripts: bool,
     /// The timeout of the store. A command is repeated for twice as long.
     pub timeout: Duration,
+    /// Greatest value in bytes. It bounds the commands for one key, with room for their other words.
+    pub value_bytes_max: usize,
 }
 
 /// Why settings are invalid.
@@ -38,6 +40,7 @@ impl Default for Config {
             databases: [(0, DEFAULT_KEYSPACE.to_owned())].into(),
             runs_scripts: true,
             timeout: Duration::from_secs(2),
+            value_bytes_max: 4 << 20,
         }
     }
 }

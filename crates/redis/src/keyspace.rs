@@ -34,16 +34,18 @@ pub(crate) struct Keyspace<'a> {
 impl Keyspace<'_> {
     /// Runs a program on a key. Unless it is aborted, the answer has a reply for each command.
     pub(crate) async fn run(&self, key: &Bytes, program: &Program) -> Result<Answer, Fault> {
+        let encoded = program.encode();
+        Write::check_program(&encoded, self.front.config.value_bytes_max)?;
         let ticket = program.is_write().then(|| self.front.slots.take());
         let operation = match &ticket {
             Some(ticket) => {
-                let mut write = Write::program(program.encode());
+                let mut write = Write::program(encoded);
                 write.idempotency_key = ticket.key();
                 Operation::Write(write)
             }
             None => {
                 let mut get = Get::default();
-                get.program = program.encode();
+                get.program = encoded;
                 get.into()
             }
         };

@@ -14,6 +14,7 @@ mod server;
 mod several;
 mod transaction;
 
+pub use about::stopwatch;
 pub use config::{Config, DEFAULT_KEYSPACE, Error};
 pub use order::command_table;
 pub use server::{FrontEnd, Server};

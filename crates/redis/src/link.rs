@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use dynamokv_redis_core::{Parser, Received};
 use dynamokv_serve::Connection;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 
 const READ_BYTES: usize = 16 << 10;
@@ -21,6 +21,7 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// If the client then reads nothing for so long, the connection ends.
 const STALL_MAX: Duration = Duration::from_secs(10);
+const LINGER_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Link<S> {
     stream: S,
@@ -82,9 +83,15 @@ impl<S: Connection> Link<S> {
         self.send(Some(UNSENT_BYTES_MAX)).await
     }
 
-    /// Sends all replies.
-    pub(crate) async fn send_all(&mut self) -> io::Result<()> {
-        self.send(None).await
+    /// Sends all replies, and ends the connection.
+    pub(crate) async fn close(mut self) -> io::Result<()> {
+        self.send(None).await?;
+        // Unread bytes would reset the connection, and the client could lose its last replies.
+        let lingering = async {
+            self.stream.shutdown().await?;
+            copy(&mut self.stream, &mut sink()).await.map(drop)
+        };
+        timeout(LINGER_MAX, lingering).await.unwrap_or(Ok(()))
     }
 
     async fn send(&mut self, left_max: Option<usize>) -> io::Result<()> {

@@ -59,7 +59,7 @@ pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io
         }
         session.slot().set_busy(false);
     }
-    pipeline.link.send_all().await
+    pipeline.link.close().await
 }
 
 impl<S: Connection> Pipeline<'_, S> {

@@ -47,6 +47,7 @@ impl Runner {
             .value_bytes_max
             .map_or(usize::MAX, |it| it as usize);
         context.value_bytes_max = limit.min(config.value_bytes_max);
+        context.stopwatch = Some(dynamokv_redis::stopwatch);
         context.has_agreement = !keyspace.last_writer;
         (context.runs_scripts, context.seed) = (config.redis_scripts, registers.ballots.random());
         Self {

@@ -14,6 +14,7 @@ async fn by_tls(certificates: &Certificates, address: &str) -> Redis<TlsStream<T
     let mut roots = rustls::RootCertStore::empty();
     let authority = CertificateDer::from_pem_file(certificates.authority()).unwrap();
     roots.add(authority).unwrap();
+    #[allow(deprecated)] // The one that the nodes have.
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider);
     let config = config
@@ -82,11 +83,10 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
             .check(&sent, "+OK; $1 1; -NOPERM…; +OK; +QUEUED; -NOPERM…; $1 1")
             .await;
 
-        let id = reader
-            .parse::<dynamokv_client::Token>()
-            .unwrap()
-            .id()
-            .to_string();
+        let id = format!(
+            "{:016x}",
+            reader.parse::<dynamokv_client::Token>().unwrap().id()
+        );
         admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
         redis.check("GET cart", "-NOAUTH…revoked").await;
     }

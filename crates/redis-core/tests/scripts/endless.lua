@@ -40,4 +40,4 @@ local s = '[' .. ('{},'):rep(1e4) .. '1]' while true do cjson.decode(s) end
 while true do math.fmod(1e308, 3e-300) end
 local function f(n) if n > 0 then return 1 + f(n - 1) end while true do pcall(error) end end f(15000)
 local t = {} for i = 1, 2000 do t[i] = ('x'):rep(63 - #tostring(i)) .. i end while true do cjson.encode(t) end
-setmetatable({}, {}) while true do end
+local t = {} for i = 1, 4095 do t[-i] = i end for i = 1, 1e9 do t[i + 0.5] = 1 t[i + 0.5] = nil end

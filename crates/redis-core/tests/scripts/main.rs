@@ -2,8 +2,13 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::sync::LazyLock;
+use std::time::Instant;
+
 use bytes::Bytes;
 use dynamokv_redis_core::{Change, Command, Context, Key, Protocol, Reply, check_script};
+
+static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 fn key() -> Key {
     Key::new("k".into(), None, Context::at(1_700_000_000_123))
@@ -33,7 +38,10 @@ fn scripts(file: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn a_script_that_exceeds_a_limit_has_no_effect() {
     for script in scripts(include_str!("endless.lua")) {
-        let mut key = key();
+        let mut context = Context::at(0);
+        // Ten times as fast, so that the test is soon over.
+        context.stopwatch = Some(|| START.elapsed() * 10);
+        let mut key = Key::new("k".into(), None, context);
         let reply = text(&eval(
             &mut key,
             &format!("redis.pcall('set', 'k', 1) {script}"),
@@ -77,6 +85,7 @@ fn ordinary_loads_stay_within_the_limits() {
         "for i = 1, 5000 do redis.call('hset', 'k', 'f' .. i, i) end redis.call('hgetall', 'k')",
         "redis.call('set', 'k', ('x'):rep(4e6)) redis.call('get', 'k')",
         "local t = {} for i = 1, 2000 do t[i] = {id = i} end cjson.decode(cjson.encode(t))",
+        "local t = {} for i = 1, 5e5 do t[i] = i % 7 end for _, n in pairs(t) do t[1] = n end",
         "local t = {} for i = 1, 1e4 do t[i] = math.random() end table.sort(t)",
     ] {
         assert_eq!(eval(&mut key(), script), Reply::Null, "{script}");

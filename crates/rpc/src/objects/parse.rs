@@ -125,11 +125,7 @@ fn run(
     options: Options,
     limit: usize,
 ) -> Result<Call, Failure> {
-    let (bytes, limit) = (program.len(), limit + BESIDE_VALUE_BYTES_MAX);
-    if bytes > limit {
-        let message = format!("the commands for one key have {bytes} bytes; the limit is {limit}");
-        return Err(Failure::beyond(Reason::Length, limit as u64, message));
-    }
+    Write::check_program(&program, limit)?;
     Ok(Call::Run(Run {
         key,
         program,
@@ -223,8 +219,6 @@ fn ttl(ttl: Duration) -> Result<Duration, Failure> {
     Err(Failure::beyond(Reason::Ttl, limit, message))
 }
 
-/// Room in a program for the longest key, and the other words.
-const BESIDE_VALUE_BYTES_MAX: usize = 128 << 10;
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 const ITEMS_MAX: u32 = 1_000;
 const TTL_MS_MIN: u64 = 1;

@@ -63,7 +63,7 @@ impl Args<'_> {
         match errors::attempt(lua, native, self.values)? {
             Ok(values) => {
                 let mut strings = values.iter().filter_map(Value::as_string);
-                strings.try_for_each(|string| session::charge_string(lua, &string.as_bytes()))?;
+                strings.try_for_each(|string| session::charge(lua, string.as_bytes().len()))?;
                 Ok(values)
             }
             Err(Value::String(message)) if lacks_position(&message.as_bytes()) => {

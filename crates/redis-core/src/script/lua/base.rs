@@ -3,7 +3,7 @@
 use mlua::{MultiValue, Nil, Result, Value};
 
 use super::args::Args;
-use super::session::{self, Session, append, charge};
+use super::session::{self, append, charge};
 use super::{errors, library, source};
 
 /// As in Redis, the error of a command is caught as its text.
@@ -97,12 +97,6 @@ pub(super) fn collect_garbage(args: Args) -> Result<MultiValue> {
             }
         }
     }
-}
-
-pub(super) fn set_metatable(args: Args) -> Result<MultiValue> {
-    check_writable(&args)?;
-    Session::of(args.lua)?.has_metatables = true;
-    args.forward("_G", "setmetatable")
 }
 
 /// Refuses a library as the first argument. The call costs no further work.

@@ -81,7 +81,7 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, depth: usize) -> Result<Reply> 
 }
 
 fn table_to_reply(lua: &Lua, table: &Table, depth: usize) -> Result<Reply> {
-    charge(lua, 700 + session::step(lua))?;
+    charge(lua, 700)?;
     let reply = |value: Value| to_reply(lua, &value, depth);
     if let Value::String(text) = table.raw_get("err")? {
         return line(lua, &text).map(Reply::Error);

@@ -48,8 +48,7 @@ fn member(lua: &Lua, name: &str) -> Result<Value> {
         "loadstring" => function(lua, base::load_string),
         "pcall" => function(lua, base::pcall),
         "xpcall" => function(lua, base::xpcall),
-        "rawset" => charged(lua, "_G", name, base::check_writable),
-        "setmetatable" => function(lua, base::set_metatable),
+        "rawset" | "setmetatable" => charged(lua, "_G", name, base::check_writable),
         "tonumber" | "unpack" => {
             charged(lua, "_G", name, |args| Ok(args.bytes().saturating_mul(2)))
         }

@@ -9,7 +9,6 @@ mod globals;
 mod json;
 mod library;
 mod math;
-mod meter;
 mod msgpack;
 mod pattern;
 mod redis;

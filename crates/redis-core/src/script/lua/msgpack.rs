@@ -83,7 +83,7 @@ fn pack_wide(first_tag: u8, bits: u32, number: u64, out: &mut Vec<u8>) {
 }
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    charge(lua, session::step(lua))?;
+    charge(lua, 100)?;
     let (mut count, mut greatest) = (0_u32, 0);
     table.for_each(|name: Value, _: Value| {
         let index = name.as_integer().filter(|&index| index > 0);
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
             } else {
                 Value::Number(index as f64)
             };
-            charge(self.lua, usize::from(is_map) * session::step(self.lua))?;
+            charge(self.lua, usize::from(is_map) * 100)?;
             table.raw_set(name, self.value(depth + 1)?)?;
         }
         Ok(Value::Table(table))

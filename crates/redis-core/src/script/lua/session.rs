@@ -1,18 +1,21 @@
 //! What a running script owns beside its Lua values, and its limits.
 
 use std::mem;
+use std::time::Duration;
 
 use mlua::{AppDataRefMut, Error, HookTriggers, Lua, LuaString, Result, VmState};
 
 use crate::{Command, Key, Protocol, Reply};
 
-/// The work on one key after which no script goes on: about 100 ms.
+/// The work on one key after which no script goes on.
 const WORK_MAX: u64 = 100_000_000;
+/// So many nanoseconds count as one unit of work, if less was estimated for them. The estimates
+/// cannot see that one instruction compares long strings, or rehashes a table.
+const NANOS_PER_WORK: u128 = 5;
 const MEMORY_MAX: usize = 64 << 20;
 /// Instructions between two charges.
 const HOOK_INTERVAL: u32 = 16;
-/// Bytes in use that make an instruction cost one unit of work.
-const BYTES_PER_WORK: usize = 1024;
+const INSTRUCTION_WORK: usize = 10;
 
 #[derive(Clone, Copy)]
 pub(super) enum Limit {
@@ -26,10 +29,8 @@ pub(super) struct Session {
     saved: Option<Key>,
     exceeded: Option<Limit>,
     may_write: bool,
-    /// The most bytes that Lua reads to take any string of the script as a number.
-    longest_numeral: usize,
-    /// Whether a `__concat` may get strings that the meter has not seen.
-    pub(super) has_metatables: bool,
+    /// The stopwatch, and what it showed at the last charge.
+    stopwatch: Option<(fn() -> Duration, Duration)>,
     /// The number of library functions that are running.
     pub(super) nesting: usize,
     /// The protocol in which the script sees replies.
@@ -41,13 +42,13 @@ impl Session {
     pub(super) fn begin(lua: &Lua, mut key: Key, may_write: bool) -> Result<()> {
         let random = key.rng();
         let protocol = Protocol::Resp2;
+        let stopwatch = key.context().stopwatch.map(|read| (read, read()));
         lua.set_app_data(Self {
             key,
             saved: None,
             exceeded: None,
             may_write,
-            longest_numeral: 0,
-            has_metatables: false,
+            stopwatch,
             nesting: 0,
             protocol,
             random,
@@ -55,8 +56,7 @@ impl Session {
         lua.set_memory_limit(MEMORY_MAX)?;
         let triggers = HookTriggers::new().every_nth_instruction(HOOK_INTERVAL);
         lua.set_global_hook(triggers, |lua, _| {
-            let work = step(lua) + Session::of(lua)?.operand_work(lua.used_memory());
-            charge(lua, HOOK_INTERVAL as usize * work).map(|()| VmState::Continue)
+            charge(lua, HOOK_INTERVAL as usize * INSTRUCTION_WORK).map(|()| VmState::Continue)
         })
     }
 
@@ -70,7 +70,9 @@ impl Session {
         mem::swap(place, &mut self.key);
         let limit = match self.exceeded {
             None => return Ok(()),
-            Some(Limit::Work) => "work (about 100 ms for a command or transaction)",
+            Some(Limit::Work) => {
+                "work (10 million instructions or 500 ms, for a whole transaction)"
+            }
             Some(Limit::Memory) => "memory (64 MiB)",
         };
         if let Some(mut saved) = self.saved.take() {
@@ -93,10 +95,12 @@ impl Session {
         self.key.run(command)
     }
 
-    /// The work that any instruction may spend on taking a string as a number.
-    fn operand_work(&self, memory: usize) -> usize {
-        let unseen = if self.has_metatables { memory / 16 } else { 0 };
-        self.longest_numeral.max(unseen) / 4
+    /// Returns the time since the last call, as work.
+    fn lap(&mut self) -> u64 {
+        self.stopwatch.as_mut().map_or(0, |(read, last)| {
+            let before = mem::replace(last, read());
+            (last.saturating_sub(before).as_nanos() / NANOS_PER_WORK) as u64
+        })
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -117,7 +121,8 @@ impl Session {
 /// each byte, which keeps it below the limit of memory too.
 pub(super) fn charge(lua: &Lua, work: usize) -> Result<()> {
     let mut session = Session::of(lua)?;
-    session.key.add_work((work as u64).min(WORK_MAX));
+    let work = session.lap().max(work as u64);
+    session.key.add_work(work.min(WORK_MAX));
     if session.work_left() == 0 {
         session.exceed(Limit::Work);
     }
@@ -125,13 +130,6 @@ pub(super) fn charge(lua: &Lua, work: usize) -> Result<()> {
         None => Ok(()),
         Some(_) => Err(Error::runtime("a limit is exceeded")),
     }
-}
-
-/// The work of one instruction. It grows with the memory in use, because one instruction can search
-/// or rehash a table of any size, and the hook does not see its operands. This is the weakest
-/// estimate: a loop that makes Lua rehash a table at each turn runs for seconds.
-pub(super) fn step(lua: &Lua) -> usize {
-    lua.used_memory() / BYTES_PER_WORK
 }
 
 /// Fails if a string of this length would exceed the limit of memory.
@@ -142,35 +140,9 @@ pub(super) fn check_size(lua: &Lua, length: usize) -> Result<()> {
     charge(lua, length / 2)
 }
 
-/// Notes how much of a new string Lua would read as a number.
-pub(super) fn note_string(lua: &Lua, bytes: &[u8]) -> Result<()> {
-    let is_part =
-        |byte: &&u8| byte.is_ascii_alphanumeric() || b" \t\n\x0b\x0c\r+-._()".contains(byte);
-    let is_word = match bytes {
-        [b'i' | b'I', b'n' | b'N', b'f' | b'F', ..]
-        | [b'n' | b'N', b'a' | b'A', b'n' | b'N', ..] => false,
-        other => other.first().is_some_and(u8::is_ascii_alphabetic),
-    };
-    let length = if is_word {
-        0
-    } else {
-        bytes.iter().take_while(is_part).count()
-    };
-    let mut session = Session::of(lua)?;
-    session.longest_numeral = session.longest_numeral.max(length);
-    session.key.add_work(2 * length as u64);
-    Ok(())
-}
-
-/// Charges for a new string. That is a step, since Lua searches all strings with its weak hash.
-pub(super) fn charge_string(lua: &Lua, bytes: &[u8]) -> Result<()> {
-    note_string(lua, bytes)?;
-    charge(lua, step(lua) + bytes.len())
-}
-
 /// Creates a string, and charges for it.
 pub(super) fn string(lua: &Lua, bytes: &[u8]) -> Result<LuaString> {
-    charge_string(lua, bytes)?;
+    charge(lua, bytes.len())?;
     lua.create_string(bytes)
 }
 

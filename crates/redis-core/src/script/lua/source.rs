@@ -3,7 +3,6 @@
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua};
 
-use super::meter;
 use super::session::charge;
 use crate::Reply;
 
@@ -95,21 +94,8 @@ pub(super) fn compile(
         lua,
         code.len().saturating_mul(30 + code.len() / 256) + 2_000,
     )?;
-    let load = |code: &[u8]| {
-        lua.load(code)
-            .set_name(name)
-            .set_mode(ChunkMode::Text)
-            .into_function()
-    };
-    // Syntax errors come from the code as it was written.
-    let function = load(code).and_then(|plain| match meter::insert(lua, code)? {
-        Some(chunk) => {
-            charge(lua, 20 * chunk.len())?;
-            load(&chunk)?.call(meter::create(lua)?)
-        }
-        None => Ok(plain),
-    });
-    match function {
+    let chunk = lua.load(code).set_name(name).set_mode(ChunkMode::Text);
+    match chunk.into_function() {
         Err(Error::SyntaxError { message, .. }) => Ok(Err(message)),
         other => other.map(Ok),
     }

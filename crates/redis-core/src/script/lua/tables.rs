@@ -5,7 +5,7 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 use super::args::{Args, as_number, is_true, length, type_name};
 use super::base::check_writable;
 use super::library::{charged, function, native};
-use super::session::{Session, charge, step};
+use super::session::{Session, charge};
 use super::{errors, source};
 
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
@@ -57,7 +57,8 @@ fn shift_work(args: &Args, arity: usize) -> Result<usize> {
     }
     let end = args.table(1)?.raw_len();
     let position = index(args, 2, end)?;
-    let each = if position > 0 { 10 } else { step(args.lua) };
+    // Items before the first are in the hashed part of the table.
+    let each = if position > 0 { 10 } else { 10_000 };
     Ok((end.saturating_sub_signed(position as isize)).saturating_mul(each))
 }
 

@@ -72,7 +72,7 @@ impl Encoder<'_> {
                 format!("Cannot serialise, excessive nesting ({depth})"),
             ));
         }
-        charge(self.lua, session::step(self.lua))?;
+        charge(self.lua, 100)?;
         let length = self.array_length(table)?;
         let [open, close] = if length > 0 { *b"[]" } else { *b"{}" };
         self.out.push(open);
