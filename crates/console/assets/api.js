@@ -1,6 +1,6 @@
 // Calls the console, or that of another member once it has died.
 
-/** @import { Loaded, Name, Outcome, Viewer } from "./types.js" */
+/** @import { Loaded, Name, Outcome } from "./types.js" */
 
 const TIMEOUT_MS = 8000;
 
@@ -16,16 +16,14 @@ export class Refusal extends Error {
   }
 }
 
+/** The consoles that the policy of this page allows. */
+export const SPARES = document.querySelector("meta[name=spares]")?.getAttribute("content")?.match(/\S+/g) ?? [];
+
 /** The consoles to call, the one that has answered last first. */
-let hosts = [location.host];
+let hosts = [...new Set([location.host, ...SPARES])];
 
 export function host() {
   return hosts[0] ?? location.host;
-}
-
-/** @param {Viewer} viewer The one at the load of the page, whose policy allows just its spares. */
-export function addSpares(viewer) {
-  hosts = [...new Set([...hosts, ...viewer.spares])];
 }
 
 /** @param {string | null} token It lasts as long as the tab. */

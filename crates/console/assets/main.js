@@ -1,7 +1,7 @@
 // Chooses the page by the address, and keeps it current.
 
 /** @import { Child, Cluster, Loaded, Page, Viewer } from "./types.js" */
-import { Refusal, addSpares, call, hasToken, host, load, setToken, takeSecret } from "./api.js";
+import { Refusal, SPARES, call, hasToken, host, load, setToken, takeSecret } from "./api.js";
 import { browse } from "./browse.js";
 import { changes } from "./changes.js";
 import { data } from "./data.js";
@@ -101,7 +101,7 @@ function draw() {
 
 /** The policy of a page allows only the consoles that were known when it was loaded. */
 async function meetNewConsoles() {
-  const known = viewer.value?.spares.length ?? 0;
+  const known = SPARES.length;
   const there = cluster.value?.members.filter((member) => member.has_console).length ?? 0;
   if (known === 0 || known >= Math.min(there, 3) || host() !== location.host || location.hash.startsWith("#/key")) return;
   /** @type {Loaded<Viewer>} */
@@ -115,7 +115,6 @@ async function lookOnce() {
     await load(viewer, call("/api/viewer"));
     if (viewer.error) return;
   }
-  if (viewer.value) addSpares(viewer.value);
   await Promise.all([load(cluster, call("/api/cluster")), viewer.value?.is_playground && loadPlayground()]);
   draw();
   if (cluster.value && !cluster.error) await Promise.all([page.load?.(cluster.value), meetNewConsoles()]);

@@ -81,7 +81,7 @@ test("users' bytes stay text, and a write replaces only what was seen", async (t
     await press("Write over it");
     await see("Written.");
     assert.equal(await cli("get", "-k", keyspace, HOSTILE), "mine\n");
-    assert.equal(await page.getByText("expires in").count(), ttl === "0" ? 0 : 1);
+    assert.equal(await page.getByText("expires in").count(), ttl === "never" ? 0 : 1);
   }
 
   const status = (path, headers) => new Promise((done) => get(node.url + path, { headers }, (answer) => done(answer.resume().statusCode)));

@@ -77,17 +77,18 @@ impl Screen {
             Some("svg") => "image/svg+xml",
             _ => "text/javascript; charset=utf-8",
         };
+        let spares = self.spares().join(" ");
         let policy = format!(
             "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
              form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
-             connect-src 'self' {}",
-            self.spares().join(" ")
+             connect-src 'self' {spares}"
         );
         let headers = [
             (header::CONTENT_TYPE, media_type),
             (header::CONTENT_SECURITY_POLICY, &policy),
         ];
-        Some((headers, *content).into_response())
+        // A script cannot read its policy, and a later answer may name other consoles.
+        Some((headers, content.replace("%spares%", &spares)).into_response())
     }
 }
 
