@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::{Change, Command, Key, Protocol, Reply};
+use crate::{Change, Command, Group, Key, Protocol, Reply};
 
 /// Commands that run on one key with nothing between them. One without commands only looks at the
 /// key, and is answered with its [`Stamp`].
@@ -89,6 +89,9 @@ impl Program {
     /// Greatest size of all replies to one program. It is above that of any value.
     pub const REPLIES_BYTES_MAX: usize = 65 << 20;
 
+    /// Whether this build has the feature `scripts`.
+    pub const CAN_RUN_SCRIPTS: bool = cfg!(feature = "scripts");
+
     /// Creates a program that watches nothing.
     pub fn new(commands: Vec<Command>, protocol: Protocol) -> Self {
         Self {
@@ -101,6 +104,13 @@ impl Program {
     /// Returns whether a command can change the key.
     pub fn is_write(&self) -> bool {
         self.commands.iter().any(|command| command.spec().is_write)
+    }
+
+    /// Returns whether a command is a script.
+    pub fn has_script(&self) -> bool {
+        self.commands
+            .iter()
+            .any(|it| it.spec().group == Group::Scripts)
     }
 
     /// Returns the bytes in which it travels.

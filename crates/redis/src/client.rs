@@ -1,5 +1,6 @@
 //! What a connection has chosen, and the commands of the front end.
 
+use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
@@ -20,6 +21,8 @@ use crate::{DEFAULT_KEYSPACE, FrontEnd, about};
 pub(crate) const REQUEST_BYTES_MAX: usize = 65 << 20;
 /// Likewise, before the client has identified itself.
 const STRANGER_BYTES_MAX: usize = 16 << 10;
+/// The databases that Redis has by default.
+const DATABASES: Range<i64> = 0..16;
 
 pub(crate) struct Client<'a> {
     pub(crate) front: &'a FrontEnd,
@@ -28,6 +31,8 @@ pub(crate) struct Client<'a> {
     name: Option<Bytes>,
     pub(crate) protocol: Protocol,
     keyspace: String,
+    /// Some clients go on after a failed `SELECT`, and must not write to the database before it.
+    refusal: Option<Reply>,
     /// `Bearer` and the token.
     bearer: Option<String>,
     is_failing: AtomicBool,
@@ -45,6 +50,7 @@ impl<'a> Client<'a> {
             name: None,
             protocol: Protocol::Resp2,
             keyspace: first.map_or(DEFAULT_KEYSPACE, String::as_str).to_owned(),
+            refusal: None,
             bearer: None,
             is_failing: AtomicBool::new(false),
             transaction: None,
@@ -68,7 +74,14 @@ impl<'a> Client<'a> {
         let header = |name| bearer.filter(|_| name == TOKEN_HEADER);
         match self.session.authorize(Need::Identity, header) {
             Ok(access) => Ok(access),
-            Err(refusal) => Err(Box::pin(refusal.report("redis", None)).await.into()),
+            Err(refusal) => {
+                let mut denied = Box::pin(refusal.report("redis", None)).await;
+                let is_required = self.session.guard().clients == TlsMode::Required;
+                if is_required && !self.session.caller().is_encrypted() {
+                    denied.reason = "this port requires TLS: use `rediss://` or `--tls`".to_owned();
+                }
+                Err(denied.into())
+            }
         }
     }
 
@@ -77,6 +90,7 @@ impl<'a> Client<'a> {
             front: self.front,
             access,
             name: &self.keyspace,
+            refusal: self.refusal.as_ref(),
             protocol: self.protocol,
             is_failing: &self.is_failing,
         }
@@ -117,7 +131,13 @@ impl<'a> Client<'a> {
             (Verb::Config, _) => about::config(&words),
             (Verb::Command, _) => about::command(&words),
             (Verb::Client, _) => self.client(&words)?,
-            (Verb::Select, [database]) => self.select(database, access).await?,
+            (Verb::Select, [database]) => {
+                let selected = self.select(database, access).await;
+                if selected.is_ok() || integer(database).is_ok_and(|it| DATABASES.contains(&it)) {
+                    self.refusal = selected.as_ref().err().map(Fault::reply);
+                }
+                selected?
+            }
             (Verb::Script, _) => self.front.scripts.command(&words)?,
             (Verb::Function, [sub, options @ ..]) if lower(sub) == "flush" => {
                 check_flush(options).map(|()| Reply::OK)?
@@ -241,6 +261,7 @@ impl<'a> Client<'a> {
 
     async fn select(&mut self, database: &[u8], access: &Access) -> Result<Reply, Fault> {
         let name = match integer(database) {
+            Ok(..0) => return Err(Fault::new("ERR DB index is out of range")),
             Ok(number) => {
                 let mapped = u32::try_from(number).ok();
                 let mapped = mapped.and_then(|number| self.front.config.databases.get(&number));
@@ -260,6 +281,7 @@ impl<'a> Client<'a> {
         // One attempt: a key that the caller may not or cannot read says nothing against the rest.
         let keyspace = Keyspace {
             name,
+            refusal: None,
             is_failing: &AtomicBool::new(true),
             ..self.keyspace(access)
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Failure, Get, Operation, Reason, Request, Response, Values, Write};
-use dynamokv_redis_core::{Answer, Command, Program, Protocol};
+use dynamokv_redis_core::{Answer, Command, Program, Protocol, Reply};
 use dynamokv_security::Access;
 use futures_util::StreamExt;
 use prost::Message;
@@ -18,13 +18,15 @@ use crate::fault::Fault;
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Longest wait for a keyspace that is being created.
-const CREATION_MAX: Duration = Duration::from_secs(10);
+const CREATION_MAX: Duration = Duration::from_secs(7);
 
 #[derive(Clone, Copy)]
 pub(crate) struct Keyspace<'a> {
     pub(crate) front: &'a FrontEnd,
     pub(crate) access: &'a Access,
     pub(crate) name: &'a str,
+    /// The error of a `SELECT` that Redis would have accepted.
+    pub(crate) refusal: Option<&'a Reply>,
     pub(crate) protocol: Protocol,
     /// Whether the last request was repeated in vain. The next ones are then refused sooner, or a
     /// pipeline would take minutes to fail.
@@ -80,6 +82,7 @@ impl Keyspace<'_> {
     where
         R: TryFrom<Response, Error = Failure>,
     {
+        self.refusal.map_or(Ok(()), |error| Err(error.clone()))?;
         let mut request = Request::new(self.name, key, operation);
         let (began, mut pause, mut is_in_doubt) = (Instant::now(), PAUSE_MIN, false);
         loop {

@@ -54,6 +54,12 @@ impl Keyspace<'_> {
             }
             (_, "mset") if words.len() % 2 == 0 => Reply::wrong_arity(name),
             (_, "mset") => {
+                let limit = self.front.config.value_bytes_max;
+                if let Some(long) = words.iter().skip(2).step_by(2).find(|it| it.len() > limit) {
+                    let bytes = long.len();
+                    let text = format!("ERR a value has {bytes} bytes, but the limit is {limit}");
+                    return Err(Fault::new(text));
+                }
                 self.each(name, last_of_each(words[1..].chunks(2))).await?;
                 Reply::OK
             }
@@ -119,7 +125,7 @@ impl Keyspace<'_> {
             return Ok(());
         }
         Err(Fault::new(format!(
-            "ERR {what} on several keys is not atomic here; accept that by `dynamokv keyspace update {} --non-atomic`",
+            "ERR {what} on several keys is not atomic here; send single commands or a pipeline without MULTI, or accept that by `dynamokv keyspace update {} --non-atomic`",
             self.name
         )))
     }

@@ -225,8 +225,8 @@ async fn clients_get_what_they_ask_at_their_start_and_a_reason_for_the_rest() {
             "+OK; -ERR…'maxmemory'",
         ),
         (
-            "SELECT 1; SELECT A; SELECT carts",
-            "-ERR…redis-databases; -ERR…; +OK",
+            "SELECT 1; FLUSHDB; SET a 1; SELECT carts; SELECT A; SELECT 16; GET a",
+            "-ERR…1=KEYSPACE; -ERR…1=KEYSPACE; -ERR…1=KEYSPACE; +OK; -ERR…; -ERR…; $-1",
         ),
         (
             "BLPOP a 0; SUBSCRIBE a; CLUSTER INFO",

@@ -152,7 +152,7 @@ fn with_hint(error: &dynamokv::Error) -> Error {
 fn listen_hint(reason: &std::io::Error) -> &'static str {
     match reason.kind() {
         ErrorKind::AddrInUse => {
-            "stop the process that uses the port, or use another one: --listen 127.0.0.1:7071"
+            "stop the process that uses the port, or give the option that names it another one"
         }
         ErrorKind::PermissionDenied => "use a port from 1024 on: lower ones need privileges",
         _ => {

@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::program::{Dynamokv, exit, single};
-use crate::support::{TestNode, cluster, cluster_with, config, eventually, grow, memory};
+use crate::support::{Redis, TestNode, cluster, cluster_with, config, eventually, grow, memory};
 
 fn through(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
@@ -172,6 +172,35 @@ async fn what_has_expired_since_stays_gone() {
             .await;
         assert_eq!(export(&new, keyspace).await, lasting);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
+    let ((_folder, place), mut node) = (place(), single().await);
+    node.stop().await;
+    node.config.redis_listen = Some("127.0.0.1:0".to_owned());
+    node.restart().await.unwrap();
+    let shell = Dynamokv::through([node.address()]);
+    let mut redis = Redis::connect(node.running().redis_address()).await;
+    redis
+        .check("ZADD z 1.5 a; EXPIREAT z 9000000000", ":1; :1")
+        .await;
+    run(&shell, &format!("backup create --to {place}")).await;
+    let (rows, kept) = (export(&shell, "redis").await, "$3 1.5; :9000000000");
+    let import = async || {
+        shell
+            .run_with_input(&["import", "-k", "redis"], rows.as_bytes())
+            .await
+    };
+
+    run(&shell, "keyspace drop redis --yes").await;
+    let refused = String::from_utf8(import().await.stderr).unwrap();
+    assert!(refused.contains("--kind linearizable"), "{refused}");
+    run(&shell, &format!("backup restore --from {place} --yes")).await;
+    redis.check("ZSCORE z a; EXPIRETIME z", kept).await;
+    redis.check("FLUSHDB", "+OK").await;
+    assert!(import().await.status.success());
+    redis.check("ZSCORE z a; EXPIRETIME z", kept).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

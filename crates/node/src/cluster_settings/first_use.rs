@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::{Error, ErrorKind};
+use dynamokv_coordinator::{Error, ErrorKind, Membership};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_redis::DEFAULT_KEYSPACE;
 use dynamokv_rpc::AdminError;
@@ -19,8 +19,14 @@ const WAIT: Duration = Duration::from_millis(800);
 /// Each attempt searches all data, and stops the requests of the keyspace meanwhile.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Held during an attempt. It has the time of the last one that found keys.
-pub(super) type Attempts = tokio::sync::Mutex<Option<Instant>>;
+/// Held during an attempt. It has the last one that found keys: its time, and their incarnation.
+pub(super) type Attempts = tokio::sync::Mutex<Option<(Instant, u64)>>;
+
+/// The error for a keyspace of that name which was used without being created.
+pub(crate) const HAS_KEYS: Error = Error::Malformed {
+    field: "keyspace",
+    rule: "`redis` has keys with siblings, so it cannot become linearizable; drop it, or name another one in `redis-databases`",
+};
 
 /// Returns whether this is that keyspace, and it is not created yet.
 pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
@@ -39,26 +45,34 @@ pub(crate) async fn create<T: Transport>(base: &Base<T>, features: &Features) ->
     let Ok(mut refused) = features.first_use.try_lock() else {
         return Error::KeyspacePending;
     };
-    if refused.is_none_or(|at| at.elapsed() >= PAUSE) {
-        let name = KeyspaceSettings::name_of(DEFAULT_KEYSPACE);
-        let change = [(name.as_str(), Some("create linearizable"))];
-        match orders::change(base, features, &change, WAIT).await {
-            Ok(_) => return Error::KeyspacePending,
-            Err(_) if is_created(&base.keyspaces) => return Error::KeyspacePending,
-            Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {
-                *refused = Some(Instant::now());
-            }
-            Err(error) => {
-                return Error::Relayed {
-                    node: base.me,
-                    kind: ErrorKind::NotApplied,
-                    message: format!("creating the keyspace {DEFAULT_KEYSPACE} failed: {error}"),
-                };
-            }
-        }
+    let incarnation = || {
+        let table = base.keyspaces.table();
+        let defined = table.by_name.get(DEFAULT_KEYSPACE);
+        defined.map_or(0, |defined| defined.keyspace.incarnation())
+    };
+    if refused.is_some_and(|(at, of)| at.elapsed() < PAUSE && of == incarnation()) {
+        return HAS_KEYS;
     }
-    Error::Malformed {
-        field: "keyspace",
-        rule: "`redis` has keys with siblings, so it cannot become linearizable; drop it, or name another one in `redis-databases`",
+    let failed = |cause| Error::Relayed {
+        node: base.me,
+        kind: ErrorKind::NotApplied,
+        message: format!("the keyspace {DEFAULT_KEYSPACE} cannot be created now: {cause}"),
+    };
+    // While it waited for a member, the keyspace would refuse reads too.
+    let view = base.cluster.view();
+    let mut members = view.current.members().iter().map(|member| member.id);
+    if let Some(down) = members.find(|id| *id != base.me && !view.live.contains(id)) {
+        return failed(format!("that needs all members, and {down} is down"));
+    }
+    let name = KeyspaceSettings::name_of(DEFAULT_KEYSPACE);
+    let change = [(name.as_str(), Some("create linearizable"))];
+    match orders::change(base, features, &change, WAIT).await {
+        Ok(_) => Error::KeyspacePending,
+        Err(_) if is_created(&base.keyspaces) => Error::KeyspacePending,
+        Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {
+            *refused = Some((Instant::now(), incarnation()));
+            HAS_KEYS
+        }
+        Err(error) => failed(error.to_string()),
     }
 }

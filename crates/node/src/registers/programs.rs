@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_api::Failure;
+use dynamokv_api::{ErrorKind, Failure, NodeId, Reason};
 use dynamokv_coordinator::{Error, Options};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_redis_core::{Answer, Change, Context, Entry, Expiry, Key, Program, Stamp};
@@ -26,7 +26,7 @@ use crate::{keyspaces, lost};
 /// The name of the function.
 pub(super) const NAME: &str = "redis";
 /// About 1,000 years, which any date can show. Programs say "never" by far times, too.
-const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
+pub(crate) const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
 
 /// Runs programs by the rules of a keyspace, at one time.
 pub(crate) struct Runner {
@@ -124,6 +124,9 @@ pub(crate) async fn read<T: Transport>(
     (key, program): (&ObjectKey, &Program),
     options: Option<&Options>,
 ) -> Result<Ran, Error> {
+    if !can_run(registers, program) {
+        return Err(no_scripts(registers.me));
+    }
     let register = match options {
         Some(options) => requests::read(registers, key, options).await?.0,
         None => Register::default(),
@@ -145,7 +148,7 @@ pub(crate) async fn write<T: Transport>(
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     check_copies(registers)?;
     let (hash, mut call) = (xxh3_64(&program), Call::default());
-    (call.name, call.argument) = (Bytes::from_static(NAME.as_bytes()), program);
+    (call.name, call.argument) = (Bytes::from_static(NAME.as_bytes()), program.clone());
     let command = command(call, attempt.repeated, attempt.age, &registers.now());
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
     let slot = attempt
@@ -157,12 +160,30 @@ pub(crate) async fn write<T: Transport>(
         false => decided.map_err(lost::refusal)?,
     };
     let by = decided.proposer;
-    if decided.outcome.verdict() == Verdict::Refused {
+    let is_script = || Program::decode(program).is_some_and(|program| program.has_script());
+    if decided.outcome.verdict() == Verdict::Unsupported && is_script() {
+        return Err(no_scripts(by));
+    } else if decided.outcome.verdict() == Verdict::Refused {
         let failure = pb::Failure::decode(decided.outcome.answer).map_err(super::unreadable)?;
         return Err(forward::reported(by, failure));
     }
     let answer = applied(decided.outcome, None)?.answer;
     Ok(Ran { answer, by })
+}
+
+/// If this node cannot, another owner may.
+fn can_run<T>(registers: &Registers<T>, program: &Program) -> bool {
+    Program::CAN_RUN_SCRIPTS && registers.config.redis_scripts || !program.has_script()
+}
+
+fn no_scripts(node: NodeId) -> Error {
+    Error::Reported {
+        node,
+        kind: ErrorKind::NotApplied,
+        message: "the node runs no scripts: `redis-scripts` is off, or its program lacks the feature `scripts`".to_owned(),
+        reason: Reason::FeatureOff.name().into(),
+        limit: None,
+    }
 }
 
 /// The function. It adds its work to `work`.
@@ -173,7 +194,8 @@ pub(super) fn apply<T>(
     (argument, register): (&Bytes, &Register),
     work: &mut u64,
 ) -> Effect {
-    let Some(mut program) = Program::decode(argument.clone()) else {
+    let program = Program::decode(argument.clone());
+    let Some(mut program) = program.filter(|program| can_run(registers, program)) else {
         return Effect::Refuse(Verdict::Unsupported, Bytes::new());
     };
     program.watched.take_if(|_| planted::is(Bug::WatchIgnored));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dynamokv_api::{ErrorKind, Reason};
 use dynamokv_coordinator::{Error, GetRequest, Options, PutRequest};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Program};
@@ -35,32 +36,42 @@ pub(super) fn admit<T>(
     {
         Ok(())
     } else {
-        Err(Error::Malformed {
-            field: "keyspace",
-            rule: "it keeps siblings, which Redis commands cannot show; use one that was created with `--kind linearizable` or `--last-writer`",
+        let name = run.key.keyspace().as_str();
+        Err(Error::Reported {
+            node: core.me,
+            kind: ErrorKind::Invalid,
+            message: format!(
+                "keyspace {name} keeps siblings, or was not created; Redis clients need one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--last-writer`"
+            ),
+            reason: Reason::KeyspaceKind.name().into(),
+            limit: None,
         })
     }
 }
 
 pub(super) async fn run<T: Transport>(
     core: &DataPath<T>,
-    mut keyspace: KeyspaceSettings,
+    keyspace: KeyspaceSettings,
     run: Run,
 ) -> Result<Ran, Error> {
     let registers = &core.registers;
     if keyspace.last_writer {
         return Box::pin(by_last_writer(core, &keyspace, run)).await;
     }
-    let is_created = std::mem::replace(&mut keyspace.linearizable, true);
     match run.write {
-        Some(attempt) if is_created => {
+        Some(attempt) if keyspace.linearizable => {
             let options = TimeLeft::of(core, &run.options).limit(run.options)?;
             programs::write(registers, (&run.key, run.program), attempt, options).await
         }
         Some(_) => Err(Box::pin(first_use::create(core, &core.features)).await),
         None => {
-            let (program, options) = (decode(&run)?, is_created.then_some(&run.options));
-            programs::read(registers, keyspace, (&run.key, &program), options).await
+            let options = keyspace.linearizable.then_some(&run.options);
+            if options.is_none() {
+                let time = TimeLeft::of(core, &run.options);
+                let ordinary = Box::pin(read(core, &keyspace, &run, &time)).await?;
+                ordinary.map_or(Ok(()), |_| Err(first_use::HAS_KEYS))?;
+            }
+            programs::read(registers, keyspace, (&run.key, &decode(&run)?), options).await
         }
     }
 }

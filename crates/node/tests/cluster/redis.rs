@@ -77,7 +77,10 @@ async fn a_keyspace_with_siblings_is_refused_and_keeps_its_keys() {
     client.put("mine", "1").await.unwrap();
     let mut redis = at(&nodes[0]).await;
     redis
-        .check("SELECT default; SET a 1", "-ERR…siblings; -ERR…siblings")
+        .check(
+            "SELECT default; GET mine; SET a 1",
+            "-ERR…default keeps siblings; -ERR…siblings; -ERR…siblings",
+        )
         .await;
     eventually("the keyspace serves again", async || {
         client
@@ -86,6 +89,24 @@ async fn a_keyspace_with_siblings_is_refused_and_keeps_its_keys() {
             .is_ok_and(|found| found.values.len() == 1)
     })
     .await;
+    nodes[0]
+        .client()
+        .order_keyspace("redis", Some("drop"))
+        .await
+        .unwrap();
+    redis.check("SET a 1", "+OK").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_write_names_the_member_that_is_down_and_reads_go_on() {
+    let mut nodes = cluster().await;
+    nodes[2].kill().await;
+    let view = || nodes[0].running().parts().view();
+    eventually("it is known to be down", async || view().live.len() < 3).await;
+    let mut redis = at(&nodes[0]).await;
+    redis
+        .check("SET a 1; GET a", "-NOTAPPLIED…n3 is down; $-1")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

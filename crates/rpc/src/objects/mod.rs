@@ -21,6 +21,7 @@ use dynamokv_vclock::CausalContext;
 pub use self::amendment::Amendment;
 pub use self::cursor::resume_after;
 pub use self::listing::Listing;
+pub use self::parse::TTL_MS_MAX;
 pub use self::run::{Attempt, Ran, Run};
 use crate::condition::{Condition, read_version, written_version};
 use crate::convert::saturating_u32;

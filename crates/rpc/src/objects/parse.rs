@@ -222,4 +222,5 @@ fn ttl(ttl: Duration) -> Result<Duration, Failure> {
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 const ITEMS_MAX: u32 = 1_000;
 const TTL_MS_MIN: u64 = 1;
-const TTL_MS_MAX: u64 = 3_650 * 24 * 3_600_000;
+/// The longest ttl of a put.
+pub const TTL_MS_MAX: u64 = 3_650 * 24 * 3_600_000;

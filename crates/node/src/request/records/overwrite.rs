@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv_api::{Failure, Request, Write};
 use dynamokv_coordinator::{Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, Terms};
-use dynamokv_rpc::objects::parse;
+use dynamokv_rpc::objects::{TTL_MS_MAX, parse};
 use dynamokv_rpc::pb;
 use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
@@ -13,6 +13,7 @@ use futures_util::StreamExt;
 use super::TIMEOUT;
 use super::read::values;
 use super::write::{Checked, Done, Outcomes, options};
+use crate::registers::programs;
 use crate::request::Gate;
 use crate::request::gate::visible_after_read;
 use crate::transport::Transport;
@@ -112,7 +113,12 @@ impl<T: Transport> Gate<T> {
             Some(0) => Some(Duration::ZERO),
             Some(end_ms) => {
                 let left_ms = end_ms.saturating_sub(core.clock.read().time.latest_ms);
-                Some(Duration::from_millis(left_ms.max(1)))
+                // Redis clients may set a later end than a put can. The terms below keep it.
+                let left_ms = match left_ms {
+                    ..=programs::TTL_MS_MAX => left_ms.clamp(1, TTL_MS_MAX),
+                    _ => left_ms,
+                };
+                Some(Duration::from_millis(left_ms))
             }
         };
         let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), write);

@@ -14,6 +14,7 @@ use futures_util::stream::{self, StreamExt};
 
 use super::read::values;
 use super::{REGISTERS_AT_ONCE, TIMEOUT};
+use crate::cluster_settings::first_use;
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::request::Gate;
 use crate::transport::Transport;
@@ -134,6 +135,11 @@ impl<T: Transport> Gate<T> {
             key = key.with_sort(record.sort)?;
         }
         let (settings, later) = core.keyspaces.admit(key.keyspace())?;
+        if matches!(mode, Mode::Import(_)) && first_use::is_due(&core.keyspaces, key.keyspace()) {
+            return Err(Failure::malformed(
+                "keyspace: Redis clients could not use these keys; first run `dynamokv keyspace create redis --kind linearizable`",
+            ));
+        }
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
         let joins = matches!(mode, Mode::Merge | Mode::Fill);
         if settings.linearizable && !core.features.is_on(Feature::Receipts) {
