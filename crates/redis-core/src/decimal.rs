@@ -3,6 +3,8 @@
 //! Redis adds in `long double`, whose precision depends on the processor, and prints 17 decimals.
 //! These sums are exact before they are rounded to 17 decimals.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 use crate::errors::error;
@@ -79,14 +81,19 @@ impl Decimal {
         })
     }
 
-    /// Returns the digits of the sum times `sign`, or `None` if that is negative. Half of the last
-    /// printed decimal is added, so that cutting off the others rounds.
+    /// Returns the digits of the sum times `sign`, or `None` if that is negative. Just under half
+    /// of the last printed decimal is added, so that cutting off the others rounds. A tie goes
+    /// towards 0, so a number and its negative still add up to 0.
     fn sum_digits(&self, other: &Self, sign: i8) -> Option<String> {
         let len = self.digits.len().max(other.digits.len()).max(DECIMALS_KEPT) + 1;
         let mut carry = 0;
         let digits = (0..len).map(|place| {
             let digit = |number: &Self| number.digits.get(place).copied().unwrap_or(0);
-            let half = 5 * i8::from(place + 1 == DECIMALS_KEPT - DECIMALS_PRINTED);
+            let half = match (place + 1).cmp(&(DECIMALS_KEPT - DECIMALS_PRINTED)) {
+                Ordering::Less => 9,
+                Ordering::Equal => 4,
+                Ordering::Greater => 0,
+            };
             let sum = sign * (digit(self) + digit(other)) + half + carry;
             carry = sum.div_euclid(10);
             char::from(b'0' + sum.rem_euclid(10) as u8)

@@ -60,6 +60,11 @@ impl<S: Connection> Link<S> {
         self.output.len() >= KEPT_BYTES_MAX
     }
 
+    /// Returns whether no further command may run before some replies are sent.
+    pub(crate) fn is_full(&self) -> bool {
+        self.output.len() > UNSENT_BYTES_MAX
+    }
+
     /// Waits for more bytes, and sends replies meanwhile if `sends`. Returns `false` at the end.
     pub(crate) async fn receive(&mut self, sends: bool) -> io::Result<bool> {
         if self.input.is_empty() && self.input.capacity() > KEPT_BYTES_MAX {

@@ -186,16 +186,16 @@ impl<S: Connection> Pipeline<'_, S> {
     /// all of it without knowing of the doubt.
     async fn refuse_rest(&mut self) -> io::Result<()> {
         let began = Instant::now();
-        while !self.has_ended && began.elapsed() < PIPELINE_MAX {
+        while !self.has_ended {
             match timeout(SILENCE, self.link.receive(false)).await {
                 Ok(has_more) => self.has_ended = !has_more?,
                 Err(_) if self.link.is_within_request() => {}
                 Err(_) => break,
             }
             self.run_arrived().await?;
+            // The rest of a pipeline that is still arriving could not be told from a new command.
+            self.has_ended |= began.elapsed() >= PIPELINE_MAX || self.link.is_full();
         }
-        // The rest of a pipeline that is still arriving could not be told from a new command.
-        self.has_ended |= began.elapsed() >= PIPELINE_MAX;
         self.is_in_doubt = false;
         Ok(())
     }

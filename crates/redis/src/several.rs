@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dynamokv_redis_core::{Command, Key, Program, Reply};
+use dynamokv_redis_core::{Command, Key, Program, Reply, integer};
 use futures_util::future::join_all;
 
 use crate::about;
@@ -133,11 +133,19 @@ impl Keyspace<'_> {
     /// Copies a key to another one, and for a rename then deletes it.
     async fn transfer(&self, name: &str, words: &[Bytes]) -> Result<Reply, Fault> {
         let (from, to) = (&words[1], &words[2]);
-        let replaces = match &words[3..] {
-            [] => name == "rename",
-            [option] if lower(option) == "replace" => true,
-            _ => return Err(Fault::syntax()),
-        };
+        let (mut replaces, mut options) = (name == "rename", words[3..].iter());
+        while let Some(option) = options.next() {
+            match lower(option).as_str() {
+                "replace" => replaces = true,
+                "db" => {
+                    integer(options.next().ok_or_else(Fault::syntax)?)?;
+                    return Err(Fault::new(
+                        "ERR COPY stays within the selected keyspace; leave out DB",
+                    ));
+                }
+                _ => return Err(Fault::syntax()),
+            }
+        }
         self.check_non_atomic(from, &name.to_uppercase()).await?;
         let read = ["dump", "pexpiretime"].map(|it| Command::parse(vec![it.into(), from.clone()]));
         let read = Program::new(read.into_iter().collect::<Result<_, _>>()?, self.protocol);

@@ -187,11 +187,14 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
         .await;
     run(&shell, &format!("backup create --to {place}")).await;
     let (rows, kept) = (export(&shell, "redis").await, "$3 1.5; :9000000000");
-    let import = async || {
-        shell
-            .run_with_input(&["import", "-k", "redis"], rows.as_bytes())
-            .await
-    };
+    let import = [
+        "import",
+        "-k",
+        "redis",
+        "--rejects",
+        &format!("{place}.jsonl"),
+    ];
+    let import = async || shell.run_with_input(&import, rows.as_bytes()).await;
 
     run(&shell, "keyspace drop redis --yes").await;
     let refused = String::from_utf8(import().await.stderr).unwrap();

@@ -25,7 +25,7 @@ use crate::{keyspaces, lost};
 
 /// The name of the function.
 pub(super) const NAME: &str = "redis";
-/// About 1,000 years, which any date can show. Programs say "never" by far times, too.
+/// About 1,000 years, which any date can show. A longer ttl means "never", and is cut to it.
 pub(crate) const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
 
 /// Runs programs by the rules of a keyspace, at one time.
@@ -86,18 +86,22 @@ impl Runner {
         let usual = keyspaces::ttl_or_default(&self.keyspace, None);
         let (ttl, ms) = match (expiry, usual.map(|ttl| ttl.as_millis() as u64)) {
             (Expiry::Keep, _) => return Ok(Ttl::Keep),
-            (Expiry::After(ms), _) | (Expiry::Unstated, Some(ms)) => (Ttl::Millis(ms), Some(ms)),
-            (Expiry::At(ms), _) => (Ttl::Until(ms), Some(ms.saturating_sub(self.context.now_ms))),
+            (Expiry::After(ms), _) | (Expiry::Unstated, Some(ms)) => {
+                (Ttl::Millis(ms.min(TTL_MS_MAX)), Some(ms))
+            }
+            (Expiry::At(ms), _) => {
+                let now_ms = self.context.now_ms;
+                (
+                    Ttl::Until(ms.min(now_ms + TTL_MS_MAX)),
+                    Some(ms.saturating_sub(now_ms)),
+                )
+            }
             _ => (Ttl::Never, None),
         };
         match (ms, self.keyspace.ttl_max_s.map(|limit| limit.get())) {
             (_, Some(limit_s)) if ms.is_none_or(|ms| ms > limit_s * 1_000) => {
                 Err(Error::TtlTooLong { limit_s })
             }
-            (Some(ms), _) if ms > TTL_MS_MAX => Err(Error::Malformed {
-                field: "ttl",
-                rule: "must be at most 1,000 years",
-            }),
             (Some(_), _) if !self.has_expiry => Err(Error::ExpiryOff),
             _ => Ok(ttl),
         }

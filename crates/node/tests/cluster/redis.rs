@@ -217,6 +217,9 @@ async fn a_key_never_expires_early() {
     holder
         .check("SET far 1 EX 2147483647; TTL far", "+OK; :214748364…")
         .await;
+    holder
+        .check("PEXPIREAT far 9223372036854770000; TTL far", ":1; :3153…")
+        .await;
     let sent = Instant::now();
     holder
         .check("SET lock a NX PX 300; APPEND lock b", "+OK; :…")

@@ -114,9 +114,9 @@ impl<T: Transport> Gate<T> {
             Some(end_ms) => {
                 let left_ms = end_ms.saturating_sub(core.clock.read().time.latest_ms);
                 // Redis clients may set a later end than a put can. The terms below keep it.
-                let left_ms = match left_ms {
-                    ..=programs::TTL_MS_MAX => left_ms.clamp(1, TTL_MS_MAX),
-                    _ => left_ms,
+                let left_ms = match left_ms <= 2 * programs::TTL_MS_MAX {
+                    true => left_ms.clamp(1, TTL_MS_MAX),
+                    false => left_ms,
                 };
                 Some(Duration::from_millis(left_ms))
             }
