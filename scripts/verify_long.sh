@@ -37,6 +37,13 @@ cargo build --release --locked -p dynamokv-cli
 step "one counter through a gateway, under faults"
 tests/counter.py target/release/dynamokv
 
+step "client libraries of Redis"
+scripts/setup.sh npm
+tests/redis/libraries.py target/release/dynamokv
+
+step "a Django application through a gateway, while nodes are killed"
+tests/redis/django_soak.py target/release/dynamokv --seconds 300
+
 step "one node on a small disk, with flipped bits"
 tests/unattended.py target/release/dynamokv
 

@@ -1,8 +1,9 @@
-"""Clusters of real processes on loopback, for the scripts that test and measure backups."""
+"""Clusters of real processes on loopback, for the scripts that test and measure them."""
 
 from __future__ import annotations
 
 import json
+import re
 import socket
 import subprocess
 import time
@@ -31,7 +32,7 @@ def await_that(what: str, holds: Callable[[], bool]) -> None:
 @contextmanager
 def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
     with (
-        log.open("wb") as out,
+        log.open("ab") as out,
         subprocess.Popen(command, stdout=out, stderr=out) as process,
     ):
         try:
@@ -40,9 +41,19 @@ def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
             process.kill()
 
 
+def printed(pattern: str, log: Path) -> str:
+    """Waits until a log matches a pattern, and returns the first group of the latest match."""
+    await_that(
+        f"{log} has {pattern}", lambda: bool(re.search(pattern, log.read_text()))
+    )
+    return str(re.findall(pattern, log.read_text())[-1])
+
+
 @dataclass
 class Cluster:
     program: str
+    folder: Path
+    stack: ExitStack
     addresses: list[str]
     nodes: list[subprocess.Popen[bytes]]
 
@@ -62,6 +73,30 @@ class Cluster:
     def json(self, line: str) -> Any:
         return json.loads(self.run(f"{line} --output json"))
 
+    def log(self, index: int) -> Path:
+        return self.folder / f"n{index + 1}.log"
+
+    @contextmanager
+    def killed(self, index: int) -> Iterator[None]:
+        """Kills a node by SIGKILL, and afterwards starts it with the same address and data."""
+        node = self.nodes[index]
+        assert node.poll() is None, f"{self.log(index).stem} has ended by itself"
+        node.kill()
+        node.wait()
+        yield
+        assert isinstance(node.args, list)
+        self.nodes[index] = self.stack.enter_context(
+            running(node.args, self.log(index))
+        )
+        await_that(f"{self.log(index).stem} is back", self.is_formed)
+
+    def start_gateway(self, options: str) -> Path:
+        """Starts a gateway that ends with the cluster, and returns its log."""
+        seeds, log = ",".join(self.addresses), self.folder / "gateway.log"
+        line = f"gateway --seeds {seeds} --http-listen 127.0.0.1:0 {options}"
+        self.stack.enter_context(running([self.program, *line.split()], log))
+        return log
+
     def is_formed(self) -> bool:
         try:
             rings = [self.json(f"ring --node {node}") for node in self.addresses]
@@ -76,15 +111,15 @@ def cluster(
     program: str, folder: Path, size: int, options: str = "--engine log"
 ) -> Iterator[Cluster]:
     folder.mkdir()
-    started = Cluster(program, [], [])
     with ExitStack() as stack:
+        started = Cluster(program, folder, stack, [], [])
         for number in range(1, size + 1):
             address, name = free_address(), f"n{number}"
             first = "--single" if size == 1 else "--bootstrap"
             role = f"--seed {started.addresses[0]}" if number > 1 else first
             line = f"serve --name {name} --listen {address} {role} {options}"
             command = [program, *line.split(), "--data-dir", str(folder / name)]
-            node = stack.enter_context(running(command, folder / f"{name}.log"))
+            node = stack.enter_context(running(command, started.log(number - 1)))
             started.addresses.append(address)
             started.nodes.append(node)
         await_that(f"{size} nodes are members", started.is_formed)
