@@ -89,7 +89,7 @@ const REFUSED: &[(&str, &str)] = &[
          pfcount pfmerge setbit",
     ),
     (
-        "it combines several keys",
+        "it can combine several keys",
         "lcs migrate move sdiffstore sinterstore sort sort_ro sunionstore swapdb zdiff zdiffstore \
          zinter zintercard zinterstore zrangestore zunion zunionstore",
     ),
