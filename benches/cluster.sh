@@ -367,11 +367,14 @@ measure_linearizable() { # TIME
 measure_redis() { # TIME
     local ports
     say "time $1 of $times, both protocols"
+    local keys=10000
     resp=(--redis-listen 127.0.0.1:0 --redis-databases "0=bench")
     start_cluster sync
     until_so 60 "the keyspace is created" ask keyspace create bench --kind linearizable --node "${addresses[0]}"
     bench "linearizable-$1" put,get --keyspace bench --mode unary --in-flight "$in_flight"
     load counter "counter-$1"
+    load grpc "grpc-$1"
+    load grpc-counter "grpc_counter-$1"
     mapfile -t ports < <(sed -n 's/^Redis clients connect to //p' "$work"/node*.out)
     addresses=("${ports[@]}")
     load resp "resp-$1"

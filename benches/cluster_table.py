@@ -31,7 +31,7 @@ class Results:
         self.runs, self.failed = {}, []
         for path in sorted(Path(folder).glob("*.json")):
             store = path.stem.rpartition("-")[0]
-            if store in ("etcd", "resp", "resp_counter", "redis_counter", *KINDS, *COUNTERS):
+            if store in ("etcd", "grpc", "grpc_counter", "resp", "resp_counter", "redis_counter", *KINDS, *COUNTERS):
                 self.take(json.loads(path.read_text())["runs"], store)
         self.times = max((len(runs) for runs in self.runs.values()), default=0)
 
@@ -218,10 +218,10 @@ def recipes(results, folder):
 def redis(folder):
     """The port for Redis clients beside gRPC, and its counter beside that of Redis."""
     results, rows = Results(folder), []
-    for name, workload, stores in (("SET", "put", ("resp", "linearizable")), ("GET", "get", ("resp", "linearizable")),
-                                   ("INCR", "increment", ("resp_counter", "counter"))):
-        ours, other = (results.cpu(store, workload, AT) for store in stores)
-        rows.append([f"CPU ms of all nodes for a {name}", "gRPC", number(ours), number(other), quotient(ours, other)])
+    for way, keys, counter in ((f"gRPC, {AT} clients", "grpc", "grpc_counter"), ("gRPC, one client", "linearizable", "counter")):
+        for name, workload, stores in (("SET", "put", ("resp", keys)), ("GET", "get", ("resp", keys)), ("INCR", "increment", ("resp_counter", counter))):
+            ours, other = (results.cpu(store, workload, AT) for store in stores)
+            rows.append([f"CPU ms of all nodes for {name}", way, number(ours), number(other), quotient(ours, other)])
     ours, other = (results.rate(store, "increment", AT) for store in ("resp_counter", "redis_counter"))
     rows.append(["INCR of one key a second", "Redis", number(ours), number(other), quotient(ours, other)])
     head = [f"{AT} in flight", "compared with", "result", "the other", "ratio"]

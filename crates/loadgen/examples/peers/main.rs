@@ -9,12 +9,14 @@
 //! | `redis`, `etcd` | puts and gets. Redis writes go to the first address and wait for one replica |
 //! | `counter` | increments of one key in DynamoKV's linearizable keyspace `bench` |
 //! | `resp`, `resp-counter` | puts and gets, or increments, through DynamoKV's ports for Redis clients |
+//! | `grpc`, `grpc-counter` | the same by gRPC, with a client for each request in flight |
 //! | `redis-counter` | the increments in Redis, each of which waits for one replica |
 //! | `etcd-counter` | the same in etcd, by a loop of read and compare |
 //! | `lease` | the seconds until a rival gets a lock of 5 s in that keyspace |
 
 mod counter;
 mod etcd;
+mod grpc;
 mod lease;
 mod redis;
 
@@ -30,6 +32,7 @@ use dynamokv_loadgen::{
 
 use crate::counter::{Counter, Increments};
 use crate::etcd::Etcd;
+use crate::grpc::Clients;
 use crate::redis::Redis;
 
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
@@ -48,11 +51,14 @@ async fn main() -> Result<()> {
         records: records.parse()?,
         in_flight: in_flight.parse()?,
     };
+    let clients = || Clients::connect(&addresses, load.in_flight);
     let json = match name.as_str() {
         "redis" => load.run(Redis::new(&addresses[..1], true)).await?,
         "redis-counter" => load.count(Redis::new(&addresses[..1], true)).await?,
         "resp" => load.run(Redis::new(&addresses, false)).await?,
         "resp-counter" => load.count(Redis::new(&addresses, false)).await?,
+        "grpc" => load.run(clients().await?).await?,
+        "grpc-counter" => load.count(clients().await?).await?,
         "etcd" => load.run(Etcd::connect(&addresses).await?).await?,
         "counter" => load.count(client(&addresses).await?).await?,
         "etcd-counter" => load.count(Etcd::connect(&addresses).await?).await?,
@@ -61,8 +67,7 @@ async fn main() -> Result<()> {
             serde_json::to_string(&lease::takeovers(&holder, &rival).await?)?
         }
         other => {
-            let known =
-                "redis, resp, etcd, counter, redis-counter, resp-counter, etcd-counter or lease";
+            let known = "redis, resp, grpc or etcd, each also with -counter; counter or lease";
             return Err(format!("unknown load {other:?}: use {known}").into());
         }
     };

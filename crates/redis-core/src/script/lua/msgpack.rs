@@ -39,7 +39,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
 }
 
 fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    charge(lua, 100)?;
+    charge(lua, 20)?;
     match value {
         Value::Boolean(truth) => out.push(0xc2 + u8::from(*truth)),
         Value::String(text) => {
@@ -83,12 +83,12 @@ fn pack_wide(first_tag: u8, bits: u32, number: u64, out: &mut Vec<u8>) {
 }
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    charge(lua, 100)?;
+    charge(lua, 20)?;
     let (mut count, mut greatest) = (0_u32, 0);
     table.for_each(|name: Value, _: Value| {
         let index = name.as_integer().filter(|&index| index > 0);
         (count, greatest) = (count + 1, greatest.max(index.unwrap_or(i64::MAX)));
-        charge(lua, 100)
+        charge(lua, 20)
     })?;
     let is_array = greatest == i64::from(count);
     let (short_tag, first_tag) = if is_array { (0x90, 0xdb) } else { (0x80, 0xdd) };
@@ -143,7 +143,7 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn value(&mut self, depth: usize) -> Result<Value> {
-        charge(self.lua, 150)?;
+        charge(self.lua, 30)?;
         let tag = self.unsigned(0)? as u8;
         let count = match tag {
             0x80..=0x9f => u64::from(tag & 15),
@@ -161,7 +161,6 @@ impl<'a> Reader<'a> {
             } else {
                 Value::Number(index as f64)
             };
-            charge(self.lua, usize::from(is_map) * 100)?;
             table.raw_set(name, self.value(depth + 1)?)?;
         }
         Ok(Value::Table(table))
