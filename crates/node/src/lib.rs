@@ -10,6 +10,7 @@ mod largest; // the largest keys
 mod lost; // keys of which no replica has a readable copy
 mod metrics; // names of the metrics, and counters of requests
 mod problems; // what does not work, and items that are retried
+mod relayed; // failures that pass from node to node
 mod seed; // the seed of all randomness
 mod transport; // calls to other nodes, and the network below them
 

@@ -22,6 +22,7 @@ use super::Registers;
 use super::message::{Compare, Digests, Subject, Submit, Submitted};
 use super::peers::Peers;
 use super::queue::{self, Decided};
+use crate::relayed::reported;
 use crate::transport::Transport;
 
 /// By then the failure detector knows of an owner that is down.
@@ -146,18 +147,6 @@ async fn pass_on<T: Transport>(
         answers: answers.collect(),
         proposer: to,
     })
-}
-
-/// Returns the error that a proposer has sent.
-pub(super) fn reported(node: NodeId, failure: pb::Failure) -> Error {
-    let failure = Failure::from(failure);
-    Error::Reported {
-        node,
-        kind: failure.kind,
-        message: failure.message,
-        reason: failure.reason.name().into(),
-        limit: failure.limit,
-    }
 }
 
 /// Completes when an owner does not answer even what needs no round. One that is only slow does.

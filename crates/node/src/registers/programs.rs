@@ -18,8 +18,9 @@ use dynamokv_storage::{ObjectKey, Usage};
 use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::Registers;
 use super::requests::{self, applied, check_copies, command, decide};
-use super::{Registers, forward};
+use crate::relayed::reported;
 use crate::transport::Transport;
 use crate::{keyspaces, lost};
 
@@ -169,7 +170,7 @@ pub(crate) async fn write<T: Transport>(
         return Err(no_scripts(by));
     } else if decided.outcome.verdict() == Verdict::Refused {
         let failure = pb::Failure::decode(decided.outcome.answer).map_err(super::unreadable)?;
-        return Err(forward::reported(by, failure));
+        return Err(reported(by, failure));
     }
     let answer = applied(decided.outcome, None)?.answer;
     Ok(Ran { answer, by })
@@ -181,13 +182,11 @@ fn can_run<T>(registers: &Registers<T>, program: &Program) -> bool {
 }
 
 fn no_scripts(node: NodeId) -> Error {
-    Error::Reported {
+    let message = "the node runs no scripts: `redis-scripts` is off, or its program lacks the feature `scripts`";
+    reported(
         node,
-        kind: ErrorKind::NotApplied,
-        message: "the node runs no scripts: `redis-scripts` is off, or its program lacks the feature `scripts`".to_owned(),
-        reason: Reason::FeatureOff.name().into(),
-        limit: None,
-    }
+        Failure::new(ErrorKind::NotApplied, Reason::FeatureOff, message),
+    )
 }
 
 /// The function. It adds its work to `work`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, GetRequest, Options, PutRequest};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Program};
@@ -17,6 +17,7 @@ use crate::cluster_settings::first_use;
 use crate::data_path::DataPath;
 use crate::expiry;
 use crate::registers::programs::{self, Runner};
+use crate::relayed::reported;
 use crate::transport::Transport;
 
 /// Checks that a keyspace with these settings can run a program.
@@ -37,15 +38,11 @@ pub(super) fn admit<T>(
         Ok(())
     } else {
         let name = run.key.keyspace().as_str();
-        Err(Error::Reported {
-            node: core.me,
-            kind: ErrorKind::Invalid,
-            message: format!(
-                "keyspace {name} keeps siblings, or was not created; Redis clients need one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--last-writer`"
-            ),
-            reason: Reason::KeyspaceKind.name().into(),
-            limit: None,
-        })
+        let message = format!(
+            "keyspace {name} keeps siblings, or was not created; Redis clients need one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--last-writer`"
+        );
+        let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
+        Err(reported(core.me, failure))
     }
 }
 

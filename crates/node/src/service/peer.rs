@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
-use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_api::{ErrorKind, Reason};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
     ReplicaRead, ReplicaWrite, Terms, View,
@@ -25,7 +25,7 @@ use crate::rebalance::stream_out::{self, Wanted};
 use crate::recovery::restart_ticket;
 use crate::request::{items, keys, records};
 use crate::transport::Transport;
-use crate::{anti_entropy, expiry, keyspaces, registers, tombstone_gc};
+use crate::{anti_entropy, expiry, keyspaces, registers, relayed, tombstone_gc};
 
 /// Limits of one page, whatever the request asks for.
 const PAGE_ITEMS_MAX: usize = 4_096;
@@ -37,14 +37,7 @@ fn reported(node: NodeId, error: Error) -> Error {
     if matches!(error, Error::Refused(_)) {
         return error;
     }
-    let failure = Failure::from(error);
-    Error::Reported {
-        node,
-        kind: failure.kind,
-        message: failure.message,
-        reason: failure.reason.name().into(),
-        limit: failure.limit,
-    }
+    relayed::reported(node, error)
 }
 
 fn key_of(write: &ReplicaWrite) -> &ObjectKey {
