@@ -19,12 +19,6 @@ async fn top_names_the_hot_and_the_large_keys_also_after_a_restart() {
     set_keyspace(&nodes, "locks", "linearizable").await;
     let (shell, client) = (through(&nodes), nodes[0].client());
     client.fill(100).await;
-    shell
-        .json(&["put", "-k", "locks", "big", &"x".repeat(900)])
-        .await;
-    shell
-        .json(&["put", "room", &"x".repeat(500), "--sort", "1"])
-        .await;
     for _ in 0..200 {
         client.get("hot").await.unwrap();
     }
@@ -34,6 +28,13 @@ async fn top_names_the_hot_and_the_large_keys_also_after_a_restart() {
     let reads = r#"dynamokv_keyspace_requests_total{keyspace="default",operation="read"}"#;
     assert_eq!(http::sample(&page, reads), 200.0);
 
+    // Only now, since they read first, at any node.
+    shell
+        .json(&["put", "-k", "locks", "big", &"x".repeat(900)])
+        .await;
+    shell
+        .json(&["put", "room", &"x".repeat(500), "--sort", "1"])
+        .await;
     let is_counted = async |shell: &Dynamokv| {
         let top = shell.json(&["top", "--limit", "2"]).await;
         let keyspaces = top["keyspaces"].as_array().unwrap().iter();
