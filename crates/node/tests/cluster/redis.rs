@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use dynamokv::api::{Get, Operation, Request, Store, Trusted, Values, Write};
 use dynamokv_client::Client;
+use dynamokv_redis_core::{Command, Program, Protocol};
 use futures_util::future::join_all;
 
 use crate::gateway::gateway;
@@ -284,4 +287,41 @@ async fn where_the_last_writer_wins_nothing_is_approximated() {
         redis.say("MGET c d").await == ["*2 $-1 $1 1"]
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_cannot_write_and_a_repeat_gets_its_reply_unless_that_is_long() {
+    let nodes = cluster().await;
+    let (mut redis, store) = (
+        other(&nodes, "linearizable").await,
+        nodes[0].running().parts().service(),
+    );
+    let words = ["GETSET", "k", "new"].map(Bytes::from).into();
+    let program = Program::new(vec![Command::parse(words).unwrap()], Protocol::Resp2).encode();
+    let send = async |operation: Operation| {
+        let sent = store.send::<Values>(&Trusted, Request::new("other", "k", operation));
+        sent.await.map(|mut answer| answer.values.remove(0).bytes)
+    };
+    let mut get = Get::default();
+    get.program = program.clone();
+    let refused = send(get.into()).await.unwrap_err();
+    assert!(
+        refused.message.contains("a read has commands that write"),
+        "{refused}"
+    );
+
+    for (bytes, is_kept) in [(1_000, true), (100_000, false)] {
+        redis
+            .check(&format!("SETRANGE k {} x", bytes - 1), &format!(":{bytes}"))
+            .await;
+        let mut write = Write::program(program.clone());
+        write.idempotency_key = bytes.to_string().into();
+        let first = send(write.clone().into()).await.unwrap();
+        redis.check("SET k 1", "+OK").await;
+        write.repeated = true;
+        let second = send(write.into()).await.unwrap();
+        assert!(first.len() > bytes);
+        assert_eq!(second, if is_kept { first } else { Bytes::new() });
+        redis.check("GET k", "$1 1").await;
+    }
 }

@@ -184,7 +184,7 @@ fn number(text: &[u8]) -> (Token, usize) {
     }
 }
 
-/// Reads one `\uXXXX`, or the two of a surrogate pair.
+/// Reads one escape such as `\u00e9`, or the two of a surrogate pair.
 fn unicode(text: &[u8]) -> Option<char> {
     let units = text.chunks_exact(6).map_while(|escape| {
         u16::from_str_radix(str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?, 16).ok()
