@@ -1,0 +1,167 @@
+"""The client for asyncio: carries out plans on streams."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from functools import wraps
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
+
+import h11
+
+from . import _plans, ops
+from ._cluster import Cluster, Plan
+from ._connection import Address, Exchange
+from ._errors import NotAppliedError
+from ._lock import Lock
+from ._plans import Pages, single
+from ._values import Data
+from .ops import Key, Seconds
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+# Each takes a connection, and `gather` of thousands must not use up the file descriptors.
+CALLS_AT_ONCE = 64
+
+
+def _method(
+    plan: Callable[Concatenate[Cluster, P], Plan[T]],
+) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
+    @wraps(plan, assigned=("__name__", "__doc__"))
+    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await self._run_in_turn(plan(self, *args, **kwargs))
+
+    return method
+
+
+def _iterator(
+    pages: Callable[Concatenate[Cluster, P], Pages[T]],
+) -> Callable[Concatenate["AsyncClient", P], AsyncIterator[T]]:
+    @wraps(pages, assigned=("__name__", "__doc__"))
+    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
+        for page in pages(self, *args, **kwargs):
+            for found in await self._run_in_turn(page):
+                yield found
+
+    return method
+
+
+class _Pool:
+    """What belongs to one event loop."""
+
+    def __init__(self) -> None:
+        self.idle: defaultdict[Address, list[Streams]] = defaultdict(list)
+        self.turns = asyncio.Semaphore(CALLS_AT_ONCE)
+
+
+class AsyncClient(Cluster):
+    """The methods of `Client`, for asyncio. A write that is cancelled may still be applied."""
+
+    get = _method(single(ops.get))
+    put = _method(single(ops.put))
+    delete = _method(single(ops.delete))
+    touch = _method(single(ops.touch))
+    increment = _method(single(ops.increment))
+    update = _method(_plans.update)
+    batch = _method(_plans.batch)
+    repeat = _method(_plans.repeat)
+    settle = _method(_plans.settle)
+    keys = _iterator(_plans.keys)
+    partition_keys = _iterator(_plans.partition_keys)
+    range = _iterator(_plans.range_)
+    delete_range = _method(_plans.delete_range)
+
+    @asynccontextmanager
+    async def lock(
+        self, key: Key, ttl: Seconds = 30, *, wait: float | None = None, holder: Data | None = None
+    ) -> AsyncIterator[Lock]:
+        """Holds a lock for a block. Raises `NotAppliedError` after `wait` seconds without it."""
+        lock, renewals = Lock(self, key, ttl, holder), None
+
+        async def renew() -> None:
+            while await asyncio.sleep(lock._until_renewal(), True) and lock.held:
+                await self._run(lock._renew())
+
+        try:
+            await self._run(lock._take(wait))
+            renewals = asyncio.create_task(renew())
+            yield lock
+            lock._check()
+        finally:
+            if renewals:
+                renewals.cancel()
+            await self._run(lock._release())
+
+    async def aclose(self) -> None:
+        """Closes the idle connections, which the clients of `with_options` share."""
+        for idle in self._pool().idle.values():
+            while idle:
+                idle.pop()[1].transport.abort()
+
+    async def __aenter__(self) -> "Self":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    def _pool(self) -> _Pool:
+        loop = asyncio.get_running_loop()
+        if loop not in self._pools:
+            for closed in [other for other in list(self._pools) if other.is_closed()]:
+                self._pools.pop(closed, None)
+            self._pools[loop] = _Pool()
+        pool: _Pool = self._pools[loop]
+        return pool
+
+    async def _run_in_turn(self, plan: Plan[T]) -> T:
+        queued = monotonic()
+        async with self._pool().turns:
+            # The wait counts only while the cluster is silent, so that a long queue can drain.
+            if monotonic() - max(queued, self._addresses.last_answer) > self._timeout:
+                raise NotAppliedError(f"not sent: no node has answered for {self._timeout} s")
+            return await self._run(plan)
+
+    async def _run(self, plan: Plan[T]) -> T:
+        try:
+            while True:
+                if isinstance(step := next(plan), Exchange):
+                    try:
+                        await self._exchange(step)
+                    except (OSError, asyncio.TimeoutError, h11.RemoteProtocolError) as error:
+                        step.fail(error)
+                else:
+                    await asyncio.sleep(step)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+
+    async def _exchange(self, exchange: Exchange) -> None:
+        address = exchange.address
+        idle = self._pool().idle[address]
+        while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
+            idle.pop()[1].transport.abort()
+        if idle:
+            reader, writer = idle.pop()
+        else:
+            tls = self._tls if address.is_secure else None
+            opened = asyncio.open_connection(address.host, address.port, ssl=tls)
+            reader, writer = await asyncio.wait_for(opened, exchange.timeout)
+        later = asyncio.get_running_loop().call_later
+        timer = later(exchange.timeout, reader.set_exception, TimeoutError())
+        try:
+            exchange.is_sent = True
+            writer.write(exchange.request)
+            while not exchange.outcome:
+                exchange.receive(await reader.read(1 << 16))
+        finally:
+            timer.cancel()
+            if exchange.is_reusable and not reader.exception():
+                idle.append((reader, writer))
+            else:
+                writer.transport.abort()

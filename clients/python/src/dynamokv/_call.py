@@ -1,0 +1,94 @@
+"""One operation over all its attempts: what makes a repeat safe, and what a failure means."""
+
+import math
+import os
+import secrets
+from collections import defaultdict
+from copy import copy
+from time import monotonic
+
+from ._errors import ConditionError, Error, NotAppliedError, RefusedError, UnknownOutcomeError
+from ._http import ROUTES, Fields, Reply
+
+# Refusals that hold for earlier attempts too.
+FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"}
+NOT_SENT = Reply.failed(0, "not sent, after the failure of an earlier operation", False)
+
+# A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. By process,
+# because the write of a forked child would otherwise be taken for a repeat of its parent's.
+_free_slots: defaultdict[int, list[tuple[str, int]]] = defaultdict(list)
+
+
+class Call:
+    def __init__(self, keyspace: str, fields: Fields) -> None:
+        self.keyspace, self.fields = keyspace, dict(fields)
+        self.is_write = ROUTES[fields["op"]][0] != "GET"
+        self.began = monotonic()
+        self.reply = NOT_SENT
+        # Counted before they are sent, since the caller can be cancelled while it waits.
+        self.open_attempts = 0
+        self._slot: tuple[str, int] | None = None
+        if self.is_write and fields["op"] != "delete_range":
+            try:
+                self._slot = _free_slots[os.getpid()].pop()
+            except IndexError:
+                self._slot = (secrets.token_hex(12), 1)
+            self.fields["idempotency_key"] = "@slot/{}/{}".format(*self._slot)
+
+    def attempt(self, to_older_node: bool) -> Fields:
+        """Returns the fields of the next attempt."""
+        fields = self.fields
+        if self.open_attempts and "idempotency_key" in fields:
+            age_ms = None if to_older_node else math.ceil((monotonic() - self.began) * 1000)
+            fields = fields | {"repeated": True, "age_ms": age_ms}
+        self.open_attempts += self.is_write
+        return fields
+
+    def settlement(self) -> "Call":
+        """Returns the call that ends this one."""
+        other = copy(self)
+        other.fields = {name: self.fields[name] for name in ("key", "idempotency_key")}
+        other.fields["op"] = "settle"
+        return other
+
+    def answered(self, reply: Reply) -> None:
+        if self.is_write and reply.problem.get("outcome") == "not_applied":
+            self.open_attempts -= 1
+        # What a node has said tells more than that another one was not reached.
+        if reply.status or not (self.reply.status and self.may_succeed_later):
+            self.reply = reply
+
+    @property
+    def may_succeed_later(self) -> bool:
+        status = self.reply.status
+        is_transient = status in (0, 408, 429) or (status >= 500 and status != 501)
+        return is_transient and self.reply.problem.get("reason") != "forgotten"
+
+    def end(self) -> Error | None:
+        """Returns the error of the call, if it has failed."""
+        error, slot, self._slot = self._error(), self._slot, None
+        if isinstance(error, UnknownOutcomeError):
+            error._call = self
+        elif slot:
+            _free_slots[os.getpid()].append((slot[0], slot[1] + 1))
+        return error
+
+    def _error(self) -> Error | None:
+        op, status, problem = self.fields["op"], self.reply.status, self.reply.problem
+        reason, detail = problem.get("reason"), problem.get("detail")
+        is_final = status == 412 or reason in FINAL or "present_version" in problem
+        is_known = is_final or not self.open_attempts
+        # An empty context covers no value, so there is nothing to delete.
+        if not problem or status == 428 or (op == "touch" and reason == "not_found" and is_known):
+            return None
+        error: Error
+        if not is_known:
+            said = problem["outcome"] == "unknown" and status
+            error = UnknownOutcomeError(detail if said else f"the write may be applied; {detail}")
+        elif status == 412:
+            error = ConditionError(detail)
+            error.version = self.reply.version
+        else:
+            error = (NotAppliedError if self.may_succeed_later else RefusedError)(detail)
+        error.reason, error.limit = reason, problem.get("limit")
+        return error

@@ -1,0 +1,169 @@
+"""Sends calls until they end: fail-over, pauses and the deadline.
+
+A plan is a generator without I/O. It yields an exchange to carry out or seconds to sleep, so that
+the blocking client and that for asyncio share all their logic.
+"""
+
+import math
+import random
+import ssl
+from collections.abc import Generator, Iterable
+from copy import copy
+from dataclasses import replace
+from itertools import cycle
+from os import PathLike
+from time import monotonic
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from ._call import NOT_SENT, Call
+from ._connection import Addresses, Exchange
+from ._errors import Error
+from ._http import Reply, Response, decode, encode
+from ._values import Entry, Resolver, as_value
+from .ops import Operation, get
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+T = TypeVar("T")
+Plan = Generator[Exchange | float, None, T]
+File = str | PathLike[str]
+
+
+def pause(attempt: int) -> float:
+    return min(0.01 * (1 << min(attempt, 6)), 0.5) * random.SystemRandom().uniform(0.5, 1)
+
+
+class Cluster:
+    """What both clients know of their cluster, and the options of their calls."""
+
+    def __init__(
+        self,
+        addresses: str | Iterable[str] = "localhost:8080",
+        *,
+        keyspace: str = "default",
+        timeout: float = 10.0,
+        resolver: Resolver | None = None,
+        token: str | None = None,
+        ca: File | None = None,
+        cert: tuple[File, File] | None = None,
+    ) -> None:
+        """Connects at the first call, to nodes with `http-listen` or to gateways.
+
+        `timeout` is the seconds for a request with all its attempts. `ca` is the certificate of
+        the cluster's authority, and `cert` the caller's certificate and key. With these or with a
+        `token`, addresses without a scheme use TLS.
+        """
+        self._addresses = Addresses(addresses, "https" if token or ca or cert else "http")
+        self._headers = {"authorization": f"Bearer {token.strip()}"} if token else {}
+        self._tls = ssl.create_default_context(cafile=ca)
+        if cert:
+            self._tls.load_cert_chain(*cert)
+        self._pools: dict[Any, Any] = {}
+        self._quorums: dict[str, Any] = {}
+        self._keyspace, self._timeout, self._resolver = keyspace, _checked(timeout), resolver
+
+    def with_options(
+        self,
+        *,
+        keyspace: str | None = None,
+        timeout: float | None = None,
+        resolver: Resolver | None = None,
+        r: int | None = None,
+        w: int | None = None,
+        strict: bool | None = None,
+    ) -> "Self":
+        """Returns a client with the same connections. With `strict`, stand-ins do not count."""
+        other = copy(self)
+        other._keyspace = self._keyspace if keyspace is None else keyspace
+        other._timeout = self._timeout if timeout is None else _checked(timeout)
+        other._resolver = resolver or self._resolver
+        quorums = {"r": r, "w": w, "mode": {True: "strict", False: "sloppy", None: None}[strict]}
+        other._quorums = self._quorums | {k: v for k, v in quorums.items() if v is not None}
+        return other
+
+    def _perform(self, operation: Operation[T]) -> Plan[T]:
+        return operation.result((yield from self._one(Call(self._keyspace, operation.fields))))
+
+    def _resolved(self, result: T) -> T:
+        if self._resolver and isinstance(result, Entry) and len(result.values) > 1:
+            return replace(result, values=[as_value(self._resolver(result.values))])
+        return result
+
+    def _one(self, call: Call) -> Plan[Reply]:
+        yield from self._send([call])
+        return (yield from self._ended(call))
+
+    def _ended(self, call: Call) -> Plan[Reply]:
+        if error := call.end():
+            raise error
+        return (yield from self._whole(call.fields, call.reply))
+
+    def _whole(self, fields: dict[str, Any], reply: Reply) -> Plan[Reply]:
+        """Adds the further pages of a key whose siblings exceed one response."""
+        if not reply.body.get("more"):
+            return reply
+        rest = yield from self._one(Call(self._keyspace, fields | {"after": reply.body["context"]}))
+        return Reply(
+            rest.status, rest.body | {"values": reply.body["values"] + rest.body["values"]}
+        )
+
+    def _send(self, calls: list[Call]) -> Plan[None]:
+        """Sends calls for different keys until each has its last reply."""
+        deadline, order = monotonic() + self._timeout, self._addresses.in_order()
+        for call in calls:
+            call.reply = NOT_SENT
+        mistrusted = set()
+        for attempt, address in enumerate(cycle(order)):
+            for to_older_node in (False, True):
+                # A third, so that a node that hangs leaves time for others.
+                wait = max(min(self._timeout / 3, deadline - monotonic()), self._timeout / 10)
+                timeout_ms = None if to_older_node else min(math.ceil(wait * 800), 60_000)
+                fields = [call.attempt(to_older_node) for call in calls]
+                options = self._quorums | {"timeout_ms": timeout_ms}
+                request = encode(calls[0].keyspace, fields, options)
+                request.headers |= self._headers
+                yield (exchange := Exchange(address, request, wait))
+                outcome = exchange.outcome
+                if isinstance(outcome, Response):
+                    replies = decode(request, outcome, fields[0]["op"], len(calls))
+                else:
+                    assert outcome
+                    replies = [outcome] * len(calls)
+                self._addresses.note(address, any(0 < reply.status < 500 for reply in replies))
+                for call, reply in zip(calls, replies, strict=True):
+                    call.answered(reply)
+                if to_older_node or not (yield from self._adapt_to_older_node(calls)):
+                    break
+            calls = [call for call in calls if call.may_succeed_later]
+            if exchange.is_mistrusted:
+                mistrusted.add(address)
+            if mistrusted.issuperset(order):
+                for call in calls:
+                    call.reply = Reply(401, call.reply.body)
+                return
+            seconds = pause(attempt)
+            if not calls or monotonic() + seconds + self._timeout / 10 > deadline:
+                return
+            yield seconds
+
+    def _adapt_to_older_node(self, calls: list[Call]) -> Plan[bool]:
+        """Returns whether to ask again without the fields that the release 40162e1 refuses."""
+        call = calls[0]
+        if len(calls) > 1 or call.reply.status != 400 or "reason" in call.reply.problem:
+            return False
+        if call.fields.get("replace"):
+            read = Call(call.keyspace, get(call.fields["key"], sort=call.fields.get("sort")).fields)
+            try:
+                context = (yield from self._one(read)).body["context"]
+            except Error:
+                call.reply = read.reply
+                return False
+            call.fields |= {"replace": None, "context": context}
+        return True
+
+
+def _checked(timeout: float) -> float:
+    if not 0 < timeout < math.inf:
+        raise ValueError(f"timeout: {timeout}, but must be above 0 seconds, and finite")
+    return timeout

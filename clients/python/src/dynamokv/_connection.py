@@ -1,0 +1,114 @@
+"""Addresses, and one exchange of HTTP/1.1 without its I/O."""
+
+import random
+import re
+import ssl
+from collections.abc import Iterable
+from dataclasses import dataclass
+from itertools import count
+from time import monotonic
+from urllib.parse import urlsplit
+
+import h11
+
+from ._http import Reply, Request, Response
+
+AVOID_S = 10.0
+# Room for the largest context.
+HEAD_BYTES_MAX = 1 << 20
+
+
+@dataclass(frozen=True)
+class Address:
+    host: str
+    port: int
+    is_secure: bool
+    authority: str
+    path: str
+
+    @staticmethod
+    def parse(text: str, scheme: str) -> "Address":
+        url = urlsplit(text if "://" in text else f"{scheme}://{text}")
+        if url.scheme not in ("http", "https") or not url.hostname or url.username or url.query:
+            raise ValueError(f"address: {text!r}, but must be HOST:PORT or a URL of http(s)")
+        is_secure = url.scheme == "https"
+        port = url.port or (8080 if "://" not in text else 443 if is_secure else 80)
+        return Address(url.hostname, port, is_secure, url.netloc, url.path.rstrip("/"))
+
+
+class Addresses:
+    """Takes turns among the addresses, and avoids those that have failed."""
+
+    def __init__(self, texts: str | Iterable[str], scheme: str) -> None:
+        texts = texts.split(",") if isinstance(texts, str) else texts
+        self._all = [Address.parse(text.strip(), scheme) for text in texts]
+        if not self._all:
+            raise ValueError("addresses: none, but at least one is needed")
+        self._turns = count(random.SystemRandom().randrange(len(self._all)))
+        self._avoided_until: dict[Address, float] = {}
+        self.last_answer = 0.0
+
+    def in_order(self) -> list[Address]:
+        now, turn = monotonic(), next(self._turns) % len(self._all)
+        order = self._all[turn:] + self._all[:turn]
+        order.sort(key=lambda address: max(now, self._avoided_until.get(address, 0)))
+        # One call finds out whether it is back, and the others do not wait with it.
+        if order[0] in self._avoided_until:
+            self._avoided_until[order[0]] = now + AVOID_S
+        return order
+
+    def note(self, address: Address, is_well: bool) -> None:
+        if is_well:
+            self._avoided_until.pop(address, None)
+            self.last_answer = monotonic()
+        else:
+            self._avoided_until[address] = monotonic() + AVOID_S
+
+
+class Exchange:
+    """A request as bytes, and the parser of its response."""
+
+    def __init__(self, address: Address, request: Request, timeout: float) -> None:
+        self.address, self.timeout = address, timeout
+        self.is_sent = self.is_mistrusted = False
+        self.outcome: Response | Reply | None = None
+        self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
+        self._head: h11.Response | None = None
+        self._chunks: list[bytes | bytearray] = []
+        for name, value in request.headers.items():
+            if not re.fullmatch("([!-~]([ -~]*[!-~])?)?", value):
+                raise ValueError(f"{name}: must be visible ASCII")
+        framing = [("host", address.authority), ("content-length", str(len(request.body)))]
+        headers = [*framing, *request.headers.items()]
+        head = h11.Request(
+            method=request.method, target=address.path + request.target, headers=headers
+        )
+        events: list[h11.Event] = [head, h11.Data(request.body), h11.EndOfMessage()]
+        self.request = b"".join(self._http.send(event) or b"" for event in events)
+
+    @property
+    def is_reusable(self) -> bool:
+        return self._http.their_state is h11.DONE
+
+    def receive(self, data: bytes) -> None:
+        """Takes what has arrived, which is nothing if the connection has ended."""
+        if not data and not self._head:
+            raise ConnectionError("the connection has ended without an answer")
+        self._http.receive_data(data)
+        while (event := self._http.next_event()) is not h11.NEED_DATA:
+            if isinstance(event, h11.Response):
+                self._head = event
+            elif isinstance(event, h11.Data):
+                self._chunks.append(event.data)
+            elif isinstance(event, h11.EndOfMessage) and (head := self._head):
+                headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
+                self.outcome = Response(head.status_code, headers, b"".join(self._chunks))
+                return
+
+    def fail(self, error: Exception) -> None:
+        # With TLS 1.3, the refusal of the caller's certificate arrives after the request is sent.
+        reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
+        self.is_mistrusted = bool(re.search("CERTIFICATE|UNKNOWN_CA|WRONG_VERSION", reason or ""))
+        cause = str(error) or f"no answer within {self.timeout:.2g} s"
+        detail = f"{self.address.authority}: {cause}"
+        self.outcome = Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)

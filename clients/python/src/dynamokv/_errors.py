@@ -1,0 +1,47 @@
+"""Errors, by what the caller can do about them."""
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ._call import Call
+
+
+class Error(Exception):
+    """Any error of this package. `reason` names the rule that has failed, and `limit` its limit."""
+
+    reason: str | None = None
+    limit: int | None = None
+
+
+class NotAppliedError(Error):
+    """The request had no effect, and may succeed later: try again."""
+
+
+class RefusedError(Error):
+    """The request had no effect, and the same would be refused again: correct it."""
+
+
+class ConditionError(RefusedError):
+    """The key has another `version`, or 0 if it has no value: read it again."""
+
+    version: int = 0
+
+
+class UnknownOutcomeError(Error):
+    """The write may be applied, now or later: pass this error to `repeat` or `settle`."""
+
+    _call: "Call | None" = None
+
+
+class BatchError(Error):
+    """Some operations have failed. `results` has the result or the error of each, in order."""
+
+    results: list[Any]
+
+
+class SiblingsError(Error):
+    """The key has several values: merge `values`, or give the client a resolver."""
+
+
+class LockLostError(Error):
+    """The lease ended before the block did, so a rival may have had the lock meanwhile."""

@@ -1,0 +1,169 @@
+"""The HTTP interface of DynamoKV: fields become a request, and a response becomes replies."""
+
+import json
+from base64 import b64decode, b64encode
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import quote, unquote_to_bytes, urlencode
+
+from ._values import Entry, Value, Written
+
+# Named as in a batch, but with `key`, `sort` and `value` as bytes. None is left out.
+Fields = dict[str, Any]
+
+ROUTES = {
+    "get": ("GET", "keys/"),
+    "put": ("PUT", "keys/"),
+    "touch": ("PATCH", "keys/"),
+    "delete": ("DELETE", "keys/"),
+    "increment": ("POST", "keys/"),
+    "settle": ("POST", "keys/"),
+    "keys": ("GET", "keys"),
+    "partition_keys": ("GET", "items"),
+    "range": ("GET", "items/"),
+    "delete_range": ("DELETE", "items/"),
+}
+HEADERS = {
+    "after": "dynamokv-after",
+    "content_type": "content-type",
+    "context": "dynamokv-context",
+    "idempotency_key": "idempotency-key",
+    "if_match": "if-match",
+    "if_none_match": "if-none-match",
+}
+PARAMETERS = {"by": "increment", "page": "after"}
+IN_BASE64 = {"key": "key_base64", "sort": "sort_base64", "value": "base64"}
+TARGET_BYTES_MAX = 65_534
+
+
+@dataclass
+class Request:
+    method: str
+    target: str
+    headers: dict[str, str]
+    body: bytes
+
+
+@dataclass
+class Response:
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+
+@dataclass
+class Reply:
+    """The answer to one operation, as in a batch. The status is 0 if no node has answered."""
+
+    status: int
+    body: dict[str, Any] = field(default_factory=dict)
+
+    @staticmethod
+    def failed(status: int, detail: str, may_be_applied: bool) -> "Reply":
+        outcome = "unknown" if may_be_applied else "not_applied"
+        return Reply(status, {"problem": {"detail": detail, "outcome": outcome}})
+
+    @property
+    def problem(self) -> dict[str, Any]:
+        return dict(self.body.get("problem", {}))
+
+    @property
+    def version(self) -> int:
+        return int((self.body.get("etag") or "0").strip('"'))
+
+    def entry(self) -> Entry:
+        return Entry([_value(v) for v in self.body["values"]], self.body["context"], self.version)
+
+    def written(self) -> Written:
+        return Written(self.body.get("context") or "", self.version)
+
+    def touched(self) -> Written | None:
+        return None if self.status == 404 else self.written()
+
+    def number(self) -> int:
+        return int(self.body["value"])
+
+
+def key_bytes(key: str | bytes) -> bytes:
+    if not isinstance(key, str | bytes):
+        raise TypeError(f"key: {type(key).__name__}, but must be str or bytes")
+    return key.encode(errors="surrogateescape") if isinstance(key, str) else key
+
+
+def listed_key(encoded: str) -> str:
+    """Returns a key that is not UTF-8 as `os.listdir` does, so that it can be passed back."""
+    return unquote_to_bytes(encoded.removeprefix("?key=")).decode(errors="surrogateescape")
+
+
+def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
+    base, first = f"/v1/keyspaces/{quote(keyspace, safe='')}", _given(operations[0])
+    op = first.pop("op")
+    (method, route), body = ROUTES[op], first.pop("value", b"")
+    headers = {header: first.pop(name) for name, header in HEADERS.items() if name in first}
+    query = {PARAMETERS.get(name, name): value for name, value in first.items()}
+    usable = {"timeout_ms", "r" if method == "GET" else "w", "mode" if route == "keys/" else ""}
+    query |= {name: value for name, value in _given(options).items() if name in usable}
+    if op == "settle":
+        query["settle"] = True
+    # In the query, no proxy takes the key `..` for a step in the path.
+    target = f"{base}/{route}?{_query(query)}"
+    if len(operations) == 1 and (len(target) <= TARGET_BYTES_MAX or route != "keys/"):
+        return Request(method, target, {"accept": "application/json", **headers}, body)
+    body = json.dumps({"operations": [_in_batch(fields) for fields in operations]}).encode()
+    headers = {"content-type": "application/json"}
+    return Request("POST", f"{base}/batch?{_query(_given(options))}", headers, body)
+
+
+def decode(request: Request, response: Response, op: str, count: int) -> list[Reply]:
+    status, headers, body = response.status, response.headers, response.body
+    fields: Fields = {"etag": headers.get("etag")}
+    try:
+        if status == 404 and "dynamokv-context" in headers and op == "get":
+            fields.update(values=[], context=headers["dynamokv-context"])
+        elif status >= 400:
+            problem = json.loads(body)
+            fields["problem"] = {
+                "detail": problem["detail"],
+                "outcome": problem["outcome"],
+                **problem,
+            }
+        elif "/batch?" in request.target:
+            return [Reply(result["status"], result) for result in json.loads(body)["results"]]
+        elif op == "get" and status == 200:
+            value = {"data": body, "content_type": headers.get("content-type")}
+            value["expires_ms"] = headers.get("dynamokv-expires-ms")
+            fields.update(values=[value], context=headers["dynamokv-context"])
+        elif op in ("put", "touch", "delete"):
+            fields["context"] = headers["dynamokv-context"]
+        else:
+            fields.update({"value": int(body)} if op == "increment" else json.loads(body))
+    except (ValueError, KeyError, TypeError):
+        text = body[:300].decode(errors="replace").strip()
+        detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"
+        return [Reply.failed(status, detail, status >= 500)] * count
+    return [Reply(status, fields)] * count
+
+
+def _given(fields: Fields) -> Fields:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def _query(fields: Fields) -> str:
+    return urlencode({name: "true" if value is True else value for name, value in fields.items()})
+
+
+def _in_batch(fields: Fields) -> Fields:
+    return {
+        IN_BASE64.get(name, name): b64encode(value).decode() if name in IN_BASE64 else value
+        for name, value in _given(fields).items()
+    }
+
+
+def _value(found: Fields) -> Value:
+    if (data := found.get("data")) is None:
+        text = found.get("text")
+        data = b64decode(found.get("base64") or found["value"]) if text is None else text.encode()
+    expires_ms = int(found["expires_ms"]) if found.get("expires_ms") else None
+    # A single read names this type for a value without one.
+    content_type = found.get("content_type") or "application/octet-stream"
+    return Value(data, content_type, expires_ms, found.get("time_ms"))

@@ -1,0 +1,98 @@
+"""A lock on a linearizable key, with a lease."""
+
+import math
+import os
+import socket
+from contextlib import suppress
+from datetime import timedelta
+from time import monotonic
+
+from . import ops
+from ._call import Call
+from ._cluster import Cluster, Plan, pause
+from ._errors import ConditionError, Error, LockLostError, NotAppliedError, UnknownOutcomeError
+from ._values import Data
+from .ops import Key, Seconds
+
+
+class Lock:
+    """A lock that renews itself after a third of its ttl.
+
+    `fencing_number` is greater than that of every earlier holder. A holder can be paused beyond
+    its ttl, so the resource must refuse a number below the greatest that it has seen.
+    """
+
+    def __init__(self, cluster: Cluster, key: Key, ttl: Seconds, holder: Data | None) -> None:
+        self._ttl = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+        if not 0 < self._ttl < math.inf:
+            raise ValueError(f"ttl: {ttl}, but that of a lock must be above 0 seconds, and finite")
+        # A renewal must find time to leave a node that hangs.
+        self._cluster = cluster.with_options(timeout=min(cluster._timeout, max(self._ttl, 1)))
+        self._key, self._holder = key, holder or f"{socket.gethostname()}:{os.getpid()}"
+        self._version = self.fencing_number = 0
+        self._valid_until = 0.0
+        self._unresolved: Call | None = None
+
+    @property
+    def held(self) -> bool:
+        """Whether no rival can have the lock now."""
+        return monotonic() < self._valid_until
+
+    def _take(self, wait: float | None) -> Plan[None]:
+        deadline = monotonic() + (math.inf if wait is None else wait)
+        is_free = True
+        while True:
+            cause = "another client holds it"
+            try:
+                # Waiters poll by reads, which store nothing.
+                is_free = is_free or not (yield from self._cluster._perform(ops.get(self._key)))
+                if is_free and (valid_until := (yield from self._write())) > monotonic():
+                    self._valid_until, self.fencing_number = valid_until, self._version
+                    return
+                is_free = self._version > 0
+            except (NotAppliedError, UnknownOutcomeError) as error:
+                cause = str(error)
+            if monotonic() >= deadline:
+                raise NotAppliedError(f"the lock {self._key!r} was not taken in {wait} s: {cause}")
+            yield pause(2)
+
+    def _until_renewal(self) -> float:
+        """Returns the seconds until the next renewal, which is soon after one that has failed."""
+        return max(self._valid_until - self._ttl * 2 / 3 - monotonic(), min(self._ttl / 20, 0.5))
+
+    def _renew(self) -> Plan[None]:
+        with suppress(Error):
+            valid_until = yield from self._write()
+            # A lock that was lost stays so.
+            self._valid_until = valid_until if self.held else 0.0
+
+    def _write(self) -> Plan[float]:
+        """Takes or renews the lease, and returns its end; 0 if a rival has the key."""
+        call = self._unresolved
+        # If an older write was applied, its lease is of no use, and ends by itself.
+        if not call or monotonic() > call.began + self._ttl:
+            put = ops.put(self._key, self._holder, ttl=self._ttl, if_version=self._version)
+            call = self._unresolved = Call(self._cluster._keyspace, put.fields)
+        try:
+            self._version = (yield from self._cluster._one(call)).version
+        except ConditionError:
+            self._version = 0
+        except Error as error:
+            self._unresolved = call if isinstance(error, UnknownOutcomeError) else None
+            raise
+        self._unresolved = None
+        # A hundredth is left for clocks that run at different rates.
+        return call.began + self._ttl * 0.99 if self._version else 0.0
+
+    def _check(self) -> None:
+        if not self.held:
+            raise LockLostError(f"the lease of the lock {self._key!r} ended while it was in use")
+
+    def _release(self) -> Plan[None]:
+        """Frees the lock if the cluster can be reached; otherwise its ttl does."""
+        self._valid_until = 0.0
+        with suppress(Error):
+            if self._unresolved:
+                yield from self._write()
+            if self._version:
+                yield from self._cluster._perform(ops.delete(self._key, if_version=self._version))

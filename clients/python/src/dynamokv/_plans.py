@@ -1,0 +1,213 @@
+"""The calls that take more than one operation."""
+
+from collections.abc import Callable, Iterable, Iterator
+from inspect import Parameter, signature
+from itertools import count
+from time import monotonic
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from . import ops
+from ._call import Call
+from ._cluster import Cluster, Plan, pause
+from ._errors import BatchError, ConditionError, Error, RefusedError, UnknownOutcomeError
+from ._http import Fields, Reply, key_bytes, listed_key
+from ._values import Data, Entry, Item, Value, as_value
+from .ops import Key, Operation, Seconds
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Pages = Iterator[Plan[list[T]]]
+
+# Below the limits of a node, and short enough to end within one attempt.
+BATCH_OPERATIONS_MAX = 256
+BATCH_BYTES_MAX = 2 << 20
+PAGE_MAX = 1000
+
+
+def single(make: Callable[P, Operation[T]]) -> Callable[Concatenate[Cluster, P], Plan[T]]:
+    """Returns the plan that sends one of `ops`, with the same arguments."""
+
+    def plan(cluster: Cluster, /, *args: P.args, **kwargs: P.kwargs) -> Plan[T]:
+        return cluster._resolved((yield from cluster._perform(make(*args, **kwargs))))
+
+    own = signature(make)
+    first = Parameter("self", Parameter.POSITIONAL_ONLY)
+    vars(plan)["__signature__"] = own.replace(
+        parameters=[first, *own.parameters.values()], return_annotation=own.empty
+    )
+    plan.__name__, plan.__doc__ = make.__name__, make.__doc__
+    return plan
+
+
+def update(
+    cluster: Cluster,
+    key: Key,
+    merge: Callable[[list[Value]], Data | None],
+    *,
+    sort: Key | None = None,
+    ttl: Seconds | None = None,
+    keep_ttl: bool = False,
+) -> Plan[Entry]:
+    """Replaces the values of a key by what `merge` makes of them; by nothing if it returns None.
+
+    A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
+    update is atomic instead, and `merge` is called again if another write came first.
+    """
+    deadline, attempts = monotonic() + cluster._timeout, count()
+    is_ordinary = False
+    while True:
+        entry = yield from cluster._perform(ops.get(key, sort=sort))
+        if (merged := merge(list(entry.values))) is None:
+            return entry
+        # Without a value, a linearizable key looks like a deleted one until a condition is refused.
+        may_be_linearizable = not (entry or is_ordinary) and entry.context and sort is None
+        if_version = entry.version if entry.version or may_be_linearizable else None
+        context = entry.context if if_version is None else None
+        keeps = keep_ttl and bool(entry)
+        put = ops.put(
+            key, merged, sort=sort, context=context, ttl=ttl, keep_ttl=keeps, if_version=if_version
+        )
+        try:
+            written = yield from cluster._perform(put)
+            return Entry([as_value(merged)], written.context, written.version)
+        except RefusedError as error:
+            is_race = isinstance(error, ConditionError) or error.reason == "too_many_siblings"
+            if not is_race and if_version == 0 and error.reason in ("keyspace_kind", None):
+                is_ordinary = True
+            elif is_race and monotonic() < deadline:
+                yield pause(next(attempts))
+            else:
+                raise
+
+
+def batch(cluster: Cluster, operations: Iterable[Operation[T]]) -> Plan[list[T]]:
+    """Runs any number of `ops` in few requests, those of one key in order. It is no transaction."""
+    results: list[Any] = []
+    is_stopped = False
+    for part in _parts(list(operations)):
+        calls = [Call(cluster._keyspace, operation.fields) for operation in part]
+        if not is_stopped:
+            yield from cluster._send(calls)
+        # Each further part would wait as long, and could overtake a write with an unknown outcome.
+        is_stopped = any(call.may_succeed_later for call in calls)
+        for operation, call in zip(part, calls):
+            try:
+                reply = yield from cluster._ended(call)
+                results.append(cluster._resolved(operation.result(reply)))
+            except Error as error:
+                results.append(error)
+    if errors := [result for result in results if isinstance(result, Error)]:
+        failure = BatchError(f"{len(errors)} of {len(results)} operations failed: {errors[0]}")
+        failure.results = results
+        raise failure from errors[0]
+    return results
+
+
+def _parts(operations: list[Operation[T]]) -> Iterator[list[Operation[T]]]:
+    """A part has each key once, so that a repeat cannot change the order of its writes."""
+    part: dict[object, Operation[T]] = {}
+    size = 0
+    for operation in operations:
+        name = (operation.fields["key"], operation.fields.get("sort"))
+        more = sum(len(v) for v in operation.fields.values() if isinstance(v, str | bytes))
+        if name in part or len(part) == BATCH_OPERATIONS_MAX or size + more > BATCH_BYTES_MAX:
+            yield from [list(part.values())] if part else []
+            part, size = {}, 0
+        part[name], size = operation, size + more
+    yield from [list(part.values())] if part else []
+
+
+def repeat(cluster: Cluster, error: UnknownOutcomeError) -> Plan[Any]:
+    """Sends the write of an error again, within two minutes. It is applied once."""
+    call = _call_of(error)
+    reply = yield from cluster._one(call)
+    return reply.number() if call.fields["op"] == "increment" else reply.touched()
+
+
+def settle(cluster: Cluster, error: UnknownOutcomeError) -> Plan[bool]:
+    """Returns whether the linearizable write of an error was applied. If not, it never will be."""
+    call = _call_of(error)
+    try:
+        return bool((yield from cluster._one(call.settlement())).body["applied"])
+    except UnknownOutcomeError as still:
+        still._call = call
+        raise
+
+
+def _call_of(error: UnknownOutcomeError) -> Call:
+    call = getattr(error, "_call", None)
+    if not isinstance(call, Call) or call.fields["op"] == "delete_range":
+        raise ValueError(
+            "error: not the unknown outcome of a write to one key; make the call again"
+        )
+    return call
+
+
+def keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:
+    """Lists the keys that have a value, in no order. Nodes scan all keys, whatever the prefix."""
+    return _listing(cluster, {"op": "keys", "prefix": key_bytes(prefix)})
+
+
+def partition_keys(cluster: Cluster, prefix: Key = "") -> Pages[str]:
+    """Lists the keys that have items, in no order."""
+    return _listing(cluster, {"op": "partition_keys", "prefix": key_bytes(prefix)})
+
+
+def _listing(cluster: Cluster, fields: Fields) -> Pages[str]:
+    def page() -> Plan[list[str]]:
+        body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
+        fields["page"] = body.get("next")
+        return [listed_key(key) for key in body["keys"]]
+
+    yield page()
+    while fields["page"]:
+        yield page()
+
+
+def range_(
+    cluster: Cluster,
+    key: Key,
+    start: Key | None = None,
+    stop: Key | None = None,
+    *,
+    reverse: bool = False,
+    limit: int | None = None,
+) -> Pages[Item]:
+    """Reads the items of a key in the order of their sort keys, from `start` to before `stop`."""
+    fields = _bounds("range", key, start, stop) | {"reverse": reverse or None}
+    left = limit
+
+    def page() -> Plan[list[Item]]:
+        nonlocal left
+        fields["limit"] = None if left is None else min(left, PAGE_MAX)
+        body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
+        items = []
+        for found in body["items"]:
+            sort = listed_key(found["sort"])
+            entry = (
+                yield from cluster._whole(ops.get(key, sort=sort).fields, Reply(200, found))
+            ).entry()
+            items.append(cluster._resolved(Item(entry.values, entry.context, 0, sort)))
+        left = 0 if "next" not in body else None if left is None else left - len(items)
+        fields["to" if reverse else "from"] = key_bytes(listed_key(body.get("next", "")))
+        return items
+
+    while left != 0:
+        yield page()
+
+
+def delete_range(
+    cluster: Cluster, key: Key, start: Key | None = None, stop: Key | None = None
+) -> Plan[int]:
+    """Deletes and counts the items of a range, by default all. After an error, call it again."""
+    fields, deleted = _bounds("delete_range", key, start, stop), 0
+    while True:
+        body = (yield from cluster._one(Call(cluster._keyspace, fields))).body
+        deleted, fields["cursor"] = deleted + int(body["deleted"]), body.get("cursor")
+        if not fields["cursor"]:
+            return deleted
+
+
+def _bounds(op: str, key: Key, start: Key | None, stop: Key | None) -> Fields:
+    bounds = {"key": key, "from": start, "to": stop}
+    return {"op": op} | {name: key_bytes(v) for name, v in bounds.items() if v is not None}

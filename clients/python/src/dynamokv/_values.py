@@ -1,0 +1,79 @@
+"""What reads and writes return."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._errors import SiblingsError
+
+
+@dataclass(frozen=True)
+class Value:
+    """One value of a key. Times count from the Unix epoch; only siblings surely have `time_ms`."""
+
+    data: bytes
+    content_type: str | None = None
+    expires_ms: int | None = None
+    time_ms: int | None = field(default=None, compare=False)
+
+    @property
+    def text(self) -> str:
+        return self.data.decode()
+
+    def json(self) -> Any:
+        return json.loads(self.data)
+
+
+Data = str | bytes | Value
+Resolver = Callable[[list[Value]], Data]
+
+
+def as_value(data: Data) -> Value:
+    if isinstance(data, str):
+        return Value(data.encode(), "text/plain; charset=utf-8")
+    if isinstance(data, bytes | bytearray | memoryview):
+        return Value(bytes(data))
+    if isinstance(data, Value):
+        return data
+    raise TypeError(f"value: {type(data).__name__}, but must be str or bytes; try json.dumps")
+
+
+def last_writer(siblings: list[Value]) -> Value:
+    """A resolver that keeps the value that was written last, and hides the others."""
+    return max(siblings, key=lambda value: (value.time_ms or 0, value.data))
+
+
+@dataclass(frozen=True)
+class Written:
+    """`context` covers the write. `version` is 0 unless the key is linearizable and has a value."""
+
+    context: str
+    version: int
+
+
+@dataclass(frozen=True)
+class Entry:
+    """The values of a key, with `context` and `version` for its next write. False if it has none."""
+
+    values: list[Value]
+    context: str
+    version: int
+
+    def __bool__(self) -> bool:
+        return bool(self.values)
+
+    @property
+    def value(self) -> Value | None:
+        """The only value, or None. Raises `SiblingsError` if there are several."""
+        if len(self.values) > 1:
+            count = len(self.values)
+            raise SiblingsError(f"the key has {count} values: merge `values`, or use a resolver")
+        return self.values[0] if self.values else None
+
+
+@dataclass(frozen=True)
+class Item(Entry):
+    """An entry of a range, with its sort key."""
+
+    sort: str

@@ -1,0 +1,40 @@
+// Any number of operations, in few requests.
+
+import { Call } from "./call.js";
+import type { Cluster } from "./cluster.js";
+import type { Operation } from "./ops.js";
+
+// Below the limits of a node, and short enough to end within one attempt.
+const OPERATIONS_MAX = 256;
+const BYTES_MAX = 2 << 20;
+
+/** Returns the result or the error of each operation. */
+export async function batch(cluster: Cluster, all: Iterable<Operation<unknown>>) {
+  const results = [];
+  let isStopped = false;
+  for (const part of parts(all)) {
+    const make = () => part.map((operation) => new Call(cluster.keyspace, operation));
+    const calls: Call<unknown>[] = isStopped ? make() : await cluster.sendInTurn(make);
+    // Each further part would wait as long, and could overtake a write with an unknown outcome.
+    isStopped = calls.some((call) => call.maySucceedLater);
+    for (const call of calls) results.push(await cluster.ended(call).catch((e: unknown) => e));
+  }
+  return results;
+}
+
+/** A part has each key once, so that a repeat cannot change the order of its writes. */
+function* parts(all: Iterable<Operation<unknown>>): Generator<Operation<unknown>[]> {
+  let [part, size] = [new Map<string, Operation<unknown>>(), 0];
+  for (const operation of all) {
+    const { key, sort, value, context } = operation.fields;
+    const name = `${key?.join()} ${sort?.join()}`;
+    const more = name.length + (value?.length ?? 0) + String(context).length;
+    if (part.size && (part.has(name) || part.size === OPERATIONS_MAX || size + more > BYTES_MAX)) {
+      yield [...part.values()];
+      [part, size] = [new Map<string, Operation<unknown>>(), 0];
+    }
+    part.set(name, operation);
+    size += more;
+  }
+  if (part.size) yield [...part.values()];
+}

@@ -1,0 +1,94 @@
+// One operation over all its attempts: what makes a repeat safe, and what a failure means.
+
+import * as errors from "./errors.js";
+import { type Fields, ROUTES, type Reply, failed, written } from "./http.js";
+import type { Operation } from "./ops.js";
+
+/** Refusals that hold for earlier attempts too. */
+const FINAL = ["version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"];
+export const NOT_SENT = failed(0, "not sent, after the failure of an earlier operation", false);
+
+/** A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. */
+const freeSlots: [name: string, next: number][] = [];
+
+/** Not a field of the error, so that a log of it has no value. */
+export const unresolved = new WeakMap<Error, Call<unknown>>();
+
+export class Call<T> {
+  fields: Fields;
+  reply = NOT_SENT;
+  began = performance.now();
+  /** Counted before they are sent, since the caller can abort while it waits. */
+  openAttempts = 0;
+  readonly #isWrite: boolean;
+  #slot?: [string, number];
+
+  constructor(
+    readonly keyspace: string,
+    readonly operation: Operation<T>,
+  ) {
+    this.fields = { ...operation.fields };
+    this.#isWrite = ROUTES[this.fields.op][0] !== "GET";
+    if (this.#isWrite && this.fields.op !== "deleteRange" && !this.fields.idempotency_key) {
+      this.#slot = freeSlots.pop() ?? [crypto.getRandomValues(new BigUint64Array(2)).join(""), 1];
+      this.fields.idempotency_key = `@slot/${this.#slot.join("/")}`;
+    }
+  }
+
+  /** Returns the fields of the next attempt. */
+  attempt(toOlderNode: boolean): Fields {
+    const isRepeat = this.#isWrite && this.openAttempts++ > 0 && this.fields.idempotency_key;
+    const age_ms = toOlderNode ? undefined : Math.ceil(performance.now() - this.began);
+    return isRepeat ? { ...this.fields, repeated: true, age_ms } : this.fields;
+  }
+
+  /** Returns the call that ends this one. */
+  settlement(): Call<boolean> {
+    const { key, idempotency_key } = this.fields;
+    const fields: Fields = { op: "settle", key, idempotency_key };
+    const other = new Call(this.keyspace, { fields, result: (reply) => reply.applied === true });
+    return Object.assign(other, { began: this.began, openAttempts: this.openAttempts });
+  }
+
+  answered(reply: Reply): void {
+    if (this.#isWrite && reply.problem?.outcome === "not_applied") this.openAttempts--;
+    // What a node has said tells more than that another one was not reached.
+    if (reply.status || !(this.reply.status && this.maySucceedLater)) this.reply = reply;
+  }
+
+  get maySucceedLater(): boolean {
+    const { status, problem } = this.reply;
+    const isTransient = [0, 408, 429].includes(status) || (status >= 500 && status !== 501);
+    return isTransient && problem?.reason !== "forgotten";
+  }
+
+  /** Throws the error of the call, if it has failed. */
+  end(): void {
+    const [error, slot] = [this.#error(), this.#slot];
+    this.#slot = undefined;
+    if (error instanceof errors.UnknownOutcomeError) unresolved.set(error, this);
+    else if (slot) freeSlots.push([slot[0], slot[1] + 1]);
+    if (error) throw error;
+  }
+
+  #error(): errors.DynamoKVError | undefined {
+    const { status, problem } = this.reply;
+    // An empty context covers no value, so there is nothing to delete.
+    if (!problem || status === 428) return undefined;
+    const { detail, reason, limit } = problem;
+    const isFinal = status === 412 || FINAL.includes(reason ?? "") || "present_version" in problem;
+    let error;
+    if (this.openAttempts && !isFinal) {
+      const said = problem.outcome === "unknown" && status;
+      error = new errors.UnknownOutcomeError(said ? detail : `the write may be applied; ${detail}`);
+    } else if (this.fields.op === "touch" && reason === "not_found") {
+      return undefined;
+    } else if (status === 412) {
+      error = new errors.ConditionError(detail);
+      error.version = written(this.reply).version;
+    } else {
+      error = new (this.maySucceedLater ? errors.NotAppliedError : errors.RefusedError)(detail);
+    }
+    return Object.assign(error, { reason, limit });
+  }
+}

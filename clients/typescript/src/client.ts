@@ -1,0 +1,194 @@
+import { batch } from "./batch.js";
+import { type Call, unresolved } from "./call.js";
+import { type ClientOptions, Cluster, type Options, pauseMs, sleep } from "./cluster.js";
+import { BatchError, ConditionError, RefusedError, type UnknownOutcomeError } from "./errors.js";
+import { type Fields, entry } from "./http.js";
+import { Lease, type Lock, type LockOptions } from "./lock.js";
+import { type Addresses, Network } from "./network.js";
+import * as ops from "./ops.js";
+import { Entry, asValue, keyBytes, listedKey } from "./values.js";
+import type { Data, Item, Key, Value, Written } from "./values.js";
+
+/** Sort keys: `from` is included and `to` is not. */
+export interface Bounds {
+  from?: Key;
+  to?: Key;
+}
+export type UpdateOptions = Pick<ops.PutOptions, "sort" | "ttlMs" | "keepTtl">;
+type Results<T> = { -readonly [At in keyof T]: T[At] extends ops.Operation<infer R> ? R : never };
+
+const PAGE_MAX = 1000;
+
+export class Client {
+  #cluster: Cluster;
+
+  /** Connects at the first call, to nodes with `http-listen` or to gateways. */
+  constructor(addresses: Addresses = "localhost:8080", options: ClientOptions = {}) {
+    this.#cluster = new Cluster(new Network(addresses, options), options);
+  }
+
+  /** Returns a client with the same connections. */
+  withOptions(options: Options): Client {
+    const other = new Client();
+    other.#cluster = this.#cluster.with(options);
+    return other;
+  }
+
+  /** Reads a key, or an item of it. */
+  async get(key: Key, options?: ops.GetOptions): Promise<Entry> {
+    return this.#resolved(await this.#cluster.perform(ops.get(key, options)));
+  }
+
+  /** Writes a value in place of all others, or of those that `context` covers. */
+  async put(key: Key, value: Data, options?: ops.PutOptions): Promise<Written> {
+    return this.#cluster.perform(ops.put(key, value, options));
+  }
+
+  /** Deletes the values that `put` would replace. */
+  async delete(key: Key, options?: ops.DeleteOptions): Promise<Written> {
+    return this.#cluster.perform(ops.delete(key, options));
+  }
+
+  /** Gives a key a new ttl. Returns `undefined` if it has no value. */
+  async touch(key: Key, options?: ops.TouchOptions): Promise<Written | undefined> {
+    return this.#cluster.perform(ops.touch(key, options));
+  }
+
+  /** Adds to the number in a linearizable key, and returns it. A bigint has all 64 bits. */
+  increment(key: Key, by?: number, options?: ops.IncrementOptions<number>): Promise<number>;
+  increment(key: Key, by: bigint, options?: ops.IncrementOptions<bigint>): Promise<bigint>;
+  async increment(key: Key, by: number | bigint = 1, options = {}): Promise<number | bigint> {
+    const operation = ops.increment(key, Number(by), options);
+    if (typeof by !== "bigint") return this.#cluster.perform(operation);
+    const { min, max } = options as ops.IncrementOptions<bigint>;
+    const fields = { ...operation.fields, by, min, max };
+    return this.#cluster.perform({ fields, result: (reply) => BigInt(reply.value!) });
+  }
+
+  /**
+   * Replaces the values of a key by what `merge` makes of them; by nothing if that is `undefined`.
+   *
+   * A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
+   * update is atomic instead, and `merge` is called again if another write came first.
+   */
+  async update(
+    key: Key,
+    merge: (values: Value[]) => Data | undefined | Promise<Data | undefined>,
+    options: UpdateOptions = {},
+  ): Promise<Entry> {
+    const deadline = performance.now() + this.#cluster.timeoutMs;
+    for (let attempt = 0, isOrdinary = options.sort !== undefined; ; attempt++) {
+      const read = await this.#cluster.perform(ops.get(key, options));
+      const merged = await merge([...read.values]);
+      if (merged === undefined) return read;
+      // Without a value, a linearizable key looks like a deleted one until a condition is refused.
+      const mayBeLinearizable = !read.values.length && read.context && !isOrdinary;
+      const ifVersion = read.version || mayBeLinearizable ? read.version : undefined;
+      const context = ifVersion === undefined ? read.context : undefined;
+      const keepTtl = options.keepTtl && read.values.length > 0;
+      try {
+        const written = await this.put(key, merged, { ...options, context, ifVersion, keepTtl });
+        return new Entry([asValue(merged)], written.context, written.version);
+      } catch (error) {
+        if (!(error instanceof RefusedError)) throw error;
+        const isRace = error instanceof ConditionError || error.reason === "too_many_siblings";
+        const isOfKind = (error.reason ?? "keyspace_kind") === "keyspace_kind";
+        if (!isRace && ifVersion === 0n && isOfKind) isOrdinary = true;
+        else if (!isRace || performance.now() > deadline) throw error;
+        else await sleep(pauseMs(attempt), this.#cluster.options.signal);
+      }
+    }
+  }
+
+  /** Runs any number of `ops` in few requests, those of one key in order. It is no transaction. */
+  async batch<const T extends readonly ops.Operation<unknown>[]>(all: T): Promise<Results<T>> {
+    const results = (await batch(this.#cluster, all)).map((result) => this.#resolved(result));
+    const errors = results.filter((result) => result instanceof Error);
+    if (!errors[0]) return results as Results<T>;
+    const message = `${errors.length} of ${results.length} operations failed: ${errors[0].message}`;
+    throw Object.assign(new BatchError(message, { cause: errors[0] }), { results });
+  }
+
+  /** Sends the write of an error again, within two minutes. It is applied once. */
+  async repeat(error: UnknownOutcomeError): Promise<unknown> {
+    return this.#cluster.one(() => callOf(error));
+  }
+
+  /** Returns whether the linearizable write of an error was applied. If not, it never will be. */
+  async settle(error: UnknownOutcomeError): Promise<boolean> {
+    return this.#cluster.one(() => callOf(error).settlement()).catch((still: Error) => {
+      if (unresolved.has(still)) unresolved.set(still, callOf(error));
+      throw still;
+    });
+  }
+
+  /** Lists the keys that have a value, in no order. Nodes scan all keys, whatever the prefix. */
+  keys(prefix: Key = ""): AsyncGenerator<string> {
+    return this.#listing({ op: "keys", prefix: keyBytes(prefix) });
+  }
+
+  /** Lists the keys that have items, in no order. */
+  partitionKeys(prefix: Key = ""): AsyncGenerator<string> {
+    return this.#listing({ op: "partitionKeys", prefix: keyBytes(prefix) });
+  }
+
+  /** Reads the items of a key in the order of their sort keys. */
+  async *range(
+    key: Key,
+    { reverse, limit = Infinity, ...bounds }: Bounds & { reverse?: boolean; limit?: number } = {},
+  ): AsyncGenerator<Item> {
+    const fields = { ...between("range", key, bounds), reverse };
+    while (limit > 0) {
+      const page = await this.#cluster.page({ ...fields, limit: Math.min(limit, PAGE_MAX) });
+      for (const item of page.items ?? []) {
+        const sort = listedKey(item.sort);
+        const whole = await this.#cluster.whole(ops.get(key, { sort }).fields, item);
+        limit--;
+        yield Object.assign(this.#resolved(entry(whole)), { sort });
+      }
+      if (page.next === undefined) return;
+      Object.assign(fields, { [reverse ? "to" : "from"]: keyBytes(listedKey(page.next)) });
+    }
+  }
+
+  /** Deletes and counts the items of a range, by default all. After an error, call it again. */
+  async deleteRange(key: Key, bounds: Bounds = {}): Promise<number> {
+    let [deleted, cursor]: [number, string?] = [0];
+    do {
+      const page = await this.#cluster.page({ ...between("deleteRange", key, bounds), cursor });
+      [deleted, cursor] = [deleted + (page.deleted ?? 0), page.cursor];
+    } while (cursor);
+    return deleted;
+  }
+
+  /** Runs `work` with the lock of a linearizable key, which renews itself until then. */
+  async lock<T>(key: Key, work: (lock: Lock) => T, options: LockOptions = {}): Promise<Awaited<T>> {
+    const lease = new Lease(this.#cluster, key, options);
+    return await lease.hold(work, options.waitMs ?? Infinity, this.#cluster.options.signal);
+  }
+
+  async *#listing(fields: Fields): AsyncGenerator<string> {
+    do {
+      const page = await this.#cluster.page(fields);
+      yield* (page.keys ?? []).map(listedKey);
+      fields.page = page.next;
+    } while (fields.page);
+  }
+
+  #resolved<T>(read: T): T | Entry {
+    const { resolver } = this.#cluster.options;
+    if (!resolver || !(read instanceof Entry) || read.values.length <= 1) return read;
+    return new Entry([asValue(resolver(read.values))], read.context, read.version);
+  }
+}
+
+function between(op: Fields["op"], key: Key, { from, to }: Bounds): Fields {
+  const bytes = (bound?: Key) => (bound === undefined ? bound : keyBytes(bound));
+  return { op, key: keyBytes(key), from: bytes(from), to: bytes(to) };
+}
+
+function callOf(error: Error): Call<unknown> {
+  const call = unresolved.get(error);
+  if (call && call.fields.op !== "deleteRange") return call;
+  throw new TypeError("error: not the unknown outcome of a write to one key; make the call again");
+}

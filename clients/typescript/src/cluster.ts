@@ -1,0 +1,153 @@
+// Sends calls until they end: fail-over, pauses and the deadline.
+
+import { Call, NOT_SENT } from "./call.js";
+import { type Fields, type Reply, encode, failed } from "./http.js";
+import type { Network } from "./network.js";
+import { type Operation, get } from "./ops.js";
+import type { Resolver } from "./values.js";
+
+/** The options of a client's calls. */
+export interface Options {
+  keyspace?: string;
+  /** For a request with all its attempts; 10 s by default. */
+  timeoutMs?: number;
+  /** Merges the siblings that a read finds. */
+  resolver?: Resolver;
+  /** The replicas that must answer a read, and store a write. */
+  r?: number;
+  w?: number;
+  /** Whether stand-ins do not count towards these. */
+  strict?: boolean;
+  /** Ends calls with its reason. A write that is aborted may still be applied. */
+  signal?: AbortSignal;
+}
+
+export interface ClientOptions extends Options {
+  /** With a token, addresses without a scheme use TLS. */
+  token?: string;
+  /** In place of the global one, such as one with a client certificate. */
+  fetch?: typeof fetch;
+}
+
+export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  signal?.throwIfAborted();
+  await new Promise<void>((resolve) => {
+    const end = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", end);
+      resolve();
+    };
+    const timer = setTimeout(end, Math.min(ms, TIMER_MS_MAX));
+    signal?.addEventListener("abort", end);
+  });
+  signal?.throwIfAborted();
+}
+
+export function pauseMs(attempt: number): number {
+  return (Math.min(10 * 2 ** attempt, 500) * (1 + Math.random())) / 2;
+}
+
+/** A longer timer fires at once. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
+
+export class Cluster {
+  readonly keyspace: string;
+  readonly timeoutMs: number;
+
+  constructor(
+    readonly network: Network,
+    readonly options: Options,
+  ) {
+    this.keyspace = options.keyspace ?? "default";
+    this.timeoutMs = options.timeoutMs ?? 10_000;
+    if (!(this.timeoutMs > 0 && this.timeoutMs <= TIMER_MS_MAX)) {
+      throw new RangeError(`timeoutMs: ${this.timeoutMs}, but must be 1 to ${TIMER_MS_MAX}`);
+    }
+  }
+
+  with(options: Options): Cluster {
+    return new Cluster(this.network, { ...this.options, ...options });
+  }
+
+  perform<T>(operation: Operation<T>): Promise<T> {
+    return this.one(() => new Call(this.keyspace, operation));
+  }
+
+  page(fields: Fields): Promise<Reply> {
+    return this.perform({ fields, result: (reply) => reply });
+  }
+
+  /** Makes the call when its turn has come, so that it is young and few slots are in use. */
+  async one<T>(make: () => Call<T>): Promise<T> {
+    const [call] = await this.sendInTurn(() => [make()]);
+    return this.ended(call!);
+  }
+
+  async ended<T>(call: Call<T>): Promise<T> {
+    call.end();
+    return call.operation.result(await this.whole(call.fields, call.reply));
+  }
+
+  /** Adds the further pages of a key whose siblings exceed one response. */
+  async whole(fields: Fields, reply: Reply): Promise<Reply> {
+    if (!reply.more) return reply;
+    const rest = await this.page({ ...fields, after: reply.context });
+    return { ...rest, values: [...(reply.values ?? []), ...(rest.values ?? [])] };
+  }
+
+  sendInTurn<T>(make: () => Call<T>[]): Promise<Call<T>[]> {
+    const queued = performance.now();
+    return this.network.inTurn(async () => {
+      const calls = make();
+      // The wait counts only while the cluster is silent, so that a long queue can drain.
+      const silentMs = performance.now() - Math.max(queued, this.network.lastAnswer);
+      if (silentMs <= this.timeoutMs) await this.send(calls);
+      else for (const call of calls) call.reply = failed(0, "not sent: no node answers", false);
+      return calls;
+    });
+  }
+
+  /** Sends calls for different keys until each has its last reply. */
+  async send(calls: Call<unknown>[]): Promise<void> {
+    const { r, w, strict, signal } = this.options;
+    const [deadline, order] = [performance.now() + this.timeoutMs, this.network.inOrder()];
+    const [mistrusted, leastMs] = [new Set<string>(), this.timeoutMs / 10];
+    for (const call of calls) call.reply = NOT_SENT;
+    for (let attempt = 0; ; attempt++) {
+      const address = order[attempt % order.length]!;
+      for (const toOlderNode of [false, true]) {
+        signal?.throwIfAborted();
+        // A third, so that a node that hangs leaves time for others.
+        const ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
+        const timeout_ms = toOlderNode ? undefined : Math.min(Math.ceil(ms * 0.8), 60_000);
+        const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
+        const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
+        const request = encode(calls[0]!.keyspace, fields, options);
+        const answer = await this.network.exchange(address, fields[0].op, request, ms, signal);
+        const { replies } = answer;
+        calls.forEach((call, at) => call.answered(Array.isArray(replies) ? replies[at]! : replies));
+        if (answer.isMistrusted) mistrusted.add(address);
+        if (toOlderNode || calls.length > 1 || !(await this.#adaptToOlderNode(calls[0]!))) break;
+      }
+      calls = calls.filter((call) => call.maySucceedLater);
+      if (order.every((each) => mistrusted.has(each))) {
+        for (const call of calls) call.reply = { ...call.reply, status: 401 };
+        return;
+      }
+      const pause = pauseMs(attempt);
+      if (!calls.length || performance.now() + pause + leastMs > deadline) return;
+      await sleep(pause, signal);
+    }
+  }
+
+  /** Returns whether to ask again without the fields that the release 40162e1 refuses. */
+  async #adaptToOlderNode(call: Call<unknown>): Promise<boolean> {
+    if (call.reply.status !== 400 || call.reply.problem?.reason) return false;
+    if (!call.fields.replace) return true;
+    const read = new Call(call.keyspace, get(call.fields.key!, { sort: call.fields.sort }));
+    await this.send([read]);
+    if (read.reply.problem) call.reply = read.reply;
+    else call.fields = { ...call.fields, replace: undefined, context: read.reply.context };
+    return !read.reply.problem;
+  }
+}

@@ -1,0 +1,46 @@
+// Errors, by what the caller can do about them.
+
+/** Any error of this package. */
+export class DynamoKVError extends Error {
+  /** The rule that has failed, such as `out_of_bounds`. */
+  reason?: string;
+  /** The limit of that rule. */
+  limit?: number;
+}
+
+/** The request had no effect, and may succeed later: try again. */
+export class NotAppliedError extends DynamoKVError {
+  override name = "NotAppliedError";
+}
+
+/** The request had no effect, and the same would be refused again: correct it. */
+export class RefusedError extends DynamoKVError {
+  override name = "RefusedError";
+}
+
+/** The key has another `version`, or `0n` if it has no value: read it again. */
+export class ConditionError extends RefusedError {
+  override name = "ConditionError";
+  version = 0n;
+}
+
+/** The write may be applied, now or later: pass this error to `repeat` or `settle`. */
+export class UnknownOutcomeError extends DynamoKVError {
+  override name = "UnknownOutcomeError";
+}
+
+/** Some operations have failed. `results` has the result or the error of each, in order. */
+export class BatchError extends DynamoKVError {
+  override name = "BatchError";
+  results: unknown[] = [];
+}
+
+/** The key has several values: merge `values`, or give the client a resolver. */
+export class SiblingsError extends DynamoKVError {
+  override name = "SiblingsError";
+}
+
+/** The lease ended before the work did, so a rival may have had the lock meanwhile. */
+export class LockLostError extends DynamoKVError {
+  override name = "LockLostError";
+}

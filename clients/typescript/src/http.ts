@@ -1,0 +1,183 @@
+// The HTTP interface of DynamoKV: fields become a request, and a response becomes replies.
+
+import { Entry, Value, type Written, encoder } from "./values.js";
+
+export const ROUTES = {
+  get: ["GET", "keys/"],
+  put: ["PUT", "keys/"],
+  touch: ["PATCH", "keys/"],
+  delete: ["DELETE", "keys/"],
+  increment: ["POST", "keys/"],
+  settle: ["POST", "keys/"],
+  keys: ["GET", "keys"],
+  partitionKeys: ["GET", "items"],
+  range: ["GET", "items/"],
+  deleteRange: ["DELETE", "items/"],
+} as const;
+const HEADERS: Record<string, string> = {
+  after: "dynamokv-after",
+  content_type: "content-type",
+  context: "dynamokv-context",
+  idempotency_key: "idempotency-key",
+  if_match: "if-match",
+  if_none_match: "if-none-match",
+};
+const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
+const TARGET_BYTES_MAX = 65_534;
+
+type Field = string | number | bigint | boolean | Uint8Array;
+export type Query = Record<string, Field | undefined>;
+
+/** Named as in a batch. What is undefined is left out. */
+export interface Fields extends Query {
+  op: keyof typeof ROUTES;
+  key?: Uint8Array;
+  sort?: Uint8Array;
+  value?: Uint8Array;
+}
+
+export interface Problem {
+  detail: string;
+  outcome: "not_applied" | "unknown";
+  reason?: string;
+  limit?: number;
+  present_version?: number;
+}
+
+interface Found {
+  bytes?: Uint8Array;
+  text?: string;
+  base64?: string;
+  value?: string;
+  content_type?: string;
+  expires_ms?: number;
+  time_ms?: number;
+}
+
+/** The answer to one operation, as in a batch. The status is 0 if no node has answered. */
+export interface Reply {
+  status: number;
+  problem?: Problem;
+  values?: Found[];
+  context?: string;
+  etag?: string;
+  more?: boolean;
+  value?: number | string;
+  applied?: boolean;
+  keys?: string[];
+  items?: (Reply & { sort: string })[];
+  next?: string;
+  cursor?: string;
+  deleted?: number;
+}
+
+export interface Request {
+  method: string;
+  target: string;
+  headers: Record<string, string>;
+  body?: Uint8Array | string;
+}
+
+export function failed(status: number, detail: string, mayBeApplied: boolean): Reply {
+  return { status, problem: { detail, outcome: mayBeApplied ? "unknown" : "not_applied" } };
+}
+
+export function written(reply: Reply): Written {
+  return { context: reply.context ?? "", version: BigInt(reply.etag?.replaceAll('"', "") ?? 0) };
+}
+
+export function entry(reply: Reply): Entry {
+  const { context, version } = written(reply);
+  return new Entry((reply.values ?? []).map(value), context, version);
+}
+
+export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Query): Request {
+  const base = `/v1/keyspaces/${encodeURIComponent(keyspace)}`;
+  const { op, value: body, ...fields } = all[0];
+  const [method, route] = ROUTES[op];
+  const headers: Record<string, string> = { accept: "application/json" };
+  const query: Query = { timeout_ms: options.timeout_ms, settle: op === "settle" || undefined };
+  Object.assign(query, method === "GET" ? { r: options.r } : { w: options.w });
+  if (route === "keys/") query.mode = options.mode;
+  for (const [name, field] of given(fields)) {
+    const header = HEADERS[name];
+    if (header) headers[header] = String(field);
+    else query[PARAMETERS[name] ?? name] = field;
+  }
+  // In the query, neither `fetch` nor a proxy takes the key `..` for a step in the path.
+  const target = `${base}/${route}?${asQuery(query)}`;
+  if (all.length === 1 && (target.length <= TARGET_BYTES_MAX || route !== "keys/")) {
+    return { method, target, headers, body };
+  }
+  return {
+    method: "POST",
+    target: `${base}/batch?${asQuery(options)}`,
+    headers: { "content-type": "application/json" },
+    body: `{"operations":[${all.map(inBatch).join()}]}`,
+  };
+}
+
+/** Returns the reply to each operation, or one that holds for all. */
+export function decode(op: Fields["op"], response: Response, bytes: Uint8Array): Reply | Reply[] {
+  const { status, headers } = response;
+  const context = headers.get("dynamokv-context") ?? undefined;
+  const reply: Reply = { status, context, etag: headers.get("etag") ?? undefined };
+  if (context !== undefined && op === "get" && status !== 300) {
+    const content_type = headers.get("content-type") ?? undefined;
+    const expires_ms = Number(headers.get("dynamokv-expires-ms")) || undefined;
+    return { ...reply, values: status === 200 ? [{ bytes, content_type, expires_ms }] : [] };
+  }
+  if (context !== undefined && status === 204) return reply;
+  const text = new TextDecoder().decode(bytes);
+  if (reply.etag && op === "increment" && status === 200) return { ...reply, value: text };
+  try {
+    const body = JSON.parse(text) as Partial<Problem & Reply & { results: Reply[] }>;
+    if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
+    if (status <= 300 && body.results) return body.results;
+    const known = body.values ?? body.keys ?? body.items ?? body.deleted ?? body.applied;
+    if (status <= 300 && known !== undefined) return { ...reply, ...body };
+  } catch {
+    // Reported below, as JSON of another server is.
+  }
+  const detail = `status ${status}, which is no answer of DynamoKV's HTTP interface`;
+  return failed(status, `${detail}: ${text.slice(0, 300).trim()}`, status >= 500);
+}
+
+function given(fields: Query): [string, Field][] {
+  return Object.entries(fields).filter((pair): pair is [string, Field] => pair[1] !== undefined);
+}
+
+function asQuery(fields: Query): string {
+  const escape = (char: string) => `%${char.charCodeAt(0).toString(16).padStart(2, "0")}`;
+  const text = (field: Field) => (typeof field === "object" ? latin1(field) : String(field));
+  const pairs = given(fields).map(([name, v]) => `${name}=${text(v).replace(/[^\w.-]/g, escape)}`);
+  return pairs.join("&");
+}
+
+/** By hand, since `JSON.stringify` takes no bigint. */
+function inBatch(fields: Fields): string {
+  const member = ([name, field]: [string, Field]): string =>
+    typeof field === "object"
+      ? `"${name === "value" ? "" : `${name}_`}base64":"${btoa(latin1(field))}"`
+      : `"${name}":${typeof field === "bigint" ? field : JSON.stringify(field)}`;
+  return `{${given(fields).map(member).join()}}`;
+}
+
+function latin1(bytes: Uint8Array): string {
+  let text = "";
+  for (let at = 0; at < bytes.length; at += 8192) {
+    text += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  }
+  return text;
+}
+
+function value(found: Found): Value {
+  let bytes = found.bytes ?? (found.text === undefined ? undefined : encoder.encode(found.text));
+  if (!bytes) {
+    const binary = atob(found.base64 ?? found.value ?? "");
+    bytes = new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at));
+  }
+  // A single read names this type for a value without one.
+  const contentType = found.content_type ?? "application/octet-stream";
+  return new Value(bytes, contentType, found.expires_ms, found.time_ms);
+}

@@ -1,0 +1,106 @@
+// The addresses of a cluster, and one exchange with one of them.
+
+import type { ClientOptions } from "./cluster.js";
+import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
+
+/** Each is `HOST:PORT` or a URL. In one string, commas separate them. */
+export type Addresses = string | readonly string[];
+
+const AVOID_MS = 10_000;
+/** Each takes a connection, and `Promise.all` of thousands must not use up the descriptors. */
+const CALLS_AT_ONCE = 64;
+/** Codes of Node.js and Bun. After any other failure the request may have arrived. */
+const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_|ConnectionRefused)/;
+const MISTRUSTED = /CERT|UNKNOWN_CA|UNABLE_TO_VERIFY|WRONG_VERSION/;
+
+export class Network {
+  lastAnswer = 0;
+  readonly #addresses: string[];
+  readonly #headers: Record<string, string>;
+  readonly #fetch?: typeof fetch;
+  readonly #avoidedUntil = new Map<string, number>();
+  readonly #waiting = new Set<() => void>();
+  #running = 0;
+  #turn = Math.floor(Math.random() * 1000);
+
+  constructor(addresses: Addresses, { token, fetch }: ClientOptions) {
+    const texts = typeof addresses === "string" ? addresses.split(",") : addresses;
+    this.#addresses = texts.map((text) => parse(text.trim(), token ? "https" : "http"));
+    if (!texts.length) throw new TypeError("addresses: none, but at least one is needed");
+    this.#headers = token ? { authorization: `Bearer ${token.trim()}` } : {};
+    this.#fetch = fetch;
+  }
+
+  /** Takes turns among the addresses, and avoids those that have failed. */
+  inOrder(): string[] {
+    const [now, turn] = [performance.now(), this.#turn++ % this.#addresses.length];
+    const until = (address: string) => Math.max(now, this.#avoidedUntil.get(address) ?? 0);
+    const order = [...this.#addresses.slice(turn), ...this.#addresses.slice(0, turn)];
+    const first = order.sort((a, b) => until(a) - until(b))[0]!;
+    // One call finds out whether it is back, and the others do not wait with it.
+    if (this.#avoidedUntil.has(first)) this.#avoidedUntil.set(first, now + AVOID_MS);
+    return order;
+  }
+
+  async inTurn<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#running < CALLS_AT_ONCE) this.#running++;
+    else await new Promise<void>((resume) => this.#waiting.add(resume));
+    try {
+      return await work();
+    } finally {
+      const [next] = this.#waiting;
+      if (next && this.#waiting.delete(next)) next();
+      else this.#running--;
+    }
+  }
+
+  async exchange(
+    address: string,
+    op: Fields["op"],
+    { method, target, headers, body }: Request,
+    waitMs: number,
+    signal?: AbortSignal,
+  ): Promise<{ replies: Reply | Reply[]; isMistrusted?: boolean }> {
+    headers = { ...headers, ...this.#headers };
+    for (const [name, text] of Object.entries(headers)) {
+      if (/[^ -~]/.test(text)) throw new TypeError(`${name}: must be visible ASCII`);
+    }
+    const attempt = new AbortController();
+    const abort = () => attempt.abort(new Error(`no answer within ${Math.round(waitMs)} ms`));
+    const timer = setTimeout(abort, waitMs);
+    let result;
+    try {
+      const response = await (this.#fetch ?? fetch)(address + target, {
+        ...{ method, headers, body: body as BodyInit, redirect: "manual", cache: "no-store" },
+        signal: signal ? AbortSignal.any([signal, attempt.signal]) : attempt.signal,
+      });
+      result = { replies: decode(op, response, new Uint8Array(await response.arrayBuffer())) };
+    } catch (error) {
+      signal?.throwIfAborted();
+      const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;
+      const isMistrusted = MISTRUSTED.test(cause.code ?? "") || cause.message === "bad port";
+      const isUnsent = cause.syscall === "connect" || NOT_CONNECTED.test(cause.code ?? "");
+      const detail = `${address}: ${cause.message || cause.code}`;
+      result = { replies: failed(0, detail, !isUnsent && !isMistrusted), isMistrusted };
+    } finally {
+      clearTimeout(timer);
+    }
+    if ([result.replies].flat().some(({ status }) => status > 0 && status < 500)) {
+      this.#avoidedUntil.delete(address);
+      this.lastAnswer = performance.now();
+    } else {
+      this.#avoidedUntil.set(address, performance.now() + AVOID_MS);
+    }
+    return result;
+  }
+}
+
+function parse(text: string, scheme: string): string {
+  const port = /:\d+$/.test(text) ? "" : ":8080";
+  const full = text.includes("://") ? text : `${scheme}://${text}${port}`;
+  const url = URL.canParse(full) ? new URL(full) : undefined;
+  if (url && /^https?:$/.test(url.protocol) && !url.username && !url.search) {
+    return url.origin + url.pathname.replace(/\/$/, "");
+  }
+  throw new TypeError(`address: "${text}", but must be HOST:PORT or a URL of http(s)`);
+}

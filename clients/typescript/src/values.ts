@@ -1,0 +1,92 @@
+// What reads and writes take and return.
+
+import { SiblingsError } from "./errors.js";
+
+export type Key = string | Uint8Array;
+export type Data = string | Uint8Array | Value;
+export type Resolver = (siblings: Value[]) => Data;
+
+/** One value of a key. Times count from the Unix epoch; only siblings surely have `timeMs`. */
+export class Value {
+  constructor(
+    readonly bytes: Uint8Array,
+    readonly contentType?: string,
+    readonly expiresMs?: number,
+    readonly timeMs?: number,
+  ) {}
+
+  text(): string {
+    return decoder.decode(this.bytes);
+  }
+
+  json<T = unknown>(): T {
+    return JSON.parse(this.text()) as T;
+  }
+}
+
+/** `context` covers the write. `version` is `0n` unless the key is linearizable and has a value. */
+export interface Written {
+  readonly context: string;
+  readonly version: bigint;
+}
+
+/** The values of a key, with `context` and `version` for its next write. */
+export class Entry implements Written {
+  constructor(
+    readonly values: Value[],
+    readonly context: string,
+    readonly version: bigint,
+  ) {}
+
+  /** The only value, if there is one. Throws `SiblingsError` if there are several. */
+  get value(): Value | undefined {
+    const count = this.values.length;
+    if (count <= 1) return this.values[0];
+    throw new SiblingsError(`the key has ${count} values: merge \`values\`, or use a resolver`);
+  }
+}
+
+/** An entry of a range, with its sort key. */
+export type Item = Entry & { readonly sort: string };
+
+/** A resolver that keeps the value that was written last, and hides the others. */
+export function lastWriter(siblings: Value[]): Value {
+  return siblings.reduce((last, next) => ((next.timeMs ?? 0) >= (last.timeMs ?? 0) ? next : last));
+}
+
+export const encoder = new TextEncoder();
+export const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+export function asValue(data: Data): Value {
+  if (typeof data === "string") return new Value(encoder.encode(data), "text/plain; charset=utf-8");
+  if (data instanceof Value) return data;
+  // Not `instanceof`, which fails for the arrays of another realm, as under Jest.
+  if (ArrayBuffer.isView(data)) {
+    return new Value(new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
+  }
+  throw new TypeError(`value: ${typeof data}, but must be a string or bytes; try JSON.stringify`);
+}
+
+/** A lone surrogate from U+DC80 on stands for a byte, as in the keys that `listedKey` returns. */
+export function keyBytes(key: Key): Uint8Array {
+  if (ArrayBuffer.isView(key)) return asValue(key).bytes;
+  if (typeof key !== "string") throw new TypeError(`key: ${typeof key}, but must be a string`);
+  if (!/\p{Surrogate}/u.test(key)) return encoder.encode(key);
+  if (/[\ud800-\udc7f\udd00-\udfff]/u.test(key)) throw new TypeError("key: has half a character");
+  const bytes = (part: string): number[] =>
+    /\p{Surrogate}/u.test(part) ? [part.charCodeAt(0) & 0xff] : [...encoder.encode(part)];
+  return Uint8Array.from([...key].flatMap(bytes));
+}
+
+/** Returns a key that is not UTF-8 as a string too, which can be passed back. */
+export function listedKey(encoded: string): string {
+  encoded = encoded.replace(/^\?key=/, "");
+  try {
+    return decodeURIComponent(encoded);
+  } catch {
+    return encoded.replace(/%(..)/g, (_, hex: string) => {
+      const byte = parseInt(hex, 16);
+      return String.fromCharCode(byte < 0x80 ? byte : 0xdc00 + byte);
+    });
+  }
+}

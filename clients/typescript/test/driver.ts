@@ -1,0 +1,156 @@
+// Carries out the steps of tests/clients/conformance.py, which describes them.
+
+import { createInterface } from "node:readline";
+import * as kv from "dynamokv";
+
+type Bytes = string | { hex: string };
+
+interface Step {
+  id: number;
+  do: string;
+  connect: { addresses: string[]; token?: string };
+  keyspace: string;
+  timeout_ms: number;
+  resolver?: "last" | "union";
+  r?: number;
+  key: Bytes;
+  value: Bytes;
+  sort?: Bytes;
+  from?: Bytes;
+  to?: Bytes;
+  content_type?: string;
+  context?: string;
+  if_version?: number | string;
+  ttl_ms?: number;
+  keep_ttl?: boolean;
+  by?: number | string;
+  min?: number;
+  max?: number;
+  reverse?: boolean;
+  limit?: number;
+  wait_ms?: number;
+  operations: Step[];
+}
+
+const clients = new Map<string, kv.Client>();
+const locks = new Map<Bytes, { lock: kv.Lock; release: () => void; done: Promise<void> }>();
+let unknown: kv.UnknownOutcomeError;
+
+const given = (bytes: Bytes) => (typeof bytes === "string" ? bytes : Buffer.from(bytes.hex, "hex"));
+const maybe = (bytes?: Bytes) => (bytes === undefined ? bytes : given(bytes));
+
+function union(values: kv.Value[], ...more: string[]): string {
+  const words = values.flatMap((value) => value.text().split(" "));
+  return [...new Set([...words, ...more])].sort().join(" ");
+}
+
+function shown(result: unknown): object {
+  if (result instanceof kv.Entry) {
+    const { values, context, version } = result;
+    const [{ contentType, expiresMs } = {} as kv.Value] = values;
+    const bytes = values.map((value) => ({ hex: Buffer.from(value.bytes).toString("hex") }));
+    return { values: bytes, context, version, content_type: contentType, expires_ms: expiresMs };
+  }
+  if (result instanceof kv.ConditionError) return { error: "refused", version: result.version };
+  if (result instanceof kv.RefusedError) return { error: "refused", reason: result.reason };
+  if (result instanceof kv.NotAppliedError) return { error: "not_applied", reason: result.reason };
+  if (result instanceof kv.UnknownOutcomeError) {
+    unknown = result;
+    return { error: "unknown" };
+  }
+  if (result instanceof Error) return { error: result.stack };
+  if (result === undefined) return { missing: true };
+  return typeof result === "object" ? { ...result } : { number: result };
+}
+
+function listed(key: string): Bytes {
+  return { hex: Buffer.from(kv.ops.get(key).fields.key!).toString("hex") };
+}
+
+function options(step: Step): kv.ops.PutOptions {
+  const ifVersion = step.if_version === undefined ? undefined : BigInt(step.if_version);
+  const { context, ttl_ms: ttlMs, keep_ttl: keepTtl } = step;
+  return { sort: maybe(step.sort), context, ifVersion, ttlMs, keepTtl };
+}
+
+function operation(step: Step): kv.ops.Operation<unknown> {
+  if (step.do === "put") return kv.ops.put(given(step.key), given(step.value), options(step));
+  return kv.ops[step.do as "get" | "delete"](given(step.key), options(step));
+}
+
+async function perform(client: kv.Client, step: Step): Promise<unknown> {
+  const [key, bounds] = [given(step.key ?? ""), { from: maybe(step.from), to: maybe(step.to) }];
+  switch (step.do) {
+    case "get":
+    case "delete":
+    case "touch":
+      return client[step.do](key, options(step));
+    case "put": {
+      const [data, type] = [given(step.value), step.content_type];
+      return client.put(key, type ? new kv.Value(Buffer.from(data), type) : data, options(step));
+    }
+    case "increment":
+      if (typeof step.by === "string") return client.increment(key, BigInt(step.by));
+      return client.increment(key, step.by, { min: step.min, max: step.max, ttlMs: step.ttl_ms });
+    case "update":
+      return client.update(key, (values) => union(values, step.value as string), options(step));
+    case "batch": {
+      const results = await client.batch(step.operations.map(operation)).catch((error) => {
+        if (error instanceof kv.BatchError) return error.results;
+        throw error;
+      });
+      return { results: results.map(shown) };
+    }
+    case "keys":
+    case "partition_keys": {
+      const [keys, list] = [[] as Bytes[], step.do === "keys" ? "keys" : "partitionKeys"] as const;
+      for await (const found of client[list](key)) keys.push(listed(found));
+      return { keys };
+    }
+    case "range": {
+      const [items, { reverse, limit }] = [[] as object[], step];
+      for await (const item of client.range(key, { ...bounds, reverse, limit })) {
+        items.push({ ...shown(item), sort: listed(item.sort) });
+      }
+      return { items };
+    }
+    case "delete_range":
+      return client.deleteRange(key, bounds);
+    case "repeat":
+      return client.repeat(unknown);
+    case "settle":
+      return { applied: await client.settle(unknown) };
+    case "lock":
+      return new Promise((resolve, reject) => {
+        const work = (lock: kv.Lock) =>
+          new Promise<void>((release) => {
+            locks.set(step.key, { lock, release, done });
+            resolve({ fencing: lock.fencingNumber });
+          });
+        const done = client.lock(key, work, { ttlMs: step.ttl_ms, waitMs: step.wait_ms });
+        done.catch(reject);
+      });
+    case "held":
+      return { held: !locks.get(step.key)!.lock.signal.aborted };
+    case "unlock": {
+      const { release, done } = locks.get(step.key)!;
+      release();
+      return { held: await done.then(() => true, (error) => !(error instanceof kv.LockLostError)) };
+    }
+  }
+  throw new Error(`no such step: ${step.do}`);
+}
+
+async function answer(step: Step): Promise<void> {
+  const [name, { addresses, token }] = [JSON.stringify(step.connect), step.connect];
+  if (!clients.has(name)) clients.set(name, new kv.Client(addresses, { token }));
+  const resolver = step.resolver && { last: kv.lastWriter, union }[step.resolver];
+  const { keyspace, timeout_ms: timeoutMs, r } = step;
+  const client = clients.get(name)!.withOptions({ keyspace, timeoutMs, resolver, r });
+  const result = await perform(client, step).catch((error: unknown) => error);
+  const message = result instanceof Error ? result.message : undefined;
+  const plain = (_: string, field: unknown) => (typeof field === "bigint" ? String(field) : field);
+  console.log(JSON.stringify({ ...shown(result), message, id: step.id }, plain));
+}
+
+for await (const line of createInterface(process.stdin)) void answer(JSON.parse(line) as Step);
