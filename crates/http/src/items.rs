@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use axum::http::{HeaderMap, Uri};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dynamokv_api::{DeleteRange, Deleted, Items, Range};
 use serde::de::IgnoredAny;
@@ -11,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::backend::Backend;
 use crate::context::{self, CONTEXT_HEADER};
-use crate::cursor;
 use crate::key::query;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::siblings::Sibling;
+use crate::{body, cursor};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -111,7 +112,7 @@ pub(crate) async fn range(
     backend: Backend,
     uri: Uri,
     options: Result<Query<RangeOptions>, QueryRejection>,
-) -> Result<Json<ItemPage>, Problem> {
+) -> Result<Response, Problem> {
     let options = query(options)?;
     let mut range = Range::default();
     let bounds = (
@@ -122,6 +123,12 @@ pub(crate) async fn range(
     (range.reverse, range.limit) = (options.reverse, options.limit);
     let request = KeyPath::of(&uri)?.request(range, options.r, options.timeout_ms);
     let page: Items = backend.send(request).await?;
+    let values = page.items.iter().flat_map(|item| &item.values);
+    let bytes = values.map(|value| value.bytes.len()).sum();
+    body::convert(bytes, move || answer(page, options.reverse)).await
+}
+
+fn answer(page: Items, reverse: bool) -> Response {
     let item = |item: dynamokv_api::Item| Item {
         sort: path::percent_encoded(&item.sort),
         sort_text: path::as_text(&item.sort),
@@ -129,14 +136,15 @@ pub(crate) async fn range(
         context: context::text(&item.context),
         more: item.more,
     };
-    Ok(Json(ItemPage {
+    let page = ItemPage {
         items: page.items.into_iter().map(item).collect(),
         cursor: page
             .next
             .as_ref()
-            .map(|next| cursor::of_range(next, options.reverse)),
+            .map(|next| cursor::of_range(next, reverse)),
         next: page.next.map(|next| path::percent_encoded(&next)),
-    }))
+    };
+    Json(page).into_response()
 }
 
 /// Delete the items of a range, or all items of a partition key.
