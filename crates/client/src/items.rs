@@ -32,8 +32,8 @@ pub struct Item {
     pub values: Vec<Value>,
     /// Covers these values: pass it to the next write of the item.
     pub context: Context,
-    /// Whether there are more values, which the context does not cover: continue with
-    /// [`Client::get_after`].
+    /// Whether there are more values than [`Client::get`] reads at once, which the context does not
+    /// cover: continue with [`Client::get_after`].
     pub more: bool,
 }
 
@@ -98,15 +98,23 @@ impl<T: Transport> Client<T> {
         let Reply::Range(page) = completed.reply else {
             return Err(mismatched_response(completed.attempts));
         };
-        let item = |item: pb::Item| {
-            let values = item.values.into_iter().map(Value::from).collect();
-            Item {
+        let mut items = Vec::with_capacity(page.items.len());
+        for item in page.items {
+            let mut item = Item {
                 sort: item.sort,
-                values: resolve_siblings(self.resolver.as_ref(), values),
+                values: item.values.into_iter().map(Value::from).collect(),
                 context: Context::from_bytes(item.context),
                 more: item.more,
+            };
+            // The resolver must see all siblings, as for a `get`.
+            if item.more {
+                let rest = self.read(item.sort.clone(), &item.context).await?;
+                item.values.extend(rest.values);
+                (item.context, item.more) = (rest.context, rest.more);
             }
-        };
+            item.values = resolve_siblings(self.resolver.as_ref(), item.values);
+            items.push(item);
+        }
         let rest = |next| match range.reverse {
             true => ItemRange {
                 to: next,
@@ -118,7 +126,7 @@ impl<T: Transport> Client<T> {
             },
         };
         Ok(ItemPage {
-            items: page.items.into_iter().map(item).collect(),
+            items,
             rest: (!page.next.is_empty()).then(|| rest(page.next)),
         })
     }
