@@ -14,6 +14,7 @@ use crate::base::Base;
 use crate::keyspaces::Keyspaces;
 use crate::transport::Transport;
 
+const CHANGE: &str = "create linearizable";
 /// Less than the time after which a gateway gives up an attempt.
 const WAIT: Duration = Duration::from_millis(800);
 /// Each attempt searches all data, and stops the requests of the keyspace meanwhile.
@@ -65,8 +66,19 @@ pub(crate) async fn create<T: Transport>(base: &Base<T>, features: &Features) ->
         return failed(format!("that needs all members, and {down} is down"));
     }
     let name = KeyspaceSettings::name_of(DEFAULT_KEYSPACE);
-    let change = [(name.as_str(), Some("create linearizable"))];
-    match orders::change(base, features, &change, WAIT).await {
+    let ordered = orders::change(base, features, &[(&name, Some(CHANGE))], WAIT).await;
+    tracing::info!(
+        target: "dynamokv::audit",
+        identity = "-",
+        address = "-",
+        request = "-",
+        method = "first write of a Redis client",
+        subject = name,
+        change = CHANGE,
+        outcome = ordered.as_ref().map_or_else(ToString::to_string, |_| "done".to_owned()),
+        "request",
+    );
+    match ordered {
         Ok(_) => Error::KeyspacePending,
         Err(_) if is_created(&base.keyspaces) => Error::KeyspacePending,
         Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {

@@ -119,7 +119,7 @@ kinds! {
     Lost "lost" Degraded after 0:
         "the values of some keys are lost, and no replica has them"
         => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
-         snapshot; the log names all keys"
+         backup or snapshot; the log names all keys"
     Compaction "compaction" Degraded after 3:
         "compaction does not advance, so the data directory grows"
         => "check the disk (`dmesg`, `df`), and make room if it is full; compaction then goes \

@@ -282,3 +282,19 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         assert!(!shown.contains(&secret[secret.len() - 20..]));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Logged::start(folder.path(), &["--redis-listen", "127.0.0.1:0"]).await;
+    node.says("start", "listening for Redis").await;
+    let log = node.log();
+    let line = log
+        .lines()
+        .find(|line| line.contains("listening for Redis"));
+    let (_, address) = line.unwrap().split_once("address=").unwrap();
+    let mut redis = super::support::Redis::connect(Some(address.trim_matches('"'))).await;
+    redis.check("SET a 1", "+OK").await;
+    let event = r#"subject="keyspace/redis" change="create linearizable" outcome="done""#;
+    node.says("order", event).await;
+}
