@@ -147,7 +147,7 @@ pub fn command_table() -> String {
             )
         };
         let mut names: Vec<String> = names.map(name).collect();
-        names.sort();
+        names.sort_by_key(|name| name.replace(['`', '†'], ""));
         // A string takes all text.
         let _ = writeln!(text, "| {first} | {} |", names.join(" "));
     }

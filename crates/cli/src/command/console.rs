@@ -127,7 +127,8 @@ impl From<dynamokv_console::Error> for Error {
         match error {
             Cause::Unreachable(message) => Self::NotDone(message).with_hint(NO_NODE),
             Cause::EarlierRelease => {
-                failed("the node runs a release without a console").with_hint("upgrade it")
+                failed("the address is that of a gateway, or of a node without a console")
+                    .with_hint("name a node of the cluster with --node, or upgrade it")
             }
             error => Self::Refused(error.to_string()),
         }
