@@ -1,4 +1,4 @@
-.PHONY: demo test test-console setup verify verify-all accept fix
+.PHONY: demo test test-console test-clients setup verify verify-all accept fix
 
 # A C++ compiler that compiles RocksDB in less than half of the time.
 unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
@@ -18,6 +18,16 @@ test-console:
 	@./scripts/setup.sh npm
 	cargo build --workspace --no-default-features --bin dynamokv --example node
 	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
+
+# The clients for Python, TypeScript and Rust against real nodes, and the packages of the first two.
+test-clients:
+	@./scripts/setup.sh npm
+	cargo build --workspace --no-default-features --bin dynamokv --example conformance-driver
+	python3 -m venv target/python && target/python/bin/pip install --quiet --editable clients/python
+	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && DYNAMOKV=../../target/debug/dynamokv npm test
+	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
+	target/python/bin/python tests/clients/conformance.py target/debug/dynamokv
+	tests/clients/packages.py target/debug/dynamokv
 
 # What RocksDB's build needs, installed only where it is missing.
 setup:

@@ -456,6 +456,9 @@ flame graph.
 | anti-entropy and hinted handoff | [Repair](repair.md#what-does-it-cost) |
 | gossip and failure detection | [Gossip](gossip.md#how-fast-is-it) |
 | expiry and quotas | [Data model](data-model.md#what-if-data-expires) |
+| the Redis port | [Redis clients](redis.md#how-is-it-tested-and-what-does-it-cost) |
+| backup and restore | [Backup](backup.md#how-long-does-it-take) |
+| the console | [Console](console.md#what-does-it-cost) |
 """
     return "\n\n".join(map(wrapped, whole.strip().split("\n\n"))) + "\n"
 

@@ -50,8 +50,9 @@ fn the_table_of_stages_is_that_of_the_code() {
 }
 
 /// Folders that the pages and comments speak of.
-const FOLDERS: [&str; 9] = [
+const FOLDERS: [&str; 10] = [
     "src", "crates", "tests", "docs", "benches", "deploy", "scripts", "examples", "proto",
+    "clients",
 ];
 
 /// All files below the folder whose names have one of the endings.

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import re
+import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -56,11 +57,13 @@ class Cluster:
     stack: ExitStack
     addresses: list[str]
     nodes: list[subprocess.Popen[bytes]]
+    certificate: Path | None = None
 
     def command(self, line: str) -> list[str]:
         """Returns a command whose words have no spaces."""
         nodes = ",".join(self.addresses)
-        return ["env", f"DYNAMOKV_NODES={nodes}", self.program, *line.split()]
+        tls = [f"DYNAMOKV_TLS_CERT={self.certificate}"] if self.certificate else []
+        return ["env", f"DYNAMOKV_NODES={nodes}", *tls, self.program, *line.split()]
 
     def run(self, line: str, given: bytes = b"") -> bytes:
         done = subprocess.run(
@@ -76,18 +79,25 @@ class Cluster:
     def log(self, index: int) -> Path:
         return self.folder / f"n{index + 1}.log"
 
-    @contextmanager
-    def killed(self, index: int) -> Iterator[None]:
-        """Kills a node by SIGKILL, and afterwards starts it with the same address and data."""
+    def stop(self, index: int, how: signal.Signals = signal.SIGKILL) -> None:
         node = self.nodes[index]
         assert node.poll() is None, f"{self.log(index).stem} has ended by itself"
-        node.kill()
+        node.send_signal(how)
         node.wait()
+
+    def restart(self, index: int) -> None:
+        """Starts a node again with the same address and data, as the present `program`."""
+        former = self.nodes[index].args
+        assert isinstance(former, list)
+        command = [self.program, *former[1:]]
+        self.nodes[index] = self.stack.enter_context(running(command, self.log(index)))
+
+    @contextmanager
+    def killed(self, index: int) -> Iterator[None]:
+        """Kills a node by SIGKILL, and afterwards starts it again."""
+        self.stop(index)
         yield
-        assert isinstance(node.args, list)
-        self.nodes[index] = self.stack.enter_context(
-            running(node.args, self.log(index))
-        )
+        self.restart(index)
         await_that(f"{self.log(index).stem} is back", self.is_formed)
 
     def start_gateway(self, options: str) -> Path:
@@ -96,6 +106,15 @@ class Cluster:
         line = f"gateway --seeds {seeds} --http-listen 127.0.0.1:0 {options}"
         self.stack.enter_context(running([self.program, *line.split()], log))
         return log
+
+    def answers(self, address: str) -> bool:
+        command = self.command(f"keys --limit 1 --node {address}")
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+    def is_live(self) -> bool:
+        """Returns whether each node takes all others for live."""
+        views = [self.json(f"members --node {node}") for node in self.addresses]
+        return all(member["live"] for view in views for member in view["members"])
 
     def is_formed(self) -> bool:
         try:
@@ -108,17 +127,25 @@ class Cluster:
 
 @contextmanager
 def cluster(
-    program: str, folder: Path, size: int, options: str = "--engine log"
+    program: str,
+    folder: Path,
+    size: int,
+    options: str = "--engine log",
+    http: Sequence[str] = (),
+    certificate: Path | None = None,
 ) -> Iterator[Cluster]:
+    """`http` has an address for each node. Nodes and commands share the `certificate`."""
     folder.mkdir()
     with ExitStack() as stack:
-        started = Cluster(program, folder, stack, [], [])
+        started = Cluster(program, folder, stack, [], [], certificate)
         for number in range(1, size + 1):
             address, name = free_address(), f"n{number}"
             first = "--single" if size == 1 else "--bootstrap"
             role = f"--seed {started.addresses[0]}" if number > 1 else first
             line = f"serve --name {name} --listen {address} {role} {options}"
             command = [program, *line.split(), "--data-dir", str(folder / name)]
+            command += ["--http-listen", http[number - 1]] if http else []
+            command += ["--tls-cert", str(certificate)] if certificate else []
             node = stack.enter_context(running(command, started.log(number - 1)))
             started.addresses.append(address)
             started.nodes.append(node)

@@ -11,7 +11,7 @@ const AVOID_MS = 10_000;
 const CALLS_AT_ONCE = 64;
 /** Codes of Node.js and Bun. After any other failure the request may have arrived. */
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_|ConnectionRefused)/;
-const MISTRUSTED = /CERT|UNKNOWN_CA|UNABLE_TO_VERIFY|WRONG_VERSION/;
+const MISTRUSTED = /CERT|UNKNOWN_CA|ALERT_DECRYPT_ERROR|UNABLE_TO_VERIFY|WRONG_VERSION/;
 
 export class Network {
   lastAnswer = 0;

@@ -102,7 +102,7 @@ class AsyncClient(Cluster):
         """Closes the idle connections, which the clients of `with_options` share."""
         for idle in self._pool().idle.values():
             while idle:
-                idle.pop()[1].transport.abort()
+                _close(idle.pop())
 
     async def __aenter__(self) -> "Self":
         return self
@@ -145,7 +145,7 @@ class AsyncClient(Cluster):
         address = exchange.address
         idle = self._pool().idle[address]
         while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
-            idle.pop()[1].transport.abort()
+            _close(idle.pop())
         if idle:
             reader, writer = idle.pop()
         else:
@@ -164,4 +164,9 @@ class AsyncClient(Cluster):
             if exchange.is_reusable and not reader.exception():
                 idle.append((reader, writer))
             else:
-                writer.transport.abort()
+                _close((reader, writer))
+
+
+def _close(streams: Streams) -> None:
+    """Does not wait for the node, which may hang."""
+    streams[1].transport.abort()

@@ -16,6 +16,7 @@ from ._http import Reply, Request, Response
 AVOID_S = 10.0
 # Room for the largest context.
 HEAD_BYTES_MAX = 1 << 20
+MISTRUSTED = "CERTIFICATE|UNKNOWN_CA|ALERT_DECRYPT_ERROR|WRONG_VERSION"
 
 
 @dataclass(frozen=True)
@@ -108,7 +109,7 @@ class Exchange:
     def fail(self, error: Exception) -> None:
         # With TLS 1.3, the refusal of the caller's certificate arrives after the request is sent.
         reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
-        self.is_mistrusted = bool(re.search("CERTIFICATE|UNKNOWN_CA|WRONG_VERSION", reason or ""))
+        self.is_mistrusted = bool(re.search(MISTRUSTED, reason or ""))
         cause = str(error) or f"no answer within {self.timeout:.2g} s"
         detail = f"{self.address.authority}: {cause}"
         self.outcome = Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)

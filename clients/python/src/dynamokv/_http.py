@@ -33,6 +33,7 @@ HEADERS = {
 }
 PARAMETERS = {"by": "increment", "page": "after"}
 IN_BASE64 = {"key": "key_base64", "sort": "sort_base64", "value": "base64"}
+ANSWERS = {"values", "keys", "items", "deleted", "applied"}
 TARGET_BYTES_MAX = 65_534
 
 
@@ -135,8 +136,12 @@ def decode(request: Request, response: Response, op: str, count: int) -> list[Re
             fields.update(values=[value], context=headers["dynamokv-context"])
         elif op in ("put", "touch", "delete"):
             fields["context"] = headers["dynamokv-context"]
+        elif op == "increment":
+            fields["value"] = int(body)
+        elif ANSWERS.isdisjoint(answer := json.loads(body)):
+            raise ValueError
         else:
-            fields.update({"value": int(body)} if op == "increment" else json.loads(body))
+            fields.update(answer)
     except (ValueError, KeyError, TypeError):
         text = body[:300].decode(errors="replace").strip()
         detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"

@@ -1,0 +1,110 @@
+// What only this client has: signals, numbers and bigints, its checks, and a `fetch` of the caller.
+// `DYNAMOKV` names the program.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, test } from "node:test";
+import { BatchError, Client, LockLostError, RefusedError, SiblingsError, ops } from "dynamokv";
+
+const [program, folder] = [process.env.DYNAMOKV!, mkdtempSync(join(tmpdir(), "dynamokv-"))];
+const [grpc, http] = [await freeAddress(), await freeAddress()];
+const serve = `serve --single --listen ${grpc} --http-listen ${http} --data-dir`;
+const node = spawn(program, [...serve.split(" "), folder], { stdio: "ignore" });
+after(async () => {
+  node.kill("SIGKILL");
+  await once(node, "exit");
+  rmSync(folder, { recursive: true });
+});
+
+/** A call that waits for this has not found its cause. */
+const NEVER_MS = 600_000;
+const plain = new Client(http, { timeoutMs: NEVER_MS });
+const exact = plain.withOptions({ keyspace: "exact" });
+await plain.put("started", "");
+execFileSync(program, ["keyspace", "create", "exact", "--kind", "linearizable", "--node", grpc]);
+
+async function freeAddress(): Promise<string> {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
+  return `127.0.0.1:${port}`;
+}
+
+void test("thousands of calls at once", async () => {
+  const numbers = await Promise.all(Array.from({ length: 2000 }, () => exact.increment("all")));
+  assert.equal(new Set(numbers).size, 2000);
+  assert.equal(Math.max(...numbers), 2000);
+});
+
+void test("a number is refused before it would be rounded", async () => {
+  await exact.increment("big", Number.MAX_SAFE_INTEGER);
+  await assert.rejects(exact.increment("big"), { reason: "out_of_bounds" });
+  assert.equal(await exact.increment("big", 2n), 2n ** 53n + 1n);
+});
+
+void test("a batch keeps the order of a key when an answer is lost", async () => {
+  let losses = 2;
+  const lossy: typeof fetch = async (...request) => {
+    const response = await fetch(...request);
+    if (losses-- > 0) throw new TypeError("fetch failed");
+    return response;
+  };
+  const client = new Client(http, { keyspace: "exact", fetch: lossy });
+  assert.deepEqual(await client.batch([..."ababa"].map((k) => ops.increment(k))), [1, 1, 2, 2, 3]);
+});
+
+void test("a batch has the type of each result, and fails loudly", async () => {
+  const [number, read] = await exact.batch([ops.increment("typed", 4), ops.get("typed")]);
+  assert.equal(read.value?.text(), number.toFixed());
+  await assert.rejects(plain.batch([ops.get("a"), ops.increment("b")]), BatchError);
+});
+
+void test("siblings do not pass for one value", async () => {
+  for (const value of "ab") await plain.put("two", value, { context: "" });
+  const read = await plain.get("two");
+  assert.throws(() => read.value, SiblingsError);
+});
+
+void test("a signal ends the wait for a lock, and the error of the work releases it", async () => {
+  const work = async () => {
+    const rival = exact.withOptions({ signal: AbortSignal.timeout(50) });
+    await rival.lock("door", () => assert.fail("two holders"));
+  };
+  await assert.rejects(exact.lock("door", work), { name: "TimeoutError" });
+  assert.equal((await exact.get("door")).value, undefined);
+});
+
+void test("the signal of a lock aborts when the cluster is out of reach", async () => {
+  let isCut = false;
+  const cut: typeof fetch = (...request) =>
+    isCut ? Promise.reject(new TypeError("fetch failed")) : fetch(...request);
+  const client = new Client(http, { keyspace: "exact", fetch: cut });
+  const work = async ({ signal }: { signal: AbortSignal }) => {
+    isCut = true;
+    await once(signal, "abort");
+  };
+  await assert.rejects(client.lock("cut", work, { ttlMs: 500 }), LockLostError);
+});
+
+void test("a wrong port or scheme is refused at once", async () => {
+  const put = (address: string) => new Client(address, { timeoutMs: NEVER_MS }).put("a", "x");
+  await assert.rejects(put(grpc), { name: "RefusedError", message: RegExp(http) });
+  await assert.rejects(put(`https://${http}`), RefusedError);
+});
+
+void test("bad arguments are named", async () => {
+  await assert.rejects(plain.put("a", "x", { ttlMs: 0 }), /ttlMs: /);
+  await assert.rejects(plain.put("a", { milk: 1 } as never), /value: /);
+  await assert.rejects(plain.get(7 as never), /key: /);
+  await assert.rejects(plain.get("🔑".slice(0, 1)), /key: /);
+  await assert.rejects(plain.put("a", "x", { context: "a\r\nb: c" }), /context: /);
+  assert.throws(() => new Client("redis://localhost"), /address: /);
+  assert.throws(() => new Client([]), /addresses: /);
+  assert.throws(() => plain.withOptions({ timeoutMs: 0 }), /timeoutMs: /);
+});

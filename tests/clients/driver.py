@@ -1,0 +1,161 @@
+"""Carries out the steps of conformance.py with the Python client: `blocking` or `asyncio`."""
+
+import asyncio
+import json
+import sys
+from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
+from typing import Any
+
+import dynamokv as kv
+
+Step = dict[str, Any]
+
+IS_BLOCKING = sys.argv[1] == "blocking"
+clients: dict[str, Any] = {}
+locks: dict[str, tuple[kv.Lock, AsyncExitStack]] = {}
+unknown: list[kv.UnknownOutcomeError] = []
+
+
+def union(values: list[kv.Value], *more: str) -> str:
+    return " ".join(sorted({word for v in values for word in v.text.split()} | {*more}))
+
+
+def given(field: Any) -> Any:
+    return bytes.fromhex(field["hex"]) if isinstance(field, dict) else field
+
+
+def listed(key: str) -> Step:
+    return {"hex": key.encode(errors="surrogateescape").hex()}
+
+
+def shown(result: Any) -> Step:
+    match result:
+        case kv.Entry(values, context, version):
+            found = {"values": [{"hex": value.data.hex()} for value in values]}
+            first = vars(values[0]) if values else {}
+            more = {name: first.get(name) for name in ("content_type", "expires_ms")}
+            return {**found, **more, "context": context, "version": version}
+        case kv.Written():
+            return vars(result)
+        case kv.ConditionError():
+            return {"error": "refused", "version": result.version}
+        case kv.RefusedError():
+            return {"error": "refused", "reason": result.reason}
+        case kv.NotAppliedError():
+            return {"error": "not_applied", "reason": result.reason}
+        case kv.UnknownOutcomeError():
+            unknown.append(result)
+            return {"error": "unknown"}
+        case Exception():
+            return {"error": repr(result)}
+        case None:
+            return {"missing": True}
+        case dict():
+            return result
+    return {"number": result}
+
+
+def arguments(step: Step) -> Step:
+    names = ["key", "value", "sort", "context", "if_version", "keep_ttl"]
+    names += ["min", "max", "reverse", "limit"]
+    found = {name: given(step[name]) for name in names if name in step}
+    for name, own in (("from", "start"), ("to", "stop")):
+        if name in step:
+            found[own] = given(step[name])
+    for name in ("ttl", "wait"):
+        if f"{name}_ms" in step:
+            found[name] = step[f"{name}_ms"] / 1000
+    if "by" in step:
+        found["by"] = int(step["by"])
+    if "content_type" in step:
+        found["value"] = kv.Value(found["value"].encode(), step["content_type"])
+    return found
+
+
+async def call(method: Any, *args: Any, **kwargs: Any) -> Any:
+    """Calls a method of either client, and collects what it iterates over."""
+
+    def blocking() -> Any:
+        result = method(*args, **kwargs)
+        return list(result) if isinstance(result, Iterator) else result
+
+    if IS_BLOCKING:
+        return await asyncio.to_thread(blocking)
+    result = method(*args, **kwargs)
+    if isinstance(result, AsyncIterator):
+        return [found async for found in result]
+    return await result
+
+
+async def perform(client: Any, step: Step) -> Any:
+    named = arguments(step)
+    match do := step["do"]:
+        case "update":
+            word = named.pop("value")
+            return await call(client.update, merge=lambda v: union(v, word), **named)
+        case "batch":
+            all_ = [
+                getattr(kv.ops, s["do"])(**arguments(s)) for s in step["operations"]
+            ]
+            try:
+                results = await call(client.batch, all_)
+            except kv.BatchError as error:
+                results = error.results
+            return {"results": [shown(result) for result in results]}
+        case "keys" | "partition_keys":
+            keys = await call(getattr(client, do), named["key"])
+            return {"keys": [listed(key) for key in keys]}
+        case "range":
+            items = await call(client.range, **named)
+            return {"items": [shown(i) | {"sort": listed(i.sort)} for i in items]}
+        case "repeat":
+            return await call(client.repeat, unknown[-1])
+        case "settle":
+            return {"applied": await call(client.settle, unknown[-1])}
+        case "lock":
+            stack, block = AsyncExitStack(), client.lock(**named)
+            if IS_BLOCKING:
+                lock = await call(stack.enter_context, block)
+            else:
+                lock = await stack.enter_async_context(block)
+            locks[step["key"]] = (lock, stack)
+            return {"fencing": lock.fencing_number}
+        case "held":
+            return {"held": locks[step["key"]][0].held}
+        case "unlock":
+            try:
+                await locks[step["key"]][1].aclose()
+            except kv.LockLostError:
+                return {"held": False}
+            return {"held": True}
+    return await call(getattr(client, do), **named)
+
+
+async def answer(step: Step) -> None:
+    if (name := json.dumps(step["connect"])) not in clients:
+        clients[name] = (kv.Client if IS_BLOCKING else kv.AsyncClient)(
+            **step["connect"]
+        )
+    client = clients[name].with_options(
+        keyspace=step["keyspace"],
+        timeout=step["timeout_ms"] / 1000,
+        resolver={"last": kv.last_writer, "union": union}.get(step.get("resolver", "")),
+        r=step.get("r"),
+    )
+    [result] = await asyncio.gather(perform(client, step), return_exceptions=True)
+    message = str(result) if isinstance(result, Exception) else None
+    print(
+        json.dumps(shown(result) | {"message": message, "id": step["id"]}), flush=True
+    )
+
+
+async def main() -> None:
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(32))
+    async with asyncio.TaskGroup() as steps:
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            steps.create_task(answer(json.loads(line)))
+
+
+asyncio.run(main())

@@ -1,0 +1,280 @@
+//! Carries out the steps of `conformance.py` with the Rust client.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_client::{
+    Client, ClientConfig, ClientSettings, Context, Done, Error, Increment, ItemRange, LastWriter,
+    Lock, NewValue, Operation, Options, Reason, Result, Token, Value, Versions, Written,
+};
+use futures_util::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+#[derive(Default)]
+struct Driver {
+    clients: tokio::sync::Mutex<HashMap<String, Client>>,
+    locks: Mutex<HashMap<Bytes, Lock>>,
+    /// The last step whose outcome is unknown.
+    unknown: Mutex<Option<(Json, Error)>>,
+}
+
+#[tokio::main]
+async fn main() -> std::io::Result<()> {
+    let driver = Arc::new(Driver::default());
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        let (step, driver): (Json, _) = (serde_json::from_str(&line)?, driver.clone());
+        tokio::spawn(async move {
+            let mut answer = driver.answer(&step).await.unwrap_or_else(|error| {
+                if matches!(error, Error::Unknown(_)) {
+                    *driver.unknown.lock() = Some((step.clone(), error.clone()));
+                }
+                failure(&error)
+            });
+            answer["id"] = step["id"].clone();
+            println!("{answer}");
+        });
+    }
+    Ok(())
+}
+
+impl Driver {
+    async fn answer(&self, step: &Json) -> Result<Json> {
+        let client = self.client(step).await?;
+        let unknown = self.unknown.lock().clone();
+        match (text(&step["do"]), unknown) {
+            ("repeat", Some((first, error))) => {
+                let client = client.repeat_of(&error).ok_or(error)?;
+                self.perform(client, &first).await
+            }
+            ("settle", Some((first, error))) => {
+                let details = error.details().ok_or(error.clone())?;
+                let name = details.idempotency_key().cloned().unwrap_or_default();
+                let written = client.settle(bytes(&first["key"]), name, details.age());
+                Ok(json!({"applied": written.await?.is_some()}))
+            }
+            _ => self.perform(client, step).await,
+        }
+    }
+
+    async fn client(&self, step: &Json) -> Result<Client> {
+        let (connect, mut clients) = (&step["connect"], self.clients.lock().await);
+        let mut client = match clients.get(&connect.to_string()) {
+            Some(client) => client.clone(),
+            None => connected(connect).await?,
+        };
+        clients.insert(connect.to_string(), client.clone());
+        client = client.in_keyspace(text(&step["keyspace"])).with(Options {
+            timeout: millis(&step["timeout_ms"]),
+            r: step["r"].as_u64().and_then(|r| r.try_into().ok()),
+            ..Options::default()
+        });
+        if let Some(ttl) = millis(&step["ttl_ms"]) {
+            client = client.expiring_after(ttl);
+        }
+        if step["keep_ttl"] == true {
+            client = client.keeping_ttl();
+        }
+        Ok(match text(&step["resolver"]) {
+            "last" => client.resolving(LastWriter),
+            "union" => client.resolving(|values: &[Value]| Some(union(values, None))),
+            _ => client,
+        })
+    }
+
+    async fn perform(&self, mut client: Client, step: &Json) -> Result<Json> {
+        let mut key = bytes(&step["key"]);
+        if !step["sort"].is_null() {
+            (client, key) = (client.items_of(key), bytes(&step["sort"]));
+        }
+        let range = ItemRange {
+            from: bytes(&step["from"]),
+            to: bytes(&step["to"]),
+            reverse: step["reverse"] == true,
+        };
+        let (version, has_context) = (step["if_version"].as_u64(), step["context"].is_string());
+        Ok(match (text(&step["do"]), version) {
+            ("get", _) => read(&client.get(key).await?),
+            (op @ ("put" | "delete"), Some(version)) => {
+                let value = (op == "put").then(|| value(step));
+                written(Some(client.compare_and_set(key, version, value).await?))
+            }
+            ("put", _) if has_context => written(Some(
+                client.put_with(key, value(step), &context(step)).await?,
+            )),
+            ("put", _) => written(Some(client.put(key, value(step)).await?)),
+            ("delete", _) if has_context => {
+                written(Some(client.delete_with(key, &context(step)).await?))
+            }
+            ("delete", _) => written(client.delete(key).await?),
+            ("touch", _) => written(client.touch(key).await?),
+            ("increment", _) => {
+                let by = step["by"].as_i64().or(text(&step["by"]).parse().ok());
+                let mut increment = Increment::by(by.unwrap_or(1));
+                (increment.min, increment.max) = (step["min"].as_i64(), step["max"].as_i64());
+                json!({"number": client.increment(key, increment).await?.value})
+            }
+            ("update", _) => {
+                let merge = |values: &[Value]| Some(union(values, step["value"].as_str()));
+                match client.update(key, merge).await {
+                    // It is applied, and siblings remain, as after any update of the other clients.
+                    Ok(_) | Err(Error::Contended { .. }) => json!({}),
+                    Err(error) => return Err(error),
+                }
+            }
+            ("batch", _) => {
+                let operations = step["operations"].as_array().into_iter().flatten();
+                let results = client.batch(operations.map(operation)).await;
+                let results = results.into_iter().map(|result| match result {
+                    Ok(Done::Read(found)) => read(&found),
+                    Ok(_) => json!({}),
+                    Err(error) => failure(&error),
+                });
+                json!({"results": Vec::from_iter(results)})
+            }
+            (op @ ("keys" | "partition_keys"), _) => {
+                let keys = match op {
+                    "keys" => client.keys_with_prefix(key).boxed(),
+                    _ => client.partition_keys(key).boxed(),
+                };
+                json!({"keys": keys.map_ok(|key| hex(&key)).try_collect::<Vec<_>>().await?})
+            }
+            ("range", _) => {
+                let limit = step["limit"].as_u64().map_or(usize::MAX, |n| n as usize);
+                let items = client.items_of(key).range(range).take(limit);
+                let items = items
+                    .map_ok(|item| json!({"sort": hex(&item.sort), "values": all(&item.values)}));
+                json!({"items": items.try_collect::<Vec<_>>().await?})
+            }
+            ("delete_range", _) => {
+                json!({"number": client.items_of(key).delete_range(range).await?})
+            }
+            ("lock", _) => {
+                let ttl = millis(&step["ttl_ms"]).unwrap_or_default();
+                let wait = millis(&step["wait_ms"]).unwrap_or(Duration::MAX);
+                let acquired = Lock::acquire(&client, key.clone(), "driver", ttl);
+                let Ok(lock) = tokio::time::timeout(wait, acquired).await else {
+                    return Ok(json!({"error": "not_applied"}));
+                };
+                let lock = lock?;
+                let fencing = lock.fencing_number();
+                self.locks.lock().insert(key, lock);
+                json!({"fencing": fencing})
+            }
+            ("held", _) => json!({"held": self.locks.lock().get(&key).map(Lock::is_held)}),
+            ("unlock", _) => {
+                let lock = self.locks.lock().remove(&key);
+                let held = lock.as_ref().map(Lock::is_held);
+                if let Some(lock) = lock {
+                    lock.release().await?;
+                }
+                json!({"held": held})
+            }
+            (other, _) => json!({"error": format!("no such step: {other}")}),
+        })
+    }
+}
+
+async fn connected(connect: &Json) -> Result<Client> {
+    let unusable = |_| Error::Config {
+        field: "connect",
+        reason: "has an unusable token or authority",
+    };
+    let mut settings = ClientSettings::default();
+    settings.authority = connect["ca"].as_str().map(Into::into);
+    let token = connect["token"].as_str().map(Token::load);
+    settings.token = token.transpose().map_err(unusable)?;
+    let seeds = connect["addresses"].as_array().into_iter().flatten();
+    let seeds = Vec::from_iter(seeds.map(text));
+    let security = settings.load().map_err(unusable)?;
+    Client::connect_secured(security, ClientConfig::default(), seeds).await
+}
+
+fn operation(step: &Json) -> Operation {
+    let key = bytes(&step["key"]);
+    match text(&step["do"]) {
+        "put" => Operation::put(key, value(step), context(step)),
+        "delete" => Operation::delete(key, context(step)),
+        _ => Operation::get(key),
+    }
+}
+
+fn union(values: &[Value], more: Option<&str>) -> NewValue {
+    let texts = Vec::from_iter(values.iter().map(|v| String::from_utf8_lossy(&v.bytes)));
+    let words = texts.iter().flat_map(|text| text.split(' ')).chain(more);
+    Vec::from_iter(BTreeSet::from_iter(words)).join(" ").into()
+}
+
+fn failure(error: &Error) -> Json {
+    let kind = match error {
+        Error::VersionDiffers { present } => {
+            return json!({"error": "refused", "version": present});
+        }
+        Error::Invalid(_) | Error::Precondition(_) | Error::Denied(_) => "refused",
+        Error::NotApplied(_) | Error::Overloaded(_) => "not_applied",
+        Error::Unknown(_) => "unknown",
+        _ => "other",
+    };
+    let reason = error.details().map_or(Reason::Other, |d| d.reason);
+    json!({"error": kind, "reason": reason.name(), "message": error.to_string()})
+}
+
+fn read(found: &Versions) -> Json {
+    let first = found.values.first();
+    json!({
+        "values": all(&found.values),
+        "context": hex(found.context.as_bytes())["hex"],
+        "version": found.version.unwrap_or(0),
+        "content_type": first.and_then(|value| value.content_type.clone()),
+        "expires_ms": first.and_then(|value| value.expires_ms),
+    })
+}
+
+fn written(written: Option<Written>) -> Json {
+    written.map_or(json!({"missing": true}), |written| {
+        let context = &hex(written.context.as_bytes())["hex"];
+        json!({"context": context, "version": written.version.unwrap_or(0)})
+    })
+}
+
+fn value(step: &Json) -> NewValue {
+    let value = NewValue::new(bytes(&step["value"]));
+    match step["content_type"].as_str() {
+        Some(content_type) => value.with_content_type(content_type),
+        None => value,
+    }
+}
+
+fn context(step: &Json) -> Context {
+    Context::from_bytes(bytes(&json!({"hex": text(&step["context"])})))
+}
+
+fn all(values: &[Value]) -> Json {
+    values.iter().map(|value| hex(&value.bytes)).collect()
+}
+
+fn hex(bytes: &[u8]) -> Json {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digits = digits.filter_map(|digit| char::from_digit(digit.into(), 16));
+    json!({"hex": String::from_iter(digits)})
+}
+
+fn bytes(field: &Json) -> Bytes {
+    let Some(hex) = field["hex"].as_str() else {
+        return Bytes::copy_from_slice(text(field).as_bytes());
+    };
+    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+    (0..hex.len()).step_by(2).filter_map(byte).collect()
+}
+
+fn text(field: &Json) -> &str {
+    field.as_str().unwrap_or_default()
+}
+
+fn millis(field: &Json) -> Option<Duration> {
+    field.as_u64().map(Duration::from_millis)
+}

@@ -1,0 +1,79 @@
+"""A proxy that passes a write on, and then cuts the connection in place of its answer."""
+
+import socket
+import threading
+from contextlib import suppress
+
+# All clients begin their idempotency keys with this, by HTTP and by gRPC.
+WRITE = b"@slot/"
+HTTP2 = b"PRI * HTTP/2"
+
+
+class Losses:
+    """The answers that the proxies are still to lose, and those that they have lost."""
+
+    def __init__(self) -> None:
+        self.left = self.lost = 0
+        self._lock = threading.Lock()
+
+    def take(self) -> bool:
+        with self._lock:
+            loses = self.left > 0
+            self.left, self.lost = self.left - loses, self.lost + loses
+            return loses
+
+
+def start(upstream: str, losses: Losses) -> str:
+    """Returns the address of a proxy that runs until the process ends."""
+    listener = socket.create_server(("127.0.0.1", 0))
+
+    def accept() -> None:
+        while True:
+            link = Link(listener.accept()[0], losses)
+            threading.Thread(target=link.run, args=(upstream,), daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()
+    return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+class Link:
+    def __init__(self, client: socket.socket, losses: Losses) -> None:
+        self.client, self.losses = client, losses
+        self.is_http2 = self.has_write = False
+
+    def run(self, upstream: str) -> None:
+        host, port = upstream.split(":")
+        with (
+            suppress(OSError),
+            self.client,
+            socket.create_connection((host, int(port))) as server,
+        ):
+            self.is_http2 = self.client.recv(64, socket.MSG_PEEK).startswith(HTTP2)
+            threading.Thread(target=self.requests, args=(server,), daemon=True).start()
+            try:
+                self.answers(server)
+            finally:
+                self.client.shutdown(socket.SHUT_RDWR)
+
+    def requests(self, server: socket.socket) -> None:
+        with suppress(OSError):
+            while data := self.client.recv(1 << 16):
+                self.has_write |= WRITE in data
+                server.sendall(data)
+            server.shutdown(socket.SHUT_RDWR)
+
+    def answers(self, server: socket.socket) -> None:
+        stream = server.makefile("rb")
+        while stream.peek():
+            data = stream.read(9) if self.is_http2 else stream.read1()
+            # In HTTP/2 the answer is data, or headers that end a stream. Other frames can be earlier.
+            is_answer = (
+                not self.is_http2 or data[3] == 0 or (data[3] == 1 and data[4] & 1)
+            )
+            if self.is_http2:
+                data += stream.read(int.from_bytes(data[:3]))
+            if is_answer and self.has_write:
+                if self.losses.take():
+                    return
+                self.has_write = False
+            self.client.sendall(data)

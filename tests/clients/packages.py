@@ -1,0 +1,174 @@
+#!/usr/bin/env python3
+"""Builds the wheel and the npm package, installs them elsewhere, and runs their front pages.
+
+A line of a page that prints ends with a comment that says what it prints.
+"""
+
+import argparse
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent))
+from processes import Cluster, await_that, cluster, free_address
+
+CLIENTS = HERE.parent.parent / "clients"
+# Runs of each cart between two steps of an upgrade.
+RUNS_BETWEEN = 10
+
+
+def run(command: str, *more: str | Path, cwd: Path) -> str:
+    line = [*command.split(), *more]
+    done = subprocess.run(line, cwd=cwd, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise SystemExit(f"FAILED: {line}:\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+@dataclass
+class Installed:
+    """A client in a folder of its own. `compile` makes a command of a program's text."""
+
+    name: str
+    language: str
+    folder: Path
+    compile: Callable[[str], str]
+
+    def blocks(self, language: str) -> list[str]:
+        page = (CLIENTS / self.name / "README.md").read_text()
+        return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
+
+    def program(self, blocks: list[str], http: list[str]) -> Callable[[], None]:
+        text = "\n".join(blocks).replace("localhost:8080", '", "'.join(http))
+        # The carts of the two pages are in use at the same time.
+        command = self.compile(text.replace('"carts"', f'"carts-{self.name}"'))
+        expected = re.findall(r"(?:print|console\.log)\(.* (?:#|//) (.*)", text)
+        assert expected
+
+        def check() -> None:
+            if (printed := run(command, cwd=self.folder).splitlines()) != expected:
+                raise SystemExit(f"FAILED: {self.name}: {printed}, not {expected}")
+
+        return check
+
+
+def install_python(to: Path, folder: Path) -> Installed:
+    folder.mkdir()
+    run(f"{sys.executable} -m venv venv", cwd=folder)
+    run("venv/bin/pip wheel --no-deps", CLIENTS / "python", cwd=folder)
+    [wheel] = folder.glob("dynamokv-*.whl")
+    run("venv/bin/pip install", shutil.copy(wheel, to), cwd=folder)
+
+    def compile(text: str) -> str:
+        (folder / "page.py").write_text(text)
+        return "venv/bin/python page.py"
+
+    return Installed("python", "python", folder, compile)
+
+
+def install_typescript(to: Path, folder: Path) -> Installed:
+    folder.mkdir()
+    source = CLIENTS / "typescript"
+    if not (source / "node_modules").exists():
+        run("npm ci --no-audit --no-fund", cwd=source)
+    run("npm pack --pack-destination", folder, cwd=source)
+    [package] = folder.glob("dynamokv-*.tgz")
+    (folder / "package.json").write_text('{"type": "module"}')
+    run("npm install --no-audit --no-fund", shutil.copy(package, to), cwd=folder)
+
+    def compile(text: str) -> str:
+        (folder / "page.ts").write_text(text)
+        tsc = source / "node_modules/.bin/tsc"
+        run("node", tsc, "--strict", "--module", "nodenext", "page.ts", cwd=folder)
+        return "node page.js"
+
+    return Installed("typescript", "ts", folder, compile)
+
+
+def upgrade(nodes: Cluster, program: str, carts: list[Callable[[], None]]) -> None:
+    """Restarts one node after the other as `program`, while the carts run without a pause."""
+    runs, ended = [0] * len(carts), threading.Event()
+
+    def loop(index: int) -> None:
+        while not ended.is_set():
+            carts[index]()
+            runs[index] += 1
+
+    with ThreadPoolExecutor() as threads:
+        loops = [threads.submit(loop, index) for index in range(len(carts))]
+
+        def let_run() -> None:
+            before = list(runs)
+            await_that(
+                "the carts go on",
+                lambda: (
+                    any(each.done() for each in loops)
+                    or all(
+                        now >= then + RUNS_BETWEEN for now, then in zip(runs, before)
+                    )
+                ),
+            )
+
+        try:
+            let_run()
+            nodes.program = program
+            for index in range(len(nodes.nodes)):
+                nodes.stop(index, signal.SIGTERM)
+                let_run()
+                nodes.restart(index)
+                await_that("the node is back", nodes.is_formed)
+                await_that("all nodes are live", nodes.is_live)
+                let_run()
+            for feature in ("named-messages", "catalog"):
+                nodes.run(f"settings {feature}=on")
+            await_that("receipts are on", lambda: has_receipts(nodes))
+            let_run()
+        finally:
+            ended.set()
+        for each in loops:
+            each.result()
+    print(f"upgraded during {' and '.join(map(str, runs))} runs of the carts")
+
+
+def has_receipts(nodes: Cluster) -> bool:
+    views = [nodes.run(f"settings --node {node}").decode() for node in nodes.addresses]
+    return all(re.search(r"^receipts +on", view, re.MULTILINE) for view in views)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program", type=Path, help="the program `dynamokv`")
+    parser.add_argument("--to", type=Path, help="a folder that keeps the packages")
+    parser.add_argument(
+        "--upgrade-from", type=Path, help="an earlier program, to start the nodes with"
+    )
+    options = parser.parse_args()
+    program = str(options.program.resolve())
+    first = str((options.upgrade_from or options.program).resolve())
+    with tempfile.TemporaryDirectory() as name:
+        work, http = Path(name), [free_address() for _ in range(3)]
+        to = (options.to or work).resolve()
+        to.mkdir(parents=True, exist_ok=True)
+        clients = [install_python(to, work / "py"), install_typescript(to, work / "ts")]
+        with cluster(first, work / "nodes", 3, http=http) as nodes:
+            if options.upgrade_from:
+                carts = [c.program(c.blocks(c.language)[:1], http) for c in clients]
+                upgrade(nodes, program, carts)
+            for line in {block for c in clients for block in c.blocks("sh")}:
+                nodes.run(line.removeprefix("dynamokv"))
+            for client in clients:
+                client.program(client.blocks(client.language), http)()
+                print(f"{client.name}: the front page does what it says")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,193 @@
+"""What only the Python client has: forks, event loops, cancellation, its checks and its TLS.
+
+`python tests/clients/test_python.py PROGRAM`
+"""
+
+import asyncio
+import inspect
+import multiprocessing
+import pickle
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import unittest
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import dynamokv as kv
+import lossy
+
+sys.path.append(str(Path(__file__).resolve().parent.parent))
+from processes import await_that, cluster, free_address
+
+PROGRAM = str(Path(sys.argv.pop(1)).resolve())
+# A call that waits for this has not found its cause.
+NEVER_S = 600
+
+
+class WithNode(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.http = free_address()
+        started = cluster(PROGRAM, folder / "nodes", 1, http=[cls.http])
+        cls.nodes = cls.enterClassContext(started)
+        cls.nodes.run("keyspace create exact --kind linearizable")
+        cls.exact = cls.enterClassContext(kv.Client(cls.http, keyspace="exact"))
+        cls.plain = cls.exact.with_options(keyspace="default")
+
+    def test_forked_children_share_no_idempotency_key_and_no_connection(self):
+        def count():
+            for _ in range(50):
+                self.exact.increment("forked")
+
+        self.exact.increment("forked")
+        fork = multiprocessing.get_context("fork")
+        children = [fork.Process(target=count) for _ in range(4)]
+        for child in children:
+            child.start()
+        for child in children:
+            child.join()
+        self.assertEqual(self.exact.increment("forked"), 202)
+
+    def test_thousands_of_calls_at_once_and_a_second_event_loop(self):
+        client = kv.AsyncClient(self.http, keyspace="exact")
+
+        async def count(times):
+            async with client:
+                calls = (client.increment("gathered") for _ in range(times))
+                return sorted(await asyncio.gather(*calls))
+
+        self.assertEqual(asyncio.run(count(2000)), list(range(1, 2001)))
+        self.assertEqual(asyncio.run(count(100)), list(range(2001, 2101)))
+
+    def test_a_lock_that_is_cancelled_after_its_write_is_released(self):
+        losses = lossy.Losses()
+        losses.left = 1000
+        client = kv.AsyncClient(lossy.start(self.http, losses), keyspace="exact")
+
+        async def hold():
+            async with client, client.lock("cancelled", ttl=NEVER_S):
+                self.fail("no answer has arrived")
+
+        async def cancel():
+            task = asyncio.create_task(hold())
+            await asyncio.to_thread(await_that, "a loss", lambda: losses.lost > 0)
+            self.assertTrue(self.exact.get("cancelled"))
+            losses.left = 0
+            task.cancel()
+            await asyncio.wait([task])
+            self.assertTrue(task.cancelled())
+
+        asyncio.run(cancel())
+        self.assertFalse(self.exact.get("cancelled"))
+
+    def test_a_batch_keeps_the_order_of_a_key_when_an_answer_is_lost(self):
+        losses = lossy.Losses()
+        losses.left = 2
+        operations = [kv.ops.increment(key) for key in "ababa"]
+        with kv.Client(lossy.start(self.http, losses), keyspace="exact") as client:
+            self.assertEqual(client.batch(operations), [1, 1, 2, 2, 3])
+        self.assertEqual(losses.lost, 2)
+
+    def test_siblings_do_not_pass_for_one_value(self):
+        for value in ("a", "b"):
+            self.plain.put("two", value, context="")
+        with self.assertRaises(kv.SiblingsError):
+            _ = self.plain.get("two").value
+
+    def test_a_delete_with_the_context_of_a_missing_key_deletes_nothing(self):
+        missing = self.plain.get("late")
+        self.plain.put("late", "x")
+        self.plain.delete("late", context=missing.context)
+        self.assertTrue(self.plain.get("late"))
+
+    def test_the_port_of_grpc_names_that_of_http(self):
+        client = kv.Client(self.nodes.addresses[0], timeout=NEVER_S)
+        with client, self.assertRaisesRegex(kv.RefusedError, self.http):
+            client.put("a", "x")
+
+    def test_an_error_survives_pickling(self):
+        version = self.exact.put("pickled", "x").version
+        with self.assertRaises(kv.ConditionError) as caught:
+            self.exact.put("pickled", "x", if_version=0)
+        self.assertEqual(pickle.loads(pickle.dumps(caught.exception)).version, version)
+
+
+class WithoutNode(unittest.TestCase):
+    def test_bad_arguments_are_named(self):
+        client = kv.Client(free_address(), timeout=NEVER_S)
+        for name, call in [
+            ("ttl", lambda: client.put("a", "x", ttl=0)),
+            ("ttl", lambda: client.touch("a", float("nan"))),
+            ("value", lambda: client.put("a", {"milk": 1})),
+            ("key", lambda: client.get(7)),
+            ("content-type", lambda: client.put("a", kv.Value(b"", "a\r\nb: c"))),
+            ("address", lambda: kv.Client("redis://localhost")),
+            ("addresses", lambda: kv.Client([])),
+            ("timeout", lambda: client.with_options(timeout=0)),
+            ("error", lambda: client.repeat(kv.NotAppliedError())),
+        ]:
+            with self.assertRaisesRegex((TypeError, ValueError), f"^{name}: "):
+                call()
+
+    def test_help_shows_the_arguments(self):
+        for client in (kv.Client(), kv.AsyncClient()):
+            names = list(inspect.signature(client.put).parameters)
+            self.assertEqual(names[:3], ["key", "value", "sort"])
+
+    def test_another_server_does_not_pass_for_a_node(self):
+        class Other(BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response(200 if "found" in self.path else 404)
+                self.end_headers()
+                self.wfile.write(b"{}")
+
+            def log_message(self, *_):
+                pass
+
+        with HTTPServer(("127.0.0.1", 0), Other) as server:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            client = kv.Client(f"127.0.0.1:{server.server_port}", timeout=NEVER_S)
+            for call in (client.get, lambda key: list(client.keys(key))):
+                for key in ("found", "missing"):
+                    with self.assertRaisesRegex(kv.RefusedError, "no answer of Dyn"):
+                        call(key)
+            server.shutdown()
+
+    def test_a_write_without_an_answer_is_unknown_and_a_read_is_not(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            client = kv.Client(f"127.0.0.1:{silent.getsockname()[1]}", timeout=0.3)
+            self.assertRaises(kv.UnknownOutcomeError, client.put, "a", "x")
+            self.assertRaises(kv.NotAppliedError, client.get, "a")
+
+
+class WithTls(unittest.TestCase):
+    def test_certificates_are_checked_on_both_sides(self):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        own, other, http = folder / "own/certs", folder / "other/certs", free_address()
+        for certs in (own, other):
+            certs.parent.mkdir()
+            for line in ("create", "node n --host 127.0.0.1", "client c --role write"):
+                command = [PROGRAM, "certs", *line.split()]
+                subprocess.run(
+                    command, cwd=certs.parent, check=True, capture_output=True
+                )
+
+        def put(address=http, ca=own, cert=own):
+            files = cert and (cert / "c.crt", cert / "c.key")
+            with kv.Client(address, ca=ca / "ca.crt", cert=files, timeout=NEVER_S) as c:
+                return c.put("a", "x")
+
+        with cluster(PROGRAM, folder / "n", 1, http=[http], certificate=own / "n.crt"):
+            self.assertTrue(put().context)
+            self.assertRaises(kv.RefusedError, put, ca=other)
+            self.assertRaises(kv.RefusedError, put, cert=other)
+            self.assertRaises(kv.RefusedError, put, cert=None)
+            self.assertRaises(kv.RefusedError, put, f"http://{http}")
+
+
+if __name__ == "__main__":
+    unittest.main()
