@@ -184,10 +184,12 @@ async fn connected(connect: &Json) -> Result<Client> {
         field: "connect",
         reason: "has an unusable token or authority",
     };
-    let mut settings = ClientSettings::default();
-    settings.authority = connect["ca"].as_str().map(Into::into);
     let token = connect["token"].as_str().map(Token::load);
-    settings.token = token.transpose().map_err(unusable)?;
+    let settings = ClientSettings {
+        authority: connect["ca"].as_str().map(Into::into),
+        token: token.transpose().map_err(unusable)?,
+        ..ClientSettings::default()
+    };
     let seeds = connect["addresses"].as_array().into_iter().flatten();
     let seeds = Vec::from_iter(seeds.map(text));
     let security = settings.load().map_err(unusable)?;

@@ -52,6 +52,40 @@ class WithNode(unittest.TestCase):
             child.join()
         self.assertEqual(self.exact.increment("forked"), 202)
 
+    def test_a_forked_child_does_not_release_the_lock_of_its_parent(self):
+        block = self.exact.lock("parent")
+        with block:
+            child = multiprocessing.get_context("fork").Process(
+                target=block.__exit__, args=(None, None, None)
+            )
+            child.start()
+            child.join()
+            self.assertTrue(self.exact.get("parent"))
+
+    def test_an_unknown_outcome_stays_so_until_a_key_answers(self):
+        losses = lossy.Losses()
+        losses.left = 1000
+        client = kv.AsyncClient(lossy.start(self.http, losses), timeout=0.5)
+
+        async def main():
+            with self.assertRaises(kv.UnknownOutcomeError) as caught:
+                await client.put("open", "x")
+            # Behind calls that take all turns, for longer than the timeout.
+            others = [client.put("other", "x") for _ in range(200)]
+            calls = asyncio.gather(
+                *others, client.repeat(caught.exception), return_exceptions=True
+            )
+            self.assertIsInstance((await calls)[-1], kv.UnknownOutcomeError)
+            return caught.exception
+
+        # An ordinary key cannot settle it.
+        self.assertRaises(
+            kv.UnknownOutcomeError, self.plain.settle, asyncio.run(main())
+        )
+
+    def test_a_value_that_the_node_does_not_read_to_its_end_is_refused(self):
+        self.assertRaises(kv.RefusedError, self.plain.put, "huge", bytes(80 << 20))
+
     def test_thousands_of_calls_at_once_and_a_second_event_loop(self):
         client = kv.AsyncClient(self.http, keyspace="exact")
 

@@ -2,6 +2,7 @@
 
 import { Call } from "./call.js";
 import type { Cluster } from "./cluster.js";
+import { UnknownOutcomeError } from "./errors.js";
 import type { Operation } from "./ops.js";
 
 // Below the limits of a node, and short enough to end within one attempt.
@@ -15,9 +16,12 @@ export async function batch(cluster: Cluster, all: Iterable<Operation<unknown>>)
   for (const part of parts(all)) {
     const make = () => part.map((operation) => new Call(cluster.keyspace, operation));
     const calls: Call<unknown>[] = isStopped ? make() : await cluster.sendInTurn(make);
-    // Each further part would wait as long, and could overtake a write with an unknown outcome.
-    isStopped = calls.some((call) => call.maySucceedLater);
-    for (const call of calls) results.push(await cluster.ended(call).catch((e: unknown) => e));
+    for (const call of calls) {
+      const result = await cluster.ended(call).catch((error: unknown) => error);
+      results.push(result);
+      // Each further part would wait as long, or could overtake this write.
+      isStopped ||= call.maySucceedLater || result instanceof UnknownOutcomeError;
+    }
   }
   return results;
 }

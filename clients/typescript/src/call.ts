@@ -78,7 +78,8 @@ export class Call<T> {
     const { detail, reason, limit } = problem;
     const isFinal = status === 412 || FINAL.includes(reason ?? "") || "present_version" in problem;
     let error;
-    if (this.openAttempts && !isFinal) {
+    // That a keyspace cannot settle a write says nothing of that write.
+    if (this.openAttempts && (!isFinal || this.fields.op === "settle")) {
       const said = problem.outcome === "unknown" && status;
       error = new errors.UnknownOutcomeError(said ? detail : `the write may be applied; ${detail}`);
     } else if (this.fields.op === "touch" && reason === "not_found") {

@@ -1,6 +1,6 @@
 import { batch } from "./batch.js";
 import { type Call, unresolved } from "./call.js";
-import { type ClientOptions, Cluster, type Options, pauseMs, sleep } from "./cluster.js";
+import { type ClientOptions, Cluster, type Options } from "./cluster.js";
 import { BatchError, ConditionError, RefusedError, type UnknownOutcomeError } from "./errors.js";
 import { type Fields, entry } from "./http.js";
 import { Lease, type Lock, type LockOptions } from "./lock.js";
@@ -8,6 +8,7 @@ import { type Addresses, Network } from "./network.js";
 import * as ops from "./ops.js";
 import { Entry, asValue, keyBytes, listedKey } from "./values.js";
 import type { Data, Item, Key, Value, Written } from "./values.js";
+import { pauseMs, sleep } from "./waits.js";
 
 /** Sort keys: `from` is included and `to` is not. */
 export interface Bounds {
@@ -30,7 +31,8 @@ export class Client {
   /** Returns a client with the same connections. */
   withOptions(options: Options): Client {
     const other = new Client();
-    other.#cluster = this.#cluster.with(options);
+    const given = Object.entries(options).filter(([, option]) => option !== undefined);
+    other.#cluster = this.#cluster.with(Object.fromEntries(given));
     return other;
   }
 
@@ -92,8 +94,7 @@ export class Client {
       } catch (error) {
         if (!(error instanceof RefusedError)) throw error;
         const isRace = error instanceof ConditionError || error.reason === "too_many_siblings";
-        const isOfKind = (error.reason ?? "keyspace_kind") === "keyspace_kind";
-        if (!isRace && ifVersion === 0n && isOfKind) isOrdinary = true;
+        if (ifVersion === 0n && error.reason === "keyspace_kind") isOrdinary = true;
         else if (!isRace || performance.now() > deadline) throw error;
         else await sleep(pauseMs(attempt), this.#cluster.options.signal);
       }

@@ -5,6 +5,7 @@ import { type Fields, type Reply, encode, failed } from "./http.js";
 import type { Network } from "./network.js";
 import { type Operation, get } from "./ops.js";
 import type { Resolver } from "./values.js";
+import { TIMER_MS_MAX, pauseMs, sleep } from "./waits.js";
 
 /** The options of a client's calls. */
 export interface Options {
@@ -28,27 +29,6 @@ export interface ClientOptions extends Options {
   /** In place of the global one, such as one with a client certificate. */
   fetch?: typeof fetch;
 }
-
-export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
-  signal?.throwIfAborted();
-  await new Promise<void>((resolve) => {
-    const end = () => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", end);
-      resolve();
-    };
-    const timer = setTimeout(end, Math.min(ms, TIMER_MS_MAX));
-    signal?.addEventListener("abort", end);
-  });
-  signal?.throwIfAborted();
-}
-
-export function pauseMs(attempt: number): number {
-  return (Math.min(10 * 2 ** attempt, 500) * (1 + Math.random())) / 2;
-}
-
-/** A longer timer fires at once. */
-export const TIMER_MS_MAX = 2 ** 31 - 1;
 
 export class Cluster {
   readonly keyspace: string;
@@ -104,7 +84,7 @@ export class Cluster {
       if (silentMs <= this.timeoutMs) await this.send(calls);
       else for (const call of calls) call.reply = failed(0, "not sent: no node answers", false);
       return calls;
-    });
+    }, this.options.signal);
   }
 
   /** Sends calls for different keys until each has its last reply. */

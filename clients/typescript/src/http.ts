@@ -23,6 +23,8 @@ const HEADERS: Record<string, string> = {
   if_none_match: "if-none-match",
 };
 const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
+/** The release 40162e1 names no reasons. */
+const OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace";
 const TARGET_BYTES_MAX = 65_534;
 
 type Field = string | number | bigint | boolean | Uint8Array;
@@ -132,6 +134,7 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
   if (reply.etag && op === "increment" && status === 200) return { ...reply, value: text };
   try {
     const body = JSON.parse(text) as Partial<Problem & Reply & { results: Reply[] }>;
+    if (body.detail?.includes(OLDER_KIND_REFUSAL)) body.reason ??= "keyspace_kind";
     if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
     if (status <= 300 && body.results) return body.results;
     const known = body.values ?? body.keys ?? body.items ?? body.deleted ?? body.applied;

@@ -1,10 +1,11 @@
 // A lock on a linearizable key, with a lease.
 
 import { Call } from "./call.js";
-import { type Cluster, TIMER_MS_MAX, pauseMs, sleep } from "./cluster.js";
+import type { Cluster } from "./cluster.js";
 import { ConditionError, LockLostError, NotAppliedError, UnknownOutcomeError } from "./errors.js";
 import * as ops from "./ops.js";
 import type { Data, Key, Written } from "./values.js";
+import { TIMER_MS_MAX, pauseMs, sleep } from "./waits.js";
 
 export interface Lock {
   /**
@@ -58,7 +59,9 @@ export class Lease implements Lock {
     const ended = new AbortController();
     let renewals;
     try {
+      signal?.throwIfAborted();
       await this.#take(waitMs, signal);
+      signal?.throwIfAborted();
       renewals = this.#renew(ended.signal).catch(() => undefined);
       const result = await work(this);
       if (!this.held) this.#lose();
@@ -124,10 +127,11 @@ export class Lease implements Lock {
       const options = { ttlMs: this.#ttlMs, ifVersion: this.#version };
       call = new Call(this.#cluster.keyspace, ops.put(this.#key, this.#holder, options));
     }
+    const calls = [call];
     this.#unresolved = undefined;
     try {
-      // Not in turn: a renewal must not wait behind the holder's own work.
-      await this.#cluster.send([call]);
+      // A renewal must not wait behind the holder's own work.
+      await (this.held ? this.#cluster.send(calls) : this.#cluster.sendInTurn(() => calls));
       this.#version = (await this.#cluster.ended(call)).version;
     } catch (error) {
       if (error instanceof UnknownOutcomeError) this.#unresolved = call;

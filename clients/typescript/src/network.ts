@@ -2,6 +2,7 @@
 
 import type { ClientOptions } from "./cluster.js";
 import { type Fields, type Reply, type Request, decode, failed } from "./http.js";
+import { abortable, onAbort } from "./waits.js";
 
 /** Each is `HOST:PORT` or a URL. In one string, commas separate them. */
 export type Addresses = string | readonly string[];
@@ -42,9 +43,14 @@ export class Network {
     return order;
   }
 
-  async inTurn<T>(work: () => Promise<T>): Promise<T> {
+  async inTurn<T>(work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     if (this.#running < CALLS_AT_ONCE) this.#running++;
-    else await new Promise<void>((resume) => this.#waiting.add(resume));
+    else {
+      await abortable(signal, (resume) => {
+        this.#waiting.add(resume);
+        return () => this.#waiting.delete(resume);
+      });
+    }
     try {
       return await work();
     } finally {
@@ -68,11 +74,16 @@ export class Network {
     const attempt = new AbortController();
     const abort = () => attempt.abort(new Error(`no answer within ${Math.round(waitMs)} ms`));
     const timer = setTimeout(abort, waitMs);
+    const forget = onAbort(signal, abort);
     let result;
     try {
       const response = await (this.#fetch ?? fetch)(address + target, {
-        ...{ method, headers, body: body as BodyInit, redirect: "manual", cache: "no-store" },
-        signal: signal ? AbortSignal.any([signal, attempt.signal]) : attempt.signal,
+        method,
+        headers,
+        body: body as BodyInit,
+        redirect: "manual",
+        cache: "no-store",
+        signal: attempt.signal,
       });
       result = { replies: decode(op, response, new Uint8Array(await response.arrayBuffer())) };
     } catch (error) {
@@ -84,6 +95,7 @@ export class Network {
       result = { replies: failed(0, detail, !isUnsent && !isMistrusted), isMistrusted };
     } finally {
       clearTimeout(timer);
+      forget();
     }
     if ([result.replies].flat().some(({ status }) => status > 0 && status < 500)) {
       this.#avoidedUntil.delete(address);

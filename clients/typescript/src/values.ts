@@ -59,10 +59,12 @@ export const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }
 
 export function asValue(data: Data): Value {
   if (typeof data === "string") return new Value(encoder.encode(data), "text/plain; charset=utf-8");
-  if (data instanceof Value) return data;
-  // Not `instanceof`, which fails for the arrays of another realm, as under Jest.
+  if (data instanceof Value) {
+    return new Value(asValue(data.bytes).bytes, data.contentType, data.expiresMs, data.timeMs);
+  }
+  // A copy, since the caller may reuse its buffer before the last attempt is sent.
   if (ArrayBuffer.isView(data)) {
-    return new Value(new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
+    return new Value(new Uint8Array(data.buffer, data.byteOffset, data.byteLength).slice());
   }
   throw new TypeError(`value: ${typeof data}, but must be a string or bytes; try JSON.stringify`);
 }

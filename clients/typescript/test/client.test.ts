@@ -108,3 +108,45 @@ void test("bad arguments are named", async () => {
   assert.throws(() => new Client([]), /addresses: /);
   assert.throws(() => plain.withOptions({ timeoutMs: 0 }), /timeoutMs: /);
 });
+
+void test("a buffer may be reused at once", async () => {
+  const [buffer, numbers] = [new Uint8Array(1), [...Array(100).keys()]];
+  await Promise.all(numbers.map((n) => plain.put(`reused${n}`, buffer.fill(n))));
+  const read = await plain.batch(numbers.map((n) => ops.get(`reused${n}`)));
+  assert.deepEqual(read.map(({ value }) => value?.bytes[0]), numbers);
+});
+
+void test("an option that is undefined stays as it was", async () => {
+  assert.equal(await exact.withOptions({ keyspace: undefined }).increment("kept"), 1);
+});
+
+void test("a signal ends calls that run, wait for their turn, or have not begun", async () => {
+  const [hung, stop] = [createServer().listen(0, "127.0.0.1").unref(), new AbortController()];
+  await once(hung, "listening");
+  hung.on("connection", (socket) => socket.unref());
+  const client = new Client(`127.0.0.1:${(hung.address() as AddressInfo).port}`);
+  const get = (signal: AbortSignal) => client.withOptions({ signal, timeoutMs: NEVER_MS }).get("a");
+  const running = Promise.allSettled(Array.from({ length: 64 }, () => get(stop.signal)));
+  await assert.rejects(get(AbortSignal.timeout(1)), { name: "TimeoutError" });
+  stop.abort();
+  assert.ok((await running).every(({ status }) => status === "rejected"));
+  const stopped = exact.withOptions({ signal: stop.signal });
+  await assert.rejects(stopped.lock("late", () => assert.fail()), { name: "AbortError" });
+});
+
+void test("the refusal of a proxy weakens no write, and ends no unknown outcome", async () => {
+  const faults = ["pass", "refuse", "lose", "refuse"];
+  const proxy: typeof fetch = async (...request) => {
+    const fault = faults.shift();
+    if (fault === "refuse") return new Response("forbidden", { status: 403 });
+    const response = await fetch(...request);
+    if (fault === "lose") throw new TypeError("fetch failed");
+    return response;
+  };
+  const client = new Client(http, { keyspace: "exact", fetch: proxy });
+  await assert.rejects(client.update("guarded", () => "1"), RefusedError);
+  await assert.rejects(client.batch([ops.put("guarded", "2"), ops.put("guarded", "3")]), {
+    message: /^2 of 2 operations failed: the write may be applied/,
+  });
+  assert.equal((await exact.get("guarded")).value?.text(), "2");
+});

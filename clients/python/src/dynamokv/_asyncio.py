@@ -3,7 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import wraps
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
@@ -31,11 +31,11 @@ CALLS_AT_ONCE = 64
 
 
 def _method(
-    plan: Callable[Concatenate[Cluster, P], Plan[T]],
+    plan: Callable[Concatenate[Cluster, P], Plan[T]], may_give_up: bool = True
 ) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
     @wraps(plan, assigned=("__name__", "__doc__"))
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await self._run_in_turn(plan(self, *args, **kwargs))
+        return await self._run_in_turn(plan(self, *args, **kwargs), may_give_up)
 
     return method
 
@@ -70,8 +70,9 @@ class AsyncClient(Cluster):
     increment = _method(single(ops.increment))
     update = _method(_plans.update)
     batch = _method(_plans.batch)
-    repeat = _method(_plans.repeat)
-    settle = _method(_plans.settle)
+    # That these two were not sent would say nothing of the write.
+    repeat = _method(_plans.repeat, may_give_up=False)
+    settle = _method(_plans.settle, may_give_up=False)
     keys = _iterator(_plans.keys)
     partition_keys = _iterator(_plans.partition_keys)
     range = _iterator(_plans.range_)
@@ -89,14 +90,14 @@ class AsyncClient(Cluster):
                 await self._run(lock._renew())
 
         try:
-            await self._run(lock._take(wait))
+            await self._run(lock._take(wait), self._pool().turns)
             renewals = asyncio.create_task(renew())
             yield lock
             lock._check()
         finally:
             if renewals:
                 renewals.cancel()
-            await self._run(lock._release())
+            await self._run(lock._release(), self._pool().turns)
 
     async def aclose(self) -> None:
         """Closes the idle connections, which the clients of `with_options` share."""
@@ -119,21 +120,24 @@ class AsyncClient(Cluster):
         pool: _Pool = self._pools[loop]
         return pool
 
-    async def _run_in_turn(self, plan: Plan[T]) -> T:
+    async def _run_in_turn(self, plan: Plan[T], may_give_up: bool = True) -> T:
         queued = monotonic()
         async with self._pool().turns:
             # The wait counts only while the cluster is silent, so that a long queue can drain.
-            if monotonic() - max(queued, self._addresses.last_answer) > self._timeout:
+            silence = monotonic() - max(queued, self._addresses.last_answer)
+            if may_give_up and silence > self._timeout:
                 raise NotAppliedError(f"not sent: no node has answered for {self._timeout} s")
             return await self._run(plan)
 
-    async def _run(self, plan: Plan[T]) -> T:
+    async def _run(self, plan: Plan[T], turns: asyncio.Semaphore | None = None) -> T:
+        """With `turns`, each exchange takes one, and a pause none."""
         try:
             while True:
                 if isinstance(step := next(plan), Exchange):
                     try:
-                        await self._exchange(step)
-                    except (OSError, asyncio.TimeoutError, h11.RemoteProtocolError) as error:
+                        async with turns or nullcontext():
+                            await self._exchange(step)
+                    except (OSError, h11.RemoteProtocolError) as error:
                         step.fail(error)
                 else:
                     await asyncio.sleep(step)
@@ -146,12 +150,7 @@ class AsyncClient(Cluster):
         idle = self._pool().idle[address]
         while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
             _close(idle.pop())
-        if idle:
-            reader, writer = idle.pop()
-        else:
-            tls = self._tls if address.is_secure else None
-            opened = asyncio.open_connection(address.host, address.port, ssl=tls)
-            reader, writer = await asyncio.wait_for(opened, exchange.timeout)
+        reader, writer = idle.pop() if idle else await self._connect(address, exchange.timeout)
         later = asyncio.get_running_loop().call_later
         timer = later(exchange.timeout, reader.set_exception, TimeoutError())
         try:
@@ -161,10 +160,21 @@ class AsyncClient(Cluster):
                 exchange.receive(await reader.read(1 << 16))
         finally:
             timer.cancel()
-            if exchange.is_reusable and not reader.exception():
+            if exchange.is_reusable and not reader.exception() and len(idle) < CALLS_AT_ONCE:
                 idle.append((reader, writer))
             else:
                 _close((reader, writer))
+
+    async def _connect(self, address: Address, timeout: float) -> Streams:
+        tls = self._tls if address.is_secure else None
+        opened = asyncio.create_task(asyncio.open_connection(address.host, address.port, ssl=tls))
+        # Not `wait_for`, which can swallow a cancellation before Python 3.12.
+        try:
+            if not (await asyncio.wait([opened], timeout=timeout))[0]:
+                raise TimeoutError
+            return opened.result()
+        finally:
+            opened.cancel()
 
 
 def _close(streams: Streams) -> None:

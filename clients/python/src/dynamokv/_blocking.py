@@ -125,8 +125,12 @@ class Client(Cluster):
         try:
             connection.settimeout(exchange.timeout)
             exchange.is_sent = True
-            connection.sendall(exchange.request)
+            deadline = time.monotonic() + exchange.timeout
+            # A node that stops reading a value that is too large has said so.
+            with suppress(ConnectionError):
+                connection.sendall(exchange.request)
             while not exchange.outcome:
+                connection.settimeout(max(deadline - time.monotonic(), 1e-6))
                 exchange.receive(connection.recv(1 << 16))
         finally:
             if exchange.is_reusable:

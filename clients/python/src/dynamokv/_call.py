@@ -15,8 +15,11 @@ FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspac
 NOT_SENT = Reply.failed(0, "not sent, after the failure of an earlier operation", False)
 
 # A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. By process,
-# because the write of a forked child would otherwise be taken for a repeat of its parent's.
+# or the write of a forked child would pass for a repeat of its parent's: some servers fork without
+# the hook, and only the hook helps where an id is used again.
 _free_slots: defaultdict[int, list[tuple[str, int]]] = defaultdict(list)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_free_slots.clear)
 
 
 class Call:
@@ -77,7 +80,8 @@ class Call:
         op, status, problem = self.fields["op"], self.reply.status, self.reply.problem
         reason, detail = problem.get("reason"), problem.get("detail")
         is_final = status == 412 or reason in FINAL or "present_version" in problem
-        is_known = is_final or not self.open_attempts
+        # That a keyspace cannot settle a write says nothing of that write.
+        is_known = (is_final and op != "settle") or not self.open_attempts
         # An empty context covers no value, so there is nothing to delete.
         if not problem or status == 428 or (op == "touch" and reason == "not_found" and is_known):
             return None

@@ -34,6 +34,8 @@ HEADERS = {
 PARAMETERS = {"by": "increment", "page": "after"}
 IN_BASE64 = {"key": "key_base64", "sort": "sort_base64", "value": "base64"}
 ANSWERS = {"values", "keys", "items", "deleted", "applied"}
+# The release 40162e1 names no reasons.
+OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace"
 TARGET_BYTES_MAX = 65_534
 
 
@@ -123,6 +125,8 @@ def decode(request: Request, response: Response, op: str, count: int) -> list[Re
             fields.update(values=[], context=headers["dynamokv-context"])
         elif status >= 400:
             problem = json.loads(body)
+            if OLDER_KIND_REFUSAL in problem["detail"]:
+                problem.setdefault("reason", "keyspace_kind")
             fields["problem"] = {
                 "detail": problem["detail"],
                 "outcome": problem["outcome"],

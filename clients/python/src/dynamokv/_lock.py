@@ -30,7 +30,7 @@ class Lock:
         self._cluster = cluster.with_options(timeout=min(cluster._timeout, max(self._ttl, 1)))
         self._key, self._holder = key, holder or f"{socket.gethostname()}:{os.getpid()}"
         self._version = self.fencing_number = 0
-        self._valid_until = 0.0
+        self._valid_until, self._process = 0.0, os.getpid()
         self._unresolved: Call | None = None
 
     @property
@@ -91,6 +91,9 @@ class Lock:
     def _release(self) -> Plan[None]:
         """Frees the lock if the cluster can be reached; otherwise its ttl does."""
         self._valid_until = 0.0
+        # A forked child leaves the block too, but the lock is its parent's.
+        if self._process != os.getpid():
+            return
         with suppress(Error):
             if self._unresolved:
                 yield from self._write()

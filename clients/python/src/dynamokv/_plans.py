@@ -18,9 +18,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Pages = Iterator[Plan[list[T]]]
 
-# Below the limits of a node, and short enough to end within one attempt.
-BATCH_OPERATIONS_MAX = 256
-BATCH_BYTES_MAX = 2 << 20
+# For a part of a batch: below the limits of a node, and short enough to end within one attempt.
+OPERATIONS_MAX = 256
+BYTES_MAX = 2 << 20
 PAGE_MAX = 1000
 
 
@@ -72,7 +72,7 @@ def update(
             return Entry([as_value(merged)], written.context, written.version)
         except RefusedError as error:
             is_race = isinstance(error, ConditionError) or error.reason == "too_many_siblings"
-            if not is_race and if_version == 0 and error.reason in ("keyspace_kind", None):
+            if if_version == 0 and error.reason == "keyspace_kind":
                 is_ordinary = True
             elif is_race and monotonic() < deadline:
                 yield pause(next(attempts))
@@ -84,7 +84,7 @@ def batch(cluster: Cluster, operations: Iterable[Operation[T]]) -> Plan[list[T]]
     """Runs any number of `ops` in few requests, those of one key in order. It is no transaction."""
     results: list[Any] = []
     is_stopped = False
-    for part in _parts(list(operations)):
+    for part in _parts(operations):
         calls = [Call(cluster._keyspace, operation.fields) for operation in part]
         if not is_stopped:
             yield from cluster._send(calls)
@@ -96,6 +96,7 @@ def batch(cluster: Cluster, operations: Iterable[Operation[T]]) -> Plan[list[T]]
                 results.append(cluster._resolved(operation.result(reply)))
             except Error as error:
                 results.append(error)
+                is_stopped |= isinstance(error, UnknownOutcomeError)
     if errors := [result for result in results if isinstance(result, Error)]:
         failure = BatchError(f"{len(errors)} of {len(results)} operations failed: {errors[0]}")
         failure.results = results
@@ -103,18 +104,18 @@ def batch(cluster: Cluster, operations: Iterable[Operation[T]]) -> Plan[list[T]]
     return results
 
 
-def _parts(operations: list[Operation[T]]) -> Iterator[list[Operation[T]]]:
+def _parts(operations: Iterable[Operation[T]]) -> list[list[Operation[T]]]:
     """A part has each key once, so that a repeat cannot change the order of its writes."""
-    part: dict[object, Operation[T]] = {}
+    parts: list[dict[object, Operation[T]]] = [{}]
     size = 0
     for operation in operations:
         name = (operation.fields["key"], operation.fields.get("sort"))
         more = sum(len(v) for v in operation.fields.values() if isinstance(v, str | bytes))
-        if name in part or len(part) == BATCH_OPERATIONS_MAX or size + more > BATCH_BYTES_MAX:
-            yield from [list(part.values())] if part else []
-            part, size = {}, 0
-        part[name], size = operation, size + more
-    yield from [list(part.values())] if part else []
+        if name in parts[-1] or len(parts[-1]) == OPERATIONS_MAX or size + more > BYTES_MAX:
+            parts.append({})
+            size = 0
+        parts[-1][name], size = operation, size + more
+    return [list(part.values()) for part in parts if part]
 
 
 def repeat(cluster: Cluster, error: UnknownOutcomeError) -> Plan[Any]:

@@ -1,0 +1,43 @@
+// Waits that a signal can end.
+
+/** A longer timer fires at once. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
+
+const listeners = new WeakMap<AbortSignal, Set<() => void>>();
+
+/** Returns the function that ends it. A signal gets one listener: Node.js warns from 11 on. */
+export function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
+  const all = (signal && listeners.get(signal)) ?? new Set();
+  if (signal && !listeners.has(signal)) {
+    listeners.set(signal, all);
+    signal.addEventListener("abort", () => all.forEach((each) => each()));
+  }
+  all.add(listener);
+  return () => void all.delete(listener);
+}
+
+/** `begin` starts a wait, and returns the function that cancels it. */
+export async function abortable(
+  signal: AbortSignal | undefined,
+  begin: (resume: () => void) => () => void,
+): Promise<void> {
+  signal?.throwIfAborted();
+  await new Promise<void>((resolve, reject) => {
+    const forget = onAbort(signal, () => {
+      cancel();
+      reject(signal?.reason as Error);
+    });
+    const cancel = begin(() => resolve(forget()));
+  });
+}
+
+export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return abortable(signal, (resume) => {
+    const timer = setTimeout(resume, ms);
+    return () => clearTimeout(timer);
+  });
+}
+
+export function pauseMs(attempt: number): number {
+  return (Math.min(10 * 2 ** attempt, 500) * (1 + Math.random())) / 2;
+}
