@@ -31,8 +31,9 @@ step "the install line of the README"
 cargo install --locked --path crates/cli --no-default-features --features s3,scripts --profile quick --root target/installed
 target/installed/bin/dynamokv --version
 
-step "the release, with RocksDB"
-cargo build --release --locked -p dynamokv-cli
+# It builds target/release/dynamokv. Without a Docker engine it makes no image, and says so.
+step "the release: archive, Debian package, image, crates and clients"
+scripts/release.sh --allow-dirty
 
 step "one counter through a gateway, under faults"
 tests/counter.py target/release/dynamokv
@@ -46,9 +47,5 @@ tests/redis/django_soak.py target/release/dynamokv --seconds 300
 
 step "one node on a small disk, with flipped bits"
 tests/unattended.py target/release/dynamokv
-
-# Not where no Docker engine can be had (77); it says so itself.
-step "containers"
-tests/docker.sh target/release/dynamokv || [ $? -eq 77 ]
 
 step "done"

@@ -2,8 +2,9 @@
 # Builds and runs the programs of the front pages and of examples/embed as strangers would: in another folder, each by itself. Compares
 # what they print.
 #
-#   tests/embed.sh packages    against the packages that `cargo package` makes
-#   tests/embed.sh git         against the last commit, by the URL of a repository
+#   tests/embed.sh packages          against the packages that scripts/release/crates.sh makes
+#   tests/embed.sh packages FOLDER   against those of a release; also builds the program from them, and runs a node
+#   tests/embed.sh git               against the last commit, by the URL of a repository
 set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
@@ -15,10 +16,11 @@ cp -r examples/embed "$work/examples"
 mkdir "$work/.cargo"
 case "${1:-}" in
     packages)
-        cargo package --workspace --no-verify --allow-dirty --target-dir "$target" 2>"$work/log" || { cat "$work/log"; exit 1; }
+        crates=${2:-$work/crates}
+        [ $# -gt 1 ] || scripts/release/crates.sh "$crates"
         mkdir "$work/packages"
         echo '[patch.crates-io]' >"$work/.cargo/config.toml"
-        for package in "$target"/package/*.crate; do
+        for package in "$crates"/*.crate; do
             tar xzf "$package" -C "$work/packages"
             name=$(basename "$package" .crate)
             echo "${name%-*} = { path = '$work/packages/$name' }" >>"$work/.cargo/config.toml"
@@ -59,3 +61,10 @@ for example in "$work"/examples/*/; do
     (cd "$example" && cargo run --quiet --target-dir "$target") | tee "$work/output"
     diff "$example/output.txt" "$work/output"
 done
+
+if [ $# -gt 1 ]; then
+    printf '%s\n' "-- dynamokv-cli"
+    (cd "$work"/packages/dynamokv-cli-[0-9]* &&
+        cargo build --quiet --no-default-features --features s3,scripts --config profile.dev.debug=false --target-dir "$target")
+    tests/restart.py "$target/debug/dynamokv" log
+fi
