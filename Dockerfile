@@ -25,7 +25,8 @@ ENV DYNAMOKV_LISTEN=0.0.0.0:7070 \
     DYNAMOKV_ADMIN_LISTEN=0.0.0.0:9100 \
     DYNAMOKV_DATA_DIR=/data
 VOLUME /data
-EXPOSE 7070 9100
+# The console (7080) and the Redis port (6379) are off until DYNAMOKV_CONSOLE_LISTEN and DYNAMOKV_REDIS_LISTEN name them.
+EXPOSE 6379 7070 7080 9100
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s --retries=3 \
     CMD ["/usr/local/bin/dynamokv", "status", "--node", "127.0.0.1:7070", "--wait-ms", "2000"]

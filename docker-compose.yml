@@ -1,4 +1,5 @@
 # Five nodes and a gateway on a network of their own: `docker compose up --build`.
+# This machine alone reaches HTTP at port 8080, the Redis protocol at 6379, and the console at 7080.
 #
 # Each node is a service with a volume of its own: `docker compose down` and `up` keep all data, `down --volumes` deletes it.
 # docs/deployment.md says how more nodes come in and how one is taken out.
@@ -21,8 +22,10 @@ services:
     <<: *node
     build: .
     hostname: first
-    environment: {<<: *environment, DYNAMOKV_NAME: first}
+    environment: {<<: *environment, DYNAMOKV_NAME: first, DYNAMOKV_CONSOLE_LISTEN: "0.0.0.0:7080"}
     volumes: ["first:/data"]
+    ports:
+      - "127.0.0.1:${DYNAMOKV_CONSOLE_PORT:-7080}:7080"
 
   second:
     <<: *node
@@ -54,8 +57,11 @@ services:
     environment:
       DYNAMOKV_GATEWAY_HTTP_LISTEN: 0.0.0.0:8080
       DYNAMOKV_GATEWAY_GRPC_LISTEN: 0.0.0.0:7070
+      DYNAMOKV_GATEWAY_REDIS_LISTEN: 0.0.0.0:6379
       DYNAMOKV_GATEWAY_ADMIN_LISTEN: 0.0.0.0:9100
       DYNAMOKV_GATEWAY_SEEDS: first:7070,second:7070,third:7070
+      # Beside localhost. A web page could otherwise reach the published port under a name of its own.
+      DYNAMOKV_GATEWAY_ALLOWED_HOSTS: gateway
     # It is no node: that the cluster answers through it is what can be asked of it.
     # With TLS the check needs DYNAMOKV_TLS_CERT, as docs/deployment.md shows.
     healthcheck:
@@ -63,7 +69,20 @@ services:
     networks: [cluster]
     ports:
       - "127.0.0.1:${DYNAMOKV_HTTP_PORT:-8080}:8080"
+      - "127.0.0.1:${DYNAMOKV_REDIS_PORT:-6379}:6379"
     restart: unless-stopped
+
+  # `docker compose run --rm backup` makes one; further words are another command of `dynamokv backup`.
+  backup:
+    image: ${DYNAMOKV_IMAGE:-dynamokv}
+    profiles: [backup]
+    entrypoint: [/usr/local/bin/dynamokv, backup]
+    command: [create, --to, /data]
+    environment:
+      DYNAMOKV_NODES: first:7070,second:7070,third:7070
+    volumes: ["backups:/data"]
+    healthcheck: {disable: true}
+    networks: [cluster]
 
 networks:
   cluster: {}
@@ -74,3 +93,4 @@ volumes:
   third: {}
   fourth: {}
   fifth: {}
+  backups: {}

@@ -1,24 +1,24 @@
 #!/usr/bin/env bash
 # Containers, for real: builds the image, starts the cluster of docker-compose.yml, cuts and heals it, takes it down and up again, and grows,
-# drains and kills under writes. Checks that every acknowledged write is there.
+# drains and kills under writes. Checks that every acknowledged write is there, also in a new cluster that is restored from a backup.
 #
-#   tests/docker.sh [BINARY]
+#   tests/docker.sh [BINARY [FILE]]
 #
 # With a binary of `dynamokv` (as `make verify-all` has) nothing is compiled and no image is pulled: the base is made of this system's own libraries.
-# Without one the image is built as its users build it, which pulls two images. A Docker engine that runs is used; else Debian's
+# With a file the image is saved there as dynamokv:VERSION, and the test runs on what is loaded from it.
+# Without a binary the image is built as its users build it, which pulls two images. A Docker engine that runs is used; else Debian's
 # is installed and started for the test alone. Exits with 77 where neither can be had.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. tests/common.sh
 
 binary=${1:-}
+file=${2:-}
 work=$(mktemp -d)
 project=dynamokv-test-$$
 daemon=
-export DYNAMOKV_IMAGE=$project DYNAMOKV_HTTP_PORT=0 DOCKER_BUILDKIT=1
+export DYNAMOKV_IMAGE=$project DYNAMOKV_HTTP_PORT=0 DYNAMOKV_REDIS_PORT=0 DYNAMOKV_CONSOLE_PORT=0 DOCKER_BUILDKIT=1
 
-say() { printf '%4ss  %s\n' "$SECONDS" "$*"; }
-fail() { say "FAILED: $*"; exit 1; }
-skip() { say "skipped: $*"; exit 77; }
 as_root() { if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi; }
 
 files=(--file docker-compose.yml)
@@ -47,17 +47,6 @@ clean_up() {
 }
 trap clean_up EXIT
 
-# until_so SECONDS WHAT COMMAND...: waits for a condition.
-until_so() {
-    local deadline=$((SECONDS + $1)) what=$2
-    shift 2
-    until "$@" >/dev/null 2>&1; do
-        [ "$SECONDS" -lt "$deadline" ] || fail "not in time: $what"
-        sleep 0.3
-    done
-    say "$what"
-}
-
 # -- The engine
 
 install_tools() {
@@ -71,8 +60,9 @@ install_tools() {
 
 start_engine() {
     export DOCKER_HOST=unix://$work/docker.sock
+    # The names of containers that are down would otherwise go to the name server of this machine.
     as_root dockerd --host "$DOCKER_HOST" --data-root "$work/data" --exec-root "$work/exec" --pidfile "$work/pid" \
-        >"$work/dockerd.log" 2>&1 &
+        --dns 127.0.0.1 --dns-opt timeout:1 --dns-opt attempts:1 >"$work/dockerd.log" 2>&1 &
     local deadline=$((SECONDS + 30))
     until docker info >/dev/null 2>&1; do
         if [ "$SECONDS" -ge "$deadline" ]; then
@@ -96,7 +86,7 @@ fi
 
 # -- The image
 
-# What the binary is linked to, and nothing else.
+# What the binary is linked to, the authorities that S3 needs, and licences.
 make_base() {
     local root=$work/root
     mkdir -p "$root/etc" "$root/tmp"
@@ -110,7 +100,14 @@ make_base() {
         [ -z "$found" ] || { mkdir -p "$root$(dirname "$found")"; cp --dereference "$found" "$root$found"; }
     done
     echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
-    tar -C "$root" -c . | docker import - "$project-base" >/dev/null
+    for each in /etc/ssl/certs/ca-certificates.crt /usr/share/common-licenses /usr/share/doc/{libc6,libstdc++6,ca-certificates}/copyright; do
+        [ ! -e "$each" ] || cp --recursive --dereference --parents "$each" "$root"
+    done
+    # An installed binary has its licences there.
+    local doc
+    doc=$(dirname "$1")/../share/doc/dynamokv
+    [ ! -d "$doc" ] || { mkdir -p "$root/usr/share/doc"; cp --recursive "$doc" "$root/usr/share/doc"; }
+    tar -C "$root" --owner=0 --group=0 -c . | docker import - "$project-base" >/dev/null
     mkdir -p "$work/binaries/out/data"
     strip --strip-debug -o "$work/binaries/out/dynamokv" "$1" 2>/dev/null || cp "$1" "$work/binaries/out/dynamokv"
     tar -C "$work/binaries" -c . | docker import - "$project-binaries" >/dev/null
@@ -135,6 +132,14 @@ else
     docker build --tag "$project" .
 fi
 say "the image has $(docker image inspect --format '{{.Size}}' "$project" | numfmt --to=iec)"
+
+if [ -n "$file" ]; then
+    DYNAMOKV_IMAGE=$("$binary" --version | tr ' ' :)
+    docker tag "$project" "$DYNAMOKV_IMAGE"
+    docker save "$DYNAMOKV_IMAGE" | gzip --no-name >"$file"
+    docker image rm "$project" "$DYNAMOKV_IMAGE" >/dev/null
+    docker load --input "$file"
+fi
 
 # -- The cluster
 
@@ -174,6 +179,11 @@ all_there() {
     done
     say "all $written keys are there"
 }
+
+published() { docker port "$(container "$1")" "$2/tcp"; }
+expect :1 redis "$(published gateway 6379)" INCR visits
+expect 200 console "$(published first 7080)"
+say "the Redis port and the console answer"
 
 write 40
 network=${project}_cluster
@@ -216,11 +226,19 @@ say "one node is killed"
 write 20
 all_there
 
-gateway=$(container gateway)
-port=$(docker port "$gateway" 8080/tcp | head -1)
+port=$(published gateway 8080)
 for ((key = 0; key < written; key += 10)); do
     [ "$(curl --silent --fail "http://$port/v1/keyspaces/default/keys/key-$key")" = "value-$key" ] \
         || fail "the gateway does not have key-$key"
 done
 say "the gateway has them too"
+
+compose run --rm -T backup >/dev/null 2>&1
+compose down --timeout 2 2>/dev/null
+docker volume rm "${project}"_{first,second,third,fourth,sixth} >/dev/null
+start 6
+compose run --rm -T backup restore --from /data --yes >/dev/null 2>&1
+say "a new cluster is restored from a backup"
+all_there
+expect :2 redis "$(published gateway 6379)" INCR visits
 say "passed"

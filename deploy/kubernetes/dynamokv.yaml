@@ -34,6 +34,8 @@ spec:
     spec:
       # For a clean stop. Killing the node after this time is safe too, like a crash.
       terminationGracePeriodSeconds: 60
+      # The variables for the services of this file would begin with DYNAMOKV_, as settings do.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -65,6 +67,8 @@ spec:
             - {name: DYNAMOKV_BOOTSTRAP, value: "true"}
             - name: DYNAMOKV_SEEDS
               value: "dynamokv-0.dynamokv.$(NAMESPACE).svc:7070,dynamokv-1.dynamokv.$(NAMESPACE).svc:7070,dynamokv-2.dynamokv.$(NAMESPACE).svc:7070"
+            # No other pod reaches it: `kubectl port-forward dynamokv-0 7080`.
+            - {name: DYNAMOKV_CONSOLE_LISTEN, value: "127.0.0.1:7080"}
           ports:
             - {name: grpc, containerPort: 7070}
             - {name: admin, containerPort: 9100}
@@ -121,6 +125,7 @@ spec:
     metadata:
       labels: {app: dynamokv, role: gateway}
     spec:
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -133,11 +138,13 @@ spec:
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: DYNAMOKV_GATEWAY_HTTP_LISTEN, value: "0.0.0.0:8080"}
+            - {name: DYNAMOKV_GATEWAY_REDIS_LISTEN, value: "0.0.0.0:6379"}
             - {name: DYNAMOKV_GATEWAY_ADMIN_LISTEN, value: "0.0.0.0:9100"}
             - name: DYNAMOKV_GATEWAY_SEEDS
               value: "dynamokv-0.dynamokv.$(NAMESPACE).svc:7070,dynamokv-1.dynamokv.$(NAMESPACE).svc:7070,dynamokv-2.dynamokv.$(NAMESPACE).svc:7070"
           ports:
             - {name: http, containerPort: 8080}
+            - {name: redis, containerPort: 6379}
             - {name: admin, containerPort: 9100}
           # Requests still arrive for some seconds after the pod was told to stop, until all proxies know it.
           lifecycle:
@@ -168,3 +175,4 @@ spec:
   selector: {app: dynamokv, role: gateway}
   ports:
     - {name: http, port: 80, targetPort: http}
+    - {name: redis, port: 6379, targetPort: redis}
