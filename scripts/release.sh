@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes the files of a release from a clean checkout, and runs the main job from each. Publishes
-# nothing.
+# nothing. It needs Debian or a relative, and root or sudo for the tests of package and image.
 #
 #   scripts/release.sh [--to FOLDER] [--program PATH] [--allow-dirty] [PART...]
 #
