@@ -1,4 +1,4 @@
-.PHONY: demo test test-console test-clients setup verify verify-all accept fix
+.PHONY: demo test test-console test-clients setup verify verify-all release accept fix
 
 # A C++ compiler that compiles RocksDB in less than half of the time.
 unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
@@ -40,6 +40,10 @@ verify:
 # That, and what takes too long for each run of CI: soaks, containers, the release.
 verify-all: verify
 	$(unity) scripts/verify_long.sh
+
+# The files of a release in target/dist, each tested. Publishes nothing.
+release:
+	$(unity) scripts/release.sh
 
 # Lists what has become public since the last release, in tests/compatibility/unreleased.
 accept: setup

@@ -66,7 +66,7 @@ pub(crate) async fn create<T: Transport>(base: &Base<T>, features: &Features) ->
         return failed(format!("that needs all members, and {down} is down"));
     }
     let name = KeyspaceSettings::name_of(DEFAULT_KEYSPACE);
-    let ordered = orders::change(base, features, &[(&name, Some(CHANGE))], WAIT).await;
+    // Before the order, which may outlast this request.
     tracing::info!(
         target: "dynamokv::audit",
         identity = "-",
@@ -75,10 +75,10 @@ pub(crate) async fn create<T: Transport>(base: &Base<T>, features: &Features) ->
         method = "first write of a Redis client",
         subject = name,
         change = CHANGE,
-        outcome = ordered.as_ref().map_or_else(ToString::to_string, |_| "done".to_owned()),
+        outcome = "proposed",
         "request",
     );
-    match ordered {
+    match orders::change(base, features, &[(&name, Some(CHANGE))], WAIT).await {
         Ok(_) => Error::KeyspacePending,
         Err(_) if is_created(&base.keyspaces) => Error::KeyspacePending,
         Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {

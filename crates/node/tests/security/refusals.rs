@@ -295,6 +295,6 @@ async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
     let (_, address) = line.unwrap().split_once("address=").unwrap();
     let mut redis = super::support::Redis::connect(Some(address.trim_matches('"'))).await;
     redis.check("SET a 1", "+OK").await;
-    let event = r#"subject="keyspace/redis" change="create linearizable" outcome="done""#;
+    let event = r#"subject="keyspace/redis" change="create linearizable" outcome="proposed""#;
     node.says("order", event).await;
 }
