@@ -126,6 +126,54 @@ class WithNode(unittest.TestCase):
             self.assertEqual(client.batch(operations), [1, 1, 2, 2, 3])
         self.assertEqual(losses.lost, 2)
 
+    def test_a_lock_is_released_wherever_its_task_is_cancelled(self):
+        async def hold(client):
+            async with client.lock("anywhere", ttl=NEVER_S):
+                pass
+
+        async def cancel_after(turns):
+            async with kv.AsyncClient(self.http, keyspace="exact") as client:
+                exchanges = iter(range(turns))
+                carry_out = client._exchange
+
+                async def exchange(step):
+                    if next(exchanges, None) == turns - 1:
+                        asyncio.current_task().cancel()
+                        await asyncio.sleep(0)
+                    await carry_out(step)
+
+                client._exchange = exchange
+                await asyncio.wait([task := asyncio.create_task(hold(client))])
+                return task.cancelled()
+
+        for turns in (1, 2):
+            self.assertTrue(asyncio.run(cancel_after(turns)))
+            self.assertFalse(self.exact.get("anywhere"))
+
+    def test_a_linearizable_key_refuses_a_context_that_is_out_of_date(self):
+        exact, missing = self.exact, self.exact.get("stale")
+        first = exact.put("stale", "1", context=missing.context)
+        exact.put("stale", "2", context=first.context)
+        for old in (missing.context, first.context):
+            self.assertRaises(kv.ConditionError, exact.put, "stale", "3", context=old)
+            self.assertRaises(kv.ConditionError, exact.delete, "stale", context=old)
+
+    def test_the_context_of_a_delete_serves_a_batch(self):
+        names = [("gone", None), ("gone", "item")]
+        self.plain.batch(kv.ops.put(key, "old", sort=sort) for key, sort in names)
+        gone = self.plain.batch(kv.ops.delete(key, sort=sort) for key, sort in names)
+        self.plain.batch(
+            kv.ops.put(key, "new", sort=sort, context=deleted.context)
+            for (key, sort), deleted in zip(names, gone)
+        )
+        self.assertEqual(self.plain.get("gone").value.text, "new")
+
+    def test_an_update_keeps_the_ttl(self):
+        for client in (self.plain, self.exact):
+            client.put("session", "x", ttl=NEVER_S)
+            client.update("session", lambda _: "y")
+            self.assertTrue(client.get("session").value.expires_ms)
+
     def test_siblings_do_not_pass_for_one_value(self):
         for value in ("a", "b"):
             self.plain.put("two", value, context="")
@@ -157,6 +205,10 @@ class WithoutNode(unittest.TestCase):
             ("ttl", lambda: client.put("a", "x", ttl=0)),
             ("ttl", lambda: client.touch("a", float("nan"))),
             ("value", lambda: client.put("a", {"milk": 1})),
+            ("sort", lambda: client.get("a", sort=7)),
+            ("context", lambda: client.put("a", "x", context=7)),
+            ("operations", lambda: client.batch([None])),
+            ("ttl", lambda: client.lock("a", ttl=0.001).__enter__()),
             ("key", lambda: client.get(7)),
             ("content-type", lambda: client.put("a", kv.Value(b"", "a\r\nb: c"))),
             ("address", lambda: kv.Client("redis://localhost")),
@@ -171,6 +223,13 @@ class WithoutNode(unittest.TestCase):
         for client in (kv.Client(), kv.AsyncClient()):
             names = list(inspect.signature(client.put).parameters)
             self.assertEqual(names[:3], ["key", "value", "sort"])
+            self.assertEqual(
+                next(iter(inspect.signature(client.range).parameters)), "key"
+            )
+
+    def test_a_lock_waits_no_longer_for_the_cluster_than_any_call(self):
+        lock = kv.Client(free_address(), timeout=0.2).lock("a")
+        self.assertRaisesRegex(kv.NotAppliedError, "refused", lock.__enter__)
 
     def test_another_server_does_not_pass_for_a_node(self):
         class Other(BaseHTTPRequestHandler):
@@ -211,7 +270,7 @@ class WithTls(unittest.TestCase):
                 )
 
         def put(address=http, ca=own, cert=own):
-            files = cert and (cert / "c.crt", cert / "c.key")
+            files = cert and cert / "c.crt"
             with kv.Client(address, ca=ca / "ca.crt", cert=files, timeout=NEVER_S) as c:
                 return c.put("a", "x")
 

@@ -30,6 +30,7 @@ export async function batch(cluster: Cluster, all: Iterable<Operation<unknown>>)
 function* parts(all: Iterable<Operation<unknown>>): Generator<Operation<unknown>[]> {
   let [part, size] = [new Map<string, Operation<unknown>>(), 0];
   for (const operation of all) {
+    if (!operation.fields) throw new TypeError("operations: `ops` must make each");
     const { key, sort, value, context } = operation.fields;
     const name = `${key?.join()} ${sort?.join()}`;
     const more = name.length + (value?.length ?? 0) + String(context).length;

@@ -6,7 +6,7 @@ import type { Operation } from "./ops.js";
 
 /** Refusals that hold for earlier attempts too. */
 const FINAL = ["version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"];
-export const NOT_SENT = failed(0, "not sent, after the failure of an earlier operation", false);
+export const NOT_SENT = failed(0, "not sent, after an earlier failure", false);
 
 /** A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. */
 const freeSlots: [name: string, next: number][] = [];
@@ -52,6 +52,10 @@ export class Call<T> {
 
   answered(reply: Reply): void {
     if (this.#isWrite && reply.problem?.outcome === "not_applied") this.openAttempts--;
+    const isGuess = this.fields.if_none_match && this.fields.context;
+    if (isGuess && reply.problem?.reason === "keyspace_kind") {
+      [this.fields.if_none_match, reply] = [undefined, NOT_SENT];
+    }
     // What a node has said tells more than that another one was not reached.
     if (reply.status || !(this.reply.status && this.maySucceedLater)) this.reply = reply;
   }
@@ -75,7 +79,9 @@ export class Call<T> {
     const { status, problem } = this.reply;
     // An empty context covers no value, so there is nothing to delete.
     if (!problem || status === 428) return undefined;
-    const { detail, reason, limit } = problem;
+    const { reason, limit } = problem;
+    let detail = problem.detail.replace(/(port requires TLS:).*/, "$1 give the address https://");
+    if (reason === "keyspace_kind") detail = `keyspace ${this.keyspace}: ${detail}`;
     const isFinal = status === 412 || FINAL.includes(reason ?? "") || "present_version" in problem;
     let error;
     // That a keyspace cannot settle a write says nothing of that write.

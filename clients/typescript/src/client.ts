@@ -6,7 +6,7 @@ import { type Fields, entry } from "./http.js";
 import { Lease, type Lock, type LockOptions } from "./lock.js";
 import { type Addresses, Network } from "./network.js";
 import * as ops from "./ops.js";
-import { Entry, asValue, keyBytes, listedKey } from "./values.js";
+import { Entry, asValue, checkOptions, keyBytes, listedKey } from "./values.js";
 import type { Data, Item, Key, Value, Written } from "./values.js";
 import { pauseMs, sleep } from "./waits.js";
 
@@ -15,21 +15,25 @@ export interface Bounds {
   from?: Key;
   to?: Key;
 }
-export type UpdateOptions = Pick<ops.PutOptions, "sort" | "ttlMs" | "keepTtl">;
+export type UpdateOptions = Pick<ops.PutOptions, "sort" | "ttlMs">;
 type Results<T> = { -readonly [At in keyof T]: T[At] extends ops.Operation<infer R> ? R : never };
 
 const PAGE_MAX = 1000;
+const RACES = ["too_many_siblings", "not_found"];
+const OPTIONS = "keyspace timeoutMs resolver r w strict signal";
 
 export class Client {
   #cluster: Cluster;
 
   /** Connects at the first call, to nodes with `http-listen` or to gateways. */
   constructor(addresses: Addresses = "localhost:8080", options: ClientOptions = {}) {
+    checkOptions(options, `${OPTIONS} token fetch`);
     this.#cluster = new Cluster(new Network(addresses, options), options);
   }
 
   /** Returns a client with the same connections. */
   withOptions(options: Options): Client {
+    checkOptions(options, OPTIONS);
     const other = new Client();
     const given = Object.entries(options).filter(([, option]) => option !== undefined);
     other.#cluster = this.#cluster.with(Object.fromEntries(given));
@@ -41,7 +45,7 @@ export class Client {
     return this.#resolved(await this.#cluster.perform(ops.get(key, options)));
   }
 
-  /** Writes a value in place of all others, or of those that `context` covers. */
+  /** Writes a value in place of those that the key has. A concurrent write stays as a sibling. */
   async put(key: Key, value: Data, options?: ops.PutOptions): Promise<Written> {
     return this.#cluster.perform(ops.put(key, value, options));
   }
@@ -68,36 +72,30 @@ export class Client {
   }
 
   /**
-   * Replaces the values of a key by what `merge` makes of them; by nothing if that is `undefined`.
+   * Replaces the values of a key by what `merge` makes of them. Without `ttlMs`, theirs stays.
    *
    * A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
    * update is atomic instead, and `merge` is called again if another write came first.
    */
   async update(
     key: Key,
-    merge: (values: Value[]) => Data | undefined | Promise<Data | undefined>,
+    merge: (values: Value[]) => Data | Promise<Data>,
     options: UpdateOptions = {},
   ): Promise<Entry> {
+    checkOptions(options, "sort ttlMs");
     const deadline = performance.now() + this.#cluster.timeoutMs;
-    for (let attempt = 0, isOrdinary = options.sort !== undefined; ; attempt++) {
-      const read = await this.#cluster.perform(ops.get(key, options));
-      const merged = await merge([...read.values]);
-      if (merged === undefined) return read;
-      // Without a value, a linearizable key looks like a deleted one until a condition is refused.
-      const mayBeLinearizable = !read.values.length && read.context && !isOrdinary;
-      const ifVersion = read.version || mayBeLinearizable ? read.version : undefined;
-      const context = ifVersion === undefined ? read.context : undefined;
-      const keepTtl = options.keepTtl && read.values.length > 0;
+    for (let attempt = 0; ; attempt++) {
+      const { values, context } = await this.#cluster.perform(ops.get(key, { sort: options.sort }));
+      const merged = asValue(await merge([...values]));
+      const keepTtl = options.ttlMs === undefined && values.some((value) => value.expiresMs);
       try {
-        const written = await this.put(key, merged, { ...options, context, ifVersion, keepTtl });
-        return new Entry([asValue(merged)], written.context, written.version);
+        const written = await this.put(key, merged, { ...options, context, keepTtl });
+        return new Entry([merged], written.context, written.version);
       } catch (error) {
-        if (!(error instanceof RefusedError)) throw error;
-        const isRace = error instanceof ConditionError || error.reason === "too_many_siblings";
-        if (ifVersion === 0n && error.reason === "keyspace_kind") isOrdinary = true;
-        else if (!isRace || performance.now() > deadline) throw error;
-        else await sleep(pauseMs(attempt), this.#cluster.options.signal);
+        if (!(error instanceof RefusedError) || performance.now() > deadline) throw error;
+        if (!(error instanceof ConditionError || RACES.includes(error.reason ?? ""))) throw error;
       }
+      await sleep(pauseMs(attempt), this.#cluster.options.signal);
     }
   }
 
@@ -136,9 +134,12 @@ export class Client {
   /** Reads the items of a key in the order of their sort keys. */
   async *range(
     key: Key,
-    { reverse, limit = Infinity, ...bounds }: Bounds & { reverse?: boolean; limit?: number } = {},
+    options: Bounds & { reverse?: boolean; limit?: number } = {},
   ): AsyncGenerator<Item> {
-    const fields = { ...between("range", key, bounds), reverse };
+    checkOptions(options, "from to reverse limit");
+    const { reverse } = options;
+    const fields = { ...between("range", key, options), reverse };
+    let limit = options.limit ?? Infinity;
     while (limit > 0) {
       const page = await this.#cluster.page({ ...fields, limit: Math.min(limit, PAGE_MAX) });
       for (const item of page.items ?? []) {
@@ -154,6 +155,7 @@ export class Client {
 
   /** Deletes and counts the items of a range, by default all. After an error, call it again. */
   async deleteRange(key: Key, bounds: Bounds = {}): Promise<number> {
+    checkOptions(bounds, "from to");
     let [deleted, cursor]: [number, string?] = [0];
     do {
       const page = await this.#cluster.page({ ...between("deleteRange", key, bounds), cursor });
@@ -164,6 +166,7 @@ export class Client {
 
   /** Runs `work` with the lock of a linearizable key, which renews itself until then. */
   async lock<T>(key: Key, work: (lock: Lock) => T, options: LockOptions = {}): Promise<Awaited<T>> {
+    checkOptions(options, "ttlMs waitMs holder");
     const lease = new Lease(this.#cluster, key, options);
     return await lease.hold(work, options.waitMs ?? Infinity, this.#cluster.options.signal);
   }

@@ -30,6 +30,8 @@ export interface ClientOptions extends Options {
   fetch?: typeof fetch;
 }
 
+const SMALL_BYTES = 64 << 10;
+
 export class Cluster {
   readonly keyspace: string;
   readonly timeoutMs: number;
@@ -97,8 +99,10 @@ export class Cluster {
       const address = order[attempt % order.length]!;
       for (const toOlderNode of [false, true]) {
         signal?.throwIfAborted();
-        // A third, so that a node that hangs leaves time for others.
-        const ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
+        // A third, so that a node that hangs leaves time for others; at first less.
+        let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
+        const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
+        if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
         const timeout_ms = toOlderNode ? undefined : Math.min(Math.ceil(ms * 0.8), 60_000);
         const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
         const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };

@@ -84,13 +84,17 @@ export function failed(status: number, detail: string, mayBeApplied: boolean): R
   return { status, problem: { detail, outcome: mayBeApplied ? "unknown" : "not_applied" } };
 }
 
-export function written(reply: Reply): Written {
-  return { context: reply.context ?? "", version: BigInt(reply.etag?.replaceAll('"', "") ?? 0) };
+/** A linearizable key ignores contexts, so `ops` makes a condition of its etag, and of `?`. */
+export function written({ etag, context = "" }: Reply, hasValue = true): Written {
+  // Without a value, it looks like a deleted key until a condition is refused.
+  context = etag ?? (context && !hasValue ? `?${context}` : context);
+  return { context, version: BigInt(etag?.replaceAll('"', "") ?? 0) };
 }
 
 export function entry(reply: Reply): Entry {
-  const { context, version } = written(reply);
-  return new Entry((reply.values ?? []).map(value), context, version);
+  const values = (reply.values ?? []).map(value);
+  const { context, version } = written(reply, values.length > 0);
+  return new Entry(values, context, version);
 }
 
 export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Query): Request {

@@ -36,19 +36,22 @@ export class Lease implements Lock {
   readonly #key: Key;
   readonly #holder: Data;
   readonly #ttlMs: number;
+  readonly #patienceMs: number;
   #version = 0n;
   #validUntil = 0;
   #expiry?: ReturnType<typeof setTimeout>;
   #unresolved?: Call<Written>;
 
   constructor(cluster: Cluster, key: Key, { ttlMs = 30_000, holder = "" }: LockOptions) {
-    if (!(ttlMs > 0 && ttlMs <= TIMER_MS_MAX)) {
-      throw new RangeError(`ttlMs: ${ttlMs}, but that of a lock must be 1 to ${TIMER_MS_MAX}`);
+    // A shorter lease would be over before its write is answered.
+    if (!(ttlMs >= 100 && ttlMs <= TIMER_MS_MAX)) {
+      throw new RangeError(`ttlMs: ${ttlMs}, but that of a lock must be 100 to ${TIMER_MS_MAX}`);
     }
     // A renewal must find time to leave a node that hangs.
     const timeoutMs = Math.min(cluster.timeoutMs, Math.max(ttlMs, 1000));
     this.#cluster = cluster.with({ timeoutMs, signal: undefined });
     [this.#key, this.#holder, this.#ttlMs] = [key, holder, ttlMs];
+    this.#patienceMs = cluster.timeoutMs * 0.8;
   }
 
   get held(): boolean {
@@ -76,10 +79,12 @@ export class Lease implements Lock {
     }
   }
 
+  /** Waits for rivals until `waitMs` has passed, and for the cluster as long as any call. */
   async #take(waitMs: number, signal?: AbortSignal): Promise<void> {
-    const deadline = performance.now() + waitMs;
+    let rivalSeen = performance.now();
+    const deadline = rivalSeen + waitMs;
     for (let isFree = true; ; await sleep(pauseMs(2), signal)) {
-      let cause = "another client holds it";
+      let cause = "a write takes longer than its ttl";
       try {
         // Waiters poll by reads, which store nothing.
         isFree ||= !(await this.#cluster.perform(ops.get(this.#key))).values.length;
@@ -87,13 +92,14 @@ export class Lease implements Lock {
         this.fencingNumber = this.#version;
         if (validUntil > performance.now()) return this.#extend(validUntil);
         isFree = this.#version > 0n;
+        if (!isFree) [cause, rivalSeen] = ["another client holds it", performance.now()];
       } catch (error) {
         const mayPass = error instanceof NotAppliedError || error instanceof UnknownOutcomeError;
         if (!mayPass) throw error;
         cause = error.message;
       }
-      if (performance.now() >= deadline) {
-        throw new NotAppliedError(`the lock was not taken in ${waitMs} ms: ${cause}`);
+      if (performance.now() >= Math.min(deadline, rivalSeen + this.#patienceMs)) {
+        throw new NotAppliedError(`the lock was not taken: ${cause}`);
       }
     }
   }

@@ -26,8 +26,8 @@ export class Network {
 
   constructor(addresses: Addresses, { token, fetch }: ClientOptions) {
     const texts = typeof addresses === "string" ? addresses.split(",") : addresses;
+    if (!texts.length) throw new TypeError("addresses: must be a string, or an array with one");
     this.#addresses = texts.map((text) => parse(text.trim(), token ? "https" : "http"));
-    if (!texts.length) throw new TypeError("addresses: none, but at least one is needed");
     this.#headers = token ? { authorization: `Bearer ${token.trim()}` } : {};
     this.#fetch = fetch;
   }
@@ -91,7 +91,8 @@ export class Network {
       const cause = ((error as Error).cause ?? error) as Error & Record<string, string | undefined>;
       const isMistrusted = MISTRUSTED.test(cause.code ?? "") || cause.message === "bad port";
       const isUnsent = cause.syscall === "connect" || NOT_CONNECTED.test(cause.code ?? "");
-      const detail = `${address}: ${cause.message || cause.code}`;
+      const hint = isMistrusted ? "; check scheme, port and NODE_EXTRA_CA_CERTS" : "";
+      const detail = `${address}: ${cause.message || cause.code}${hint}`;
       result = { replies: failed(0, detail, !isUnsent && !isMistrusted), isMistrusted };
     } finally {
       clearTimeout(timer);

@@ -1,7 +1,8 @@
 // Operations on one key, for `batch`. The client's methods of the same names explain them.
 
 import { type Fields, type Reply, entry, written } from "./http.js";
-import { type Data, type Entry, type Key, type Written, asValue, keyBytes } from "./values.js";
+import type { Data, Entry, Key, Written } from "./values.js";
+import { asValue, checkOptions, keyBytes } from "./values.js";
 
 /** The fields of a request, and what its reply becomes. */
 export interface Operation<T> {
@@ -22,7 +23,10 @@ export interface TouchOptions extends GetOptions {
 }
 
 export interface DeleteOptions extends Omit<TouchOptions, "ttlMs"> {
-  /** That of a read: only the values that it has seen are replaced. By default all are. */
+  /**
+   * That of a read: only the values that it has seen are replaced. A linearizable key that has
+   * changed since then refuses the write with `ConditionError`.
+   */
   context?: string;
 }
 
@@ -39,21 +43,26 @@ export interface IncrementOptions<N> {
 }
 
 export function get(key: Key, options: GetOptions = {}): Operation<Entry> {
-  return { fields: fields("get", key, { sort: options.sort }), result: entry };
+  checkOptions(options, "sort");
+  return { fields: fields("get", key, options), result: entry };
 }
 
 export function put(key: Key, data: Data, options: PutOptions = {}): Operation<Written> {
+  checkOptions(options, "sort context ifVersion ttlMs keepTtl");
   const { bytes: value, contentType: content_type } = asValue(data);
   const more = { value, content_type, keep_ttl: options.keepTtl || undefined, ...scope(options) };
   return { fields: { ...fields("put", key, options), ...more }, result: written };
 }
 
 function remove(key: Key, options: DeleteOptions = {}): Operation<Written> {
-  return { fields: { ...fields("delete", key, options), ...scope(options) }, result: written };
+  checkOptions(options, "sort context ifVersion");
+  const result = (reply: Reply) => written(reply, false);
+  return { fields: { ...fields("delete", key, options), ...scope(options) }, result };
 }
 export { remove as delete };
 
 export function touch(key: Key, options: TouchOptions = {}): Operation<Written | undefined> {
+  checkOptions(options, "sort ifVersion ttlMs");
   const result = (reply: Reply) => (reply.status === 404 ? undefined : written(reply));
   return { fields: fields("touch", key, options), result };
 }
@@ -63,6 +72,7 @@ export function increment(
   by = 1,
   options: IncrementOptions<number> = {},
 ): Operation<number> {
+  checkOptions(options, "min max ttlMs");
   // Beyond these a number would be rounded.
   const { min = Number.MIN_SAFE_INTEGER, max = Number.MAX_SAFE_INTEGER, ttlMs } = options;
   const result = (reply: Reply) => Number(reply.value);
@@ -78,13 +88,18 @@ function fields(op: Fields["op"], key: Key, { sort, ttlMs, ifVersion }: TouchOpt
   return {
     op,
     key: keyBytes(key),
-    sort: sort === undefined ? undefined : keyBytes(sort),
+    sort: sort === undefined ? undefined : keyBytes(sort, "sort"),
     ttl_ms: ttlMs === Infinity ? 0 : ttlMs && Math.ceil(ttlMs),
     if_match: version ? `"${version}"` : undefined,
     if_none_match: version === 0n ? "*" : undefined,
   };
 }
 
-function scope({ context, ifVersion }: DeleteOptions): Partial<Fields> {
-  return context === undefined && ifVersion === undefined ? { replace: true } : { context };
+function scope({ context, sort, ifVersion }: DeleteOptions): Partial<Fields> {
+  if (ifVersion !== undefined) return {};
+  if (context === undefined) return { replace: true };
+  if (typeof context !== "string") throw new TypeError("context: must be that of a result");
+  if (context.startsWith('"')) return { if_match: context };
+  const mayBeLinearizable = context.startsWith("?") && sort === undefined;
+  return { context: context.replace("?", ""), if_none_match: mayBeLinearizable ? "*" : undefined };
 }

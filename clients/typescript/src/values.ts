@@ -19,6 +19,10 @@ export class Value {
     return decoder.decode(this.bytes);
   }
 
+  toString(): string {
+    return this.text();
+  }
+
   json<T = unknown>(): T {
     return JSON.parse(this.text()) as T;
   }
@@ -42,7 +46,8 @@ export class Entry implements Written {
   get value(): Value | undefined {
     const count = this.values.length;
     if (count <= 1) return this.values[0];
-    throw new SiblingsError(`the key has ${count} values: merge \`values\`, or use a resolver`);
+    const remedy = "merge `values`, or use a resolver or a keyspace with `--last-writer`";
+    throw new SiblingsError(`the key has ${count} values: ${remedy}`);
   }
 }
 
@@ -70,11 +75,11 @@ export function asValue(data: Data): Value {
 }
 
 /** A lone surrogate from U+DC80 on stands for a byte, as in the keys that `listedKey` returns. */
-export function keyBytes(key: Key): Uint8Array {
+export function keyBytes(key: Key, name = "key"): Uint8Array {
   if (ArrayBuffer.isView(key)) return asValue(key).bytes;
-  if (typeof key !== "string") throw new TypeError(`key: ${typeof key}, but must be a string`);
+  if (typeof key !== "string") throw new TypeError(`${name}: ${typeof key}, but must be a string`);
   if (!/\p{Surrogate}/u.test(key)) return encoder.encode(key);
-  if (/[\ud800-\udc7f\udd00-\udfff]/u.test(key)) throw new TypeError("key: has half a character");
+  if (/[\ud800-\udc7f\udd00-\udfff]/u.test(key)) throw new TypeError(`${name}: half a character`);
   const bytes = (part: string): number[] =>
     /\p{Surrogate}/u.test(part) ? [part.charCodeAt(0) & 0xff] : [...encoder.encode(part)];
   return Uint8Array.from([...key].flatMap(bytes));
@@ -90,5 +95,14 @@ export function listedKey(encoded: string): string {
       const byte = parseInt(hex, 16);
       return String.fromCharCode(byte < 0x80 ? byte : 0xdc00 + byte);
     });
+  }
+}
+
+/** JavaScript would ignore a misspelt option, such as the bound of a delete. */
+export function checkOptions(options: unknown, names: string): void {
+  const isObject = typeof options === "object" && options !== null;
+  const other = isObject && Object.keys(options).find((name) => !names.split(" ").includes(name));
+  if (!isObject || other) {
+    throw new TypeError(`options: ${other || typeof options}, but must be { ${names} }`);
   }
 }

@@ -9,7 +9,8 @@ import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { BatchError, Client, LockLostError, RefusedError, SiblingsError, ops } from "dynamokv";
+import { BatchError, ConditionError, LockLostError, RefusedError, SiblingsError } from "dynamokv";
+import { Client, ops } from "dynamokv";
 
 const [program, folder] = [process.env.DYNAMOKV!, mkdtempSync(join(tmpdir(), "dynamokv-"))];
 const [grpc, http] = [await freeAddress(), await freeAddress()];
@@ -104,6 +105,11 @@ void test("bad arguments are named", async () => {
   await assert.rejects(plain.get(7 as never), /key: /);
   await assert.rejects(plain.get("🔑".slice(0, 1)), /key: /);
   await assert.rejects(plain.put("a", "x", { context: "a\r\nb: c" }), /context: /);
+  await assert.rejects(plain.deleteRange("a", { stop: "2" } as never), /options: stop, /);
+  await assert.rejects(plain.put("a", "x", 60_000 as never), /options: number, /);
+  await assert.rejects(plain.update("a", () => undefined as never), /value: /);
+  await assert.rejects(exact.lock("a", () => 0, { ttlMs: 30 }), /ttlMs: /);
+  assert.throws(() => new Client(http, { keySpace: "a" } as never), /options: keySpace, /);
   assert.throws(() => new Client("redis://localhost"), /address: /);
   assert.throws(() => new Client([]), /addresses: /);
   assert.throws(() => plain.withOptions({ timeoutMs: 0 }), /timeoutMs: /);
@@ -149,4 +155,27 @@ void test("the refusal of a proxy weakens no write, and ends no unknown outcome"
     message: /^2 of 2 operations failed: the write may be applied/,
   });
   assert.equal((await exact.get("guarded")).value?.text(), "2");
+});
+
+void test("a linearizable key refuses a context that is out of date", async () => {
+  const missing = await exact.get("stale");
+  const first = await exact.put("stale", "1", { context: missing.context });
+  await exact.put("stale", "2", { context: first.context });
+  for (const { context } of [missing, first]) {
+    await assert.rejects(exact.put("stale", "3", { context }), ConditionError);
+    await assert.rejects(exact.delete("stale", { context }), ConditionError);
+  }
+});
+
+void test("an update keeps the ttl", async () => {
+  for (const client of [plain, exact]) {
+    await client.put("session", "x", { ttlMs: NEVER_MS });
+    await client.update("session", () => "y");
+    assert.ok((await client.get("session")).value?.expiresMs);
+  }
+});
+
+void test("a lock waits no longer for the cluster than any call", async () => {
+  const nowhere = new Client(await freeAddress(), { timeoutMs: 200 });
+  await assert.rejects(nowhere.lock("a", () => 0), { name: "NotAppliedError", message: /REFUSED/ });
 });

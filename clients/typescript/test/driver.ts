@@ -70,7 +70,8 @@ function listed(key: string): Bytes {
 function options(step: Step): kv.ops.PutOptions {
   const ifVersion = step.if_version === undefined ? undefined : BigInt(step.if_version);
   const { context, ttl_ms: ttlMs, keep_ttl: keepTtl } = step;
-  return { sort: maybe(step.sort), context, ifVersion, ttlMs, keepTtl };
+  const all = Object.entries({ sort: maybe(step.sort), context, ifVersion, ttlMs, keepTtl });
+  return Object.fromEntries(all.filter(([, option]) => option !== undefined));
 }
 
 function operation(step: Step): kv.ops.Operation<unknown> {

@@ -4,7 +4,6 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, nullcontext
-from functools import wraps
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
@@ -15,9 +14,9 @@ from ._cluster import Cluster, Plan
 from ._connection import Address, Exchange
 from ._errors import NotAppliedError
 from ._lock import Lock
-from ._plans import Pages, single
-from ._values import Data
-from .ops import Key, Seconds
+from ._plans import Pages, describe, single
+from ._values import Data, Seconds
+from .ops import Key
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -33,22 +32,22 @@ CALLS_AT_ONCE = 64
 def _method(
     plan: Callable[Concatenate[Cluster, P], Plan[T]], may_give_up: bool = True
 ) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
-    @wraps(plan, assigned=("__name__", "__doc__"))
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await self._run_in_turn(plan(self, *args, **kwargs), may_give_up)
 
+    describe(method, plan)
     return method
 
 
 def _iterator(
     pages: Callable[Concatenate[Cluster, P], Pages[T]],
 ) -> Callable[Concatenate["AsyncClient", P], AsyncIterator[T]]:
-    @wraps(pages, assigned=("__name__", "__doc__"))
     async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
         for page in pages(self, *args, **kwargs):
             for found in await self._run_in_turn(page):
                 yield found
 
+    describe(method, pages)
     return method
 
 
@@ -80,7 +79,12 @@ class AsyncClient(Cluster):
 
     @asynccontextmanager
     async def lock(
-        self, key: Key, ttl: Seconds = 30, *, wait: float | None = None, holder: Data | None = None
+        self,
+        key: Key,
+        ttl: Seconds = 30,
+        *,
+        wait: Seconds | None = None,
+        holder: Data | None = None,
     ) -> AsyncIterator[Lock]:
         """Holds a lock for a block. Raises `NotAppliedError` after `wait` seconds without it."""
         lock, renewals = Lock(self, key, ttl, holder), None
@@ -97,7 +101,11 @@ class AsyncClient(Cluster):
         finally:
             if renewals:
                 renewals.cancel()
-            await self._run(lock._release(), self._pool().turns)
+            try:
+                await self._run(lock._release(), self._pool().turns)
+            except asyncio.CancelledError:
+                await self._run(lock._release())
+                raise
 
     async def aclose(self) -> None:
         """Closes the idle connections, which the clients of `with_options` share."""

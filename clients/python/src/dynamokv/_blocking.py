@@ -7,7 +7,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import wraps
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
 import h11
@@ -16,9 +15,9 @@ from . import _plans, ops
 from ._cluster import Cluster, Plan
 from ._connection import Exchange
 from ._lock import Lock
-from ._plans import Pages, single
-from ._values import Data
-from .ops import Key, Seconds
+from ._plans import Pages, describe, single
+from ._values import Data, Seconds
+from .ops import Key
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -30,21 +29,21 @@ T = TypeVar("T")
 def _method(
     plan: Callable[Concatenate[Cluster, P], Plan[T]],
 ) -> Callable[Concatenate["Client", P], T]:
-    @wraps(plan, assigned=("__name__", "__doc__"))
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._run(plan(self, *args, **kwargs))
 
+    describe(method, plan)
     return method
 
 
 def _iterator(
     pages: Callable[Concatenate[Cluster, P], Pages[T]],
 ) -> Callable[Concatenate["Client", P], Iterator[T]]:
-    @wraps(pages, assigned=("__name__", "__doc__"))
     def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         for page in pages(self, *args, **kwargs):
             yield from self._run(page)
 
+    describe(method, pages)
     return method
 
 
@@ -67,7 +66,12 @@ class Client(Cluster):
 
     @contextmanager
     def lock(
-        self, key: Key, ttl: Seconds = 30, *, wait: float | None = None, holder: Data | None = None
+        self,
+        key: Key,
+        ttl: Seconds = 30,
+        *,
+        wait: Seconds | None = None,
+        holder: Data | None = None,
     ) -> Iterator[Lock]:
         """Holds a lock for a block. Raises `NotAppliedError` after `wait` seconds without it."""
         lock, ended = Lock(self, key, ttl, holder), threading.Event()

@@ -12,7 +12,7 @@ from ._http import ROUTES, Fields, Reply
 
 # Refusals that hold for earlier attempts too.
 FINAL = {"version_differs", "not_a_number", "out_of_bounds", "settled", "keyspace_kind"}
-NOT_SENT = Reply.failed(0, "not sent, after the failure of an earlier operation", False)
+NOT_SENT = Reply.failed(0, "not sent, after an earlier failure", False)
 
 # A key keeps one receipt for each slot, so reuse lets a busy key answer a repeat. By process,
 # or the write of a forked child would pass for a repeat of its parent's: some servers fork without
@@ -57,6 +57,9 @@ class Call:
     def answered(self, reply: Reply) -> None:
         if self.is_write and reply.problem.get("outcome") == "not_applied":
             self.open_attempts -= 1
+        is_guess = self.fields.get("if_none_match") and self.fields.get("context")
+        if is_guess and reply.problem.get("reason") == "keyspace_kind":
+            self.fields["if_none_match"], reply = None, NOT_SENT
         # What a node has said tells more than that another one was not reached.
         if reply.status or not (self.reply.status and self.may_succeed_later):
             self.reply = reply
@@ -85,6 +88,10 @@ class Call:
         # An empty context covers no value, so there is nothing to delete.
         if not problem or status == 428 or (op == "touch" and reason == "not_found" and is_known):
             return None
+        if reason == "keyspace_kind":
+            detail = f"keyspace {self.keyspace}: {detail}"
+        elif "port requires TLS" in problem["detail"]:
+            detail = "this port requires TLS: give the address https://"
         error: Error
         if not is_known:
             said = problem["outcome"] == "unknown" and status

@@ -12,6 +12,7 @@ from copy import copy
 from dataclasses import replace
 from itertools import cycle
 from os import PathLike
+from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -19,7 +20,7 @@ from ._call import NOT_SENT, Call
 from ._connection import Addresses, Exchange
 from ._errors import Error
 from ._http import Reply, Response, decode, encode
-from ._values import Entry, Resolver, as_value
+from ._values import Entry, Resolver, Seconds, as_value, seconds
 from .ops import Operation, get
 
 if TYPE_CHECKING:
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Plan = Generator[Exchange | float, None, T]
 File = str | PathLike[str]
+
+MODES = {True: "strict", False: "sloppy", None: None}
+SMALL_BYTES = 64 << 10
 
 
 def pause(attempt: int) -> float:
@@ -42,43 +46,50 @@ class Cluster:
         addresses: str | Iterable[str] = "localhost:8080",
         *,
         keyspace: str = "default",
-        timeout: float = 10.0,
+        timeout: Seconds = 10,
         resolver: Resolver | None = None,
+        r: int | None = None,
+        w: int | None = None,
+        strict: bool = False,
         token: str | None = None,
         ca: File | None = None,
-        cert: tuple[File, File] | None = None,
+        cert: File | tuple[File, File] | None = None,
     ) -> None:
         """Connects at the first call, to nodes with `http-listen` or to gateways.
 
-        `timeout` is the seconds for a request with all its attempts. `ca` is the certificate of
-        the cluster's authority, and `cert` the caller's certificate and key. With these or with a
-        `token`, addresses without a scheme use TLS.
+        `timeout` is for a request with all its attempts. With `strict`, stand-ins do not count
+        towards `r` and `w`. `ca` is the certificate of the cluster's authority, and `cert` the
+        caller's, with its key if that is not beside it as `.key`. With these or with a `token`,
+        addresses without a scheme use TLS.
         """
         self._addresses = Addresses(addresses, "https" if token or ca or cert else "http")
         self._headers = {"authorization": f"Bearer {token.strip()}"} if token else {}
-        self._tls = ssl.create_default_context(cafile=ca)
+        # `ssl` would not name a file that is missing.
+        self._tls = ssl.create_default_context(cafile=ca and Path(ca).resolve(strict=True))
         if cert:
-            self._tls.load_cert_chain(*cert)
+            files = cert if isinstance(cert, tuple) else (cert, Path(cert).with_suffix(".key"))
+            certificate, key = (Path(file).resolve(strict=True) for file in files)
+            self._tls.load_cert_chain(certificate, key)
         self._pools: dict[Any, Any] = {}
-        self._quorums: dict[str, Any] = {}
+        self._quorums = {"r": r, "w": w, "mode": MODES[strict or None]}
         self._keyspace, self._timeout, self._resolver = keyspace, _checked(timeout), resolver
 
     def with_options(
         self,
         *,
         keyspace: str | None = None,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         resolver: Resolver | None = None,
         r: int | None = None,
         w: int | None = None,
         strict: bool | None = None,
     ) -> "Self":
-        """Returns a client with the same connections. With `strict`, stand-ins do not count."""
+        """Returns a client with the same connections."""
         other = copy(self)
         other._keyspace = self._keyspace if keyspace is None else keyspace
         other._timeout = self._timeout if timeout is None else _checked(timeout)
         other._resolver = resolver or self._resolver
-        quorums = {"r": r, "w": w, "mode": {True: "strict", False: "sloppy", None: None}[strict]}
+        quorums = {"r": r, "w": w, "mode": MODES[strict]}
         other._quorums = self._quorums | {k: v for k, v in quorums.items() if v is not None}
         return other
 
@@ -116,8 +127,11 @@ class Cluster:
         mistrusted = set()
         for attempt, address in enumerate(cycle(order)):
             for to_older_node in (False, True):
-                # A third, so that a node that hangs leaves time for others.
+                # A third, so that a node that hangs leaves time for others; at first less.
                 wait = max(min(self._timeout / 3, deadline - monotonic()), self._timeout / 10)
+                is_small = len(calls) == 1 and len(calls[0].fields.get("value", b"")) < SMALL_BYTES
+                if attempt == 0 and len(order) > 1 and is_small:
+                    wait = min(wait, max(self._timeout / 10, 1))
                 timeout_ms = None if to_older_node else min(math.ceil(wait * 800), 60_000)
                 fields = [call.attempt(to_older_node) for call in calls]
                 options = self._quorums | {"timeout_ms": timeout_ms}
@@ -142,10 +156,10 @@ class Cluster:
                 for call in calls:
                     call.reply = Reply(401, call.reply.body)
                 return
-            seconds = pause(attempt)
-            if not calls or monotonic() + seconds + self._timeout / 10 > deadline:
+            rest = pause(attempt)
+            if not calls or monotonic() + rest + self._timeout / 10 > deadline:
                 return
-            yield seconds
+            yield rest
 
     def _adapt_to_older_node(self, calls: list[Call]) -> Plan[bool]:
         """Returns whether to ask again without the fields that the release 40162e1 refuses."""
@@ -163,7 +177,6 @@ class Cluster:
         return True
 
 
-def _checked(timeout: float) -> float:
-    if not 0 < timeout < math.inf:
-        raise ValueError(f"timeout: {timeout}, but must be above 0 seconds, and finite")
-    return timeout
+def _checked(timeout: Seconds) -> float:
+    # Sockets take no infinite timeout.
+    return min(seconds("timeout", timeout, 0.001), 1e6)

@@ -111,5 +111,6 @@ class Exchange:
         reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
         self.is_mistrusted = bool(re.search(MISTRUSTED, reason or ""))
         cause = str(error) or f"no answer within {self.timeout:.2g} s"
-        detail = f"{self.address.authority}: {cause}"
+        hint = "; check the scheme, `ca` and `cert`" if self.is_mistrusted else ""
+        detail = f"{self.address.authority}: {cause}{hint}"
         self.outcome = Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)

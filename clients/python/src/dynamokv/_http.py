@@ -74,11 +74,23 @@ class Reply:
     def version(self) -> int:
         return int((self.body.get("etag") or "0").strip('"'))
 
+    def _context(self, has_value: bool) -> str:
+        """A linearizable key ignores contexts, so `ops` makes a condition of these two forms."""
+        context = self.body.get("context") or ""
+        # Without a value, it looks like a deleted key until a condition is refused.
+        return str(
+            self.body.get("etag") or (f"?{context}" if context and not has_value else context)
+        )
+
     def entry(self) -> Entry:
-        return Entry([_value(v) for v in self.body["values"]], self.body["context"], self.version)
+        values = [_value(found) for found in self.body["values"]]
+        return Entry(values, self._context(bool(values)), self.version)
 
     def written(self) -> Written:
-        return Written(self.body.get("context") or "", self.version)
+        return Written(self._context(True), self.version)
+
+    def deleted(self) -> Written:
+        return Written(self._context(False), 0)
 
     def touched(self) -> Written | None:
         return None if self.status == 404 else self.written()
@@ -87,9 +99,9 @@ class Reply:
         return int(self.body["value"])
 
 
-def key_bytes(key: str | bytes) -> bytes:
+def key_bytes(key: str | bytes, name: str = "key") -> bytes:
     if not isinstance(key, str | bytes):
-        raise TypeError(f"key: {type(key).__name__}, but must be str or bytes")
+        raise TypeError(f"{name}: {type(key).__name__}, but must be str or bytes")
     return key.encode(errors="surrogateescape") if isinstance(key, str) else key
 
 

@@ -4,15 +4,14 @@ import math
 import os
 import socket
 from contextlib import suppress
-from datetime import timedelta
 from time import monotonic
 
 from . import ops
 from ._call import Call
 from ._cluster import Cluster, Plan, pause
 from ._errors import ConditionError, Error, LockLostError, NotAppliedError, UnknownOutcomeError
-from ._values import Data
-from .ops import Key, Seconds
+from ._values import Data, Seconds, seconds
+from .ops import Key
 
 
 class Lock:
@@ -23,9 +22,10 @@ class Lock:
     """
 
     def __init__(self, cluster: Cluster, key: Key, ttl: Seconds, holder: Data | None) -> None:
-        self._ttl = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
-        if not 0 < self._ttl < math.inf:
-            raise ValueError(f"ttl: {ttl}, but that of a lock must be above 0 seconds, and finite")
+        # A shorter lease would be over before its write is answered.
+        self._ttl, self._patience = seconds("ttl", ttl, 0.1), cluster._timeout
+        if self._ttl == math.inf:
+            raise ValueError("ttl: inf, but that of a lock must end")
         # A renewal must find time to leave a node that hangs.
         self._cluster = cluster.with_options(timeout=min(cluster._timeout, max(self._ttl, 1)))
         self._key, self._holder = key, holder or f"{socket.gethostname()}:{os.getpid()}"
@@ -38,22 +38,25 @@ class Lock:
         """Whether no rival can have the lock now."""
         return monotonic() < self._valid_until
 
-    def _take(self, wait: float | None) -> Plan[None]:
-        deadline = monotonic() + (math.inf if wait is None else wait)
-        is_free = True
+    def _take(self, wait: Seconds | None) -> Plan[None]:
+        """Waits for rivals until `wait` has passed, and for the cluster as long as any call."""
+        rival_seen, is_free = monotonic(), True
+        deadline = rival_seen + (math.inf if wait is None else seconds("wait", wait, 0))
         while True:
-            cause = "another client holds it"
             try:
                 # Waiters poll by reads, which store nothing.
                 is_free = is_free or not (yield from self._cluster._perform(ops.get(self._key)))
                 if is_free and (valid_until := (yield from self._write())) > monotonic():
                     self._valid_until, self.fencing_number = valid_until, self._version
                     return
-                is_free = self._version > 0
+                if is_free := self._version > 0:
+                    cause = "a write takes longer than its ttl"
+                else:
+                    cause, rival_seen = "another client holds it", monotonic()
             except (NotAppliedError, UnknownOutcomeError) as error:
                 cause = str(error)
-            if monotonic() >= deadline:
-                raise NotAppliedError(f"the lock {self._key!r} was not taken in {wait} s: {cause}")
+            if monotonic() >= min(deadline, rival_seen + self._patience * 0.8):
+                raise NotAppliedError(f"the lock {self._key!r} was not taken: {cause}")
             yield pause(2)
 
     def _until_renewal(self) -> float:

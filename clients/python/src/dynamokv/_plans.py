@@ -1,7 +1,8 @@
 """The calls that take more than one operation."""
 
 from collections.abc import Callable, Iterable, Iterator
-from inspect import Parameter, signature
+from functools import wraps
+from inspect import Parameter, Signature, signature
 from itertools import count
 from time import monotonic
 from typing import Any, Concatenate, ParamSpec, TypeVar
@@ -11,8 +12,8 @@ from ._call import Call
 from ._cluster import Cluster, Plan, pause
 from ._errors import BatchError, ConditionError, Error, RefusedError, UnknownOutcomeError
 from ._http import Fields, Reply, key_bytes, listed_key
-from ._values import Data, Entry, Item, Value, as_value
-from .ops import Key, Operation, Seconds
+from ._values import Data, Entry, Item, Seconds, Value, as_value
+from .ops import Key, Operation
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -22,65 +23,58 @@ Pages = Iterator[Plan[list[T]]]
 OPERATIONS_MAX = 256
 BYTES_MAX = 2 << 20
 PAGE_MAX = 1000
+RACES = ("too_many_siblings", "not_found")
+
+
+def describe(method: Callable[..., Any], plan: Callable[..., Any]) -> None:
+    """Gives a method of a client the name, help and parameters of its plan."""
+    parameters = [p for p in signature(plan).parameters.values() if p.name != "cluster"]
+    own = Parameter("self", Parameter.POSITIONAL_ONLY)
+    vars(method)["__signature__"] = Signature([own, *parameters])
+    method.__name__ = method.__qualname__ = plan.__name__.rstrip("_")
+    method.__doc__ = plan.__doc__
 
 
 def single(make: Callable[P, Operation[T]]) -> Callable[Concatenate[Cluster, P], Plan[T]]:
     """Returns the plan that sends one of `ops`, with the same arguments."""
 
+    @wraps(make)
     def plan(cluster: Cluster, /, *args: P.args, **kwargs: P.kwargs) -> Plan[T]:
         return cluster._resolved((yield from cluster._perform(make(*args, **kwargs))))
 
-    own = signature(make)
-    first = Parameter("self", Parameter.POSITIONAL_ONLY)
-    vars(plan)["__signature__"] = own.replace(
-        parameters=[first, *own.parameters.values()], return_annotation=own.empty
-    )
-    plan.__name__, plan.__doc__ = make.__name__, make.__doc__
     return plan
 
 
 def update(
     cluster: Cluster,
     key: Key,
-    merge: Callable[[list[Value]], Data | None],
+    merge: Callable[[list[Value]], Data],
     *,
     sort: Key | None = None,
     ttl: Seconds | None = None,
-    keep_ttl: bool = False,
 ) -> Plan[Entry]:
-    """Replaces the values of a key by what `merge` makes of them; by nothing if it returns None.
+    """Replaces the values of a key by what `merge` makes of them. Without `ttl`, theirs stays.
 
     A concurrent update stays as a sibling, for the next merge. In a linearizable keyspace the
     update is atomic instead, and `merge` is called again if another write came first.
     """
     deadline, attempts = monotonic() + cluster._timeout, count()
-    is_ordinary = False
     while True:
         entry = yield from cluster._perform(ops.get(key, sort=sort))
-        if (merged := merge(list(entry.values))) is None:
-            return entry
-        # Without a value, a linearizable key looks like a deleted one until a condition is refused.
-        may_be_linearizable = not (entry or is_ordinary) and entry.context and sort is None
-        if_version = entry.version if entry.version or may_be_linearizable else None
-        context = entry.context if if_version is None else None
-        keeps = keep_ttl and bool(entry)
-        put = ops.put(
-            key, merged, sort=sort, context=context, ttl=ttl, keep_ttl=keeps, if_version=if_version
-        )
+        merged = as_value(merge(list(entry.values)))
+        keeps = ttl is None and any(value.expires_ms for value in entry.values)
+        put = ops.put(key, merged, sort=sort, context=entry.context, ttl=ttl, keep_ttl=keeps)
         try:
             written = yield from cluster._perform(put)
-            return Entry([as_value(merged)], written.context, written.version)
+            return Entry([merged], written.context, written.version)
         except RefusedError as error:
-            is_race = isinstance(error, ConditionError) or error.reason == "too_many_siblings"
-            if if_version == 0 and error.reason == "keyspace_kind":
-                is_ordinary = True
-            elif is_race and monotonic() < deadline:
-                yield pause(next(attempts))
-            else:
+            is_race = isinstance(error, ConditionError) or error.reason in RACES
+            if not is_race or monotonic() > deadline:
                 raise
+        yield pause(next(attempts))
 
 
-def batch(cluster: Cluster, operations: Iterable[Operation[T]]) -> Plan[list[T]]:
+def batch(cluster: Cluster, operations: Iterable[Operation[Any]]) -> Plan[list[Any]]:
     """Runs any number of `ops` in few requests, those of one key in order. It is no transaction."""
     results: list[Any] = []
     is_stopped = False
@@ -109,6 +103,8 @@ def _parts(operations: Iterable[Operation[T]]) -> list[list[Operation[T]]]:
     parts: list[dict[object, Operation[T]]] = [{}]
     size = 0
     for operation in operations:
+        if not isinstance(operation, Operation):
+            raise TypeError(f"operations: {type(operation).__name__}, but `ops` must make each")
         name = (operation.fields["key"], operation.fields.get("sort"))
         more = sum(len(v) for v in operation.fields.values() if isinstance(v, str | bytes))
         if name in parts[-1] or len(parts[-1]) == OPERATIONS_MAX or size + more > BYTES_MAX:
@@ -211,4 +207,4 @@ def delete_range(
 
 def _bounds(op: str, key: Key, start: Key | None, stop: Key | None) -> Fields:
     bounds = {"key": key, "from": start, "to": stop}
-    return {"op": op} | {name: key_bytes(v) for name, v in bounds.items() if v is not None}
+    return {"op": op} | {name: key_bytes(v, name) for name, v in bounds.items() if v is not None}

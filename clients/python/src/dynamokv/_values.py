@@ -2,7 +2,8 @@
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import timedelta
 from typing import Any
 
 from ._errors import SiblingsError
@@ -27,6 +28,14 @@ class Value:
 
 Data = str | bytes | Value
 Resolver = Callable[[list[Value]], Data]
+Seconds = float | timedelta
+
+
+def seconds(name: str, time: Seconds, least: float) -> float:
+    number = time.total_seconds() if isinstance(time, timedelta) else time
+    if not isinstance(number, int | float) or not number >= least:
+        raise ValueError(f"{name}: {time!r}, but must be seconds or a timedelta, from {least} s on")
+    return number
 
 
 def as_value(data: Data) -> Value:
@@ -35,7 +44,7 @@ def as_value(data: Data) -> Value:
     if isinstance(data, bytes | bytearray | memoryview):
         return Value(bytes(data))
     if isinstance(data, Value):
-        return data
+        return replace(data, data=as_value(data.data).data)
     raise TypeError(f"value: {type(data).__name__}, but must be str or bytes; try json.dumps")
 
 
@@ -68,7 +77,8 @@ class Entry:
         """The only value, or None. Raises `SiblingsError` if there are several."""
         if len(self.values) > 1:
             count = len(self.values)
-            raise SiblingsError(f"the key has {count} values: merge `values`, or use a resolver")
+            remedy = "merge `values`, or use a resolver or a keyspace with `--last-writer`"
+            raise SiblingsError(f"the key has {count} values: {remedy}")
         return self.values[0] if self.values else None
 
 

@@ -3,17 +3,15 @@
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from ._http import Fields, Reply, key_bytes
-from ._values import Data, Entry, Written, as_value
+from ._values import Data, Entry, Seconds, Written, as_value, seconds
 
 __all__ = ["Operation", "delete", "get", "increment", "put", "touch"]
 
 T_co = TypeVar("T_co", covariant=True)
 Key = str | bytes
-Seconds = float | timedelta
 
 
 @dataclass(frozen=True)
@@ -39,13 +37,14 @@ def put(
     keep_ttl: bool = False,
     if_version: int | None = None,
 ) -> Operation[Written]:
-    """Writes a value in place of all others, or of those that the `context` of a read covers.
+    """Writes a value in place of those that the key has, or that the `context` of a read covers.
 
-    The old ttl is gone unless `keep_ttl` is set. `if_version` is for linearizable keys, and 0
-    stands for a key without a value.
+    A concurrent write stays as a sibling. A linearizable key has none: it raises `ConditionError`
+    if it has changed since that read, or lacks `if_version`, which is 0 for a key without a value.
+    The old ttl is gone unless `keep_ttl` is set. A `ttl` of `math.inf` means never.
     """
     new = as_value(value)
-    fields = _fields("put", key, sort, ttl, if_version, **_scope(context, if_version))
+    fields = _fields("put", key, sort, ttl, if_version, **_scope(context, sort, if_version))
     fields.update(value=new.data, content_type=new.content_type, keep_ttl=keep_ttl or None)
     return Operation(fields, Reply.written)
 
@@ -54,8 +53,8 @@ def delete(
     key: Key, *, sort: Key | None = None, context: str | None = None, if_version: int | None = None
 ) -> Operation[Written]:
     """Deletes the values that `put` would replace."""
-    fields = _fields("delete", key, sort, None, if_version, **_scope(context, if_version))
-    return Operation(fields, Reply.written)
+    fields = _fields("delete", key, sort, None, if_version, **_scope(context, sort, if_version))
+    return Operation(fields, Reply.deleted)
 
 
 def touch(
@@ -87,17 +86,24 @@ def _fields(
 ) -> Fields:
     fields = {"op": op, "key": key_bytes(key), **more}
     if sort is not None:
-        fields["sort"] = key_bytes(sort)
+        fields["sort"] = key_bytes(sort, "sort")
     if ttl is not None:
-        seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
         # To a node 0 means never, which a ttl that has run out must not become.
-        if not seconds > 0:
-            raise ValueError(f"ttl: {ttl}, but must be above 0 seconds; math.inf means never")
-        fields["ttl_ms"] = 0 if seconds == math.inf else math.ceil(seconds * 1000)
+        time = seconds("ttl", ttl, 0.001)
+        fields["ttl_ms"] = 0 if time == math.inf else math.ceil(time * 1000)
     if if_version is not None:
         fields.update({"if_match": f'"{if_version:d}"'} if if_version else {"if_none_match": "*"})
     return fields
 
 
-def _scope(context: str | None, if_version: int | None) -> Fields:
-    return {"replace": True} if context is None and if_version is None else {"context": context}
+def _scope(context: str | None, sort: Key | None, if_version: int | None) -> Fields:
+    if if_version is not None:
+        return {}
+    if context is None:
+        return {"replace": True}
+    if not isinstance(context, str):
+        raise TypeError(f"context: {type(context).__name__}, but must be the `context` of a result")
+    if context.startswith('"'):
+        return {"if_match": context}
+    may_be_linearizable = context.startswith("?") and sort is None
+    return {"context": context.lstrip("?"), "if_none_match": "*" if may_be_linearizable else None}
