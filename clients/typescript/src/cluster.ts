@@ -91,27 +91,18 @@ export class Cluster {
 
   /** Sends calls for different keys until each has its last reply. */
   async send(calls: Call<unknown>[]): Promise<void> {
-    const { r, w, strict, signal } = this.options;
     const [deadline, order] = [performance.now() + this.timeoutMs, this.network.inOrder()];
     const [mistrusted, leastMs] = [new Set<string>(), this.timeoutMs / 10];
     for (const call of calls) call.reply = NOT_SENT;
     for (let attempt = 0; ; attempt++) {
       const address = order[attempt % order.length]!;
-      for (const toOlderNode of [false, true]) {
-        signal?.throwIfAborted();
-        // A third, so that a node that hangs leaves time for others; at first less.
-        let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
-        const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
-        if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
-        const timeout_ms = toOlderNode ? undefined : Math.min(Math.ceil(ms * 0.8), 60_000);
-        const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
-        const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
-        const request = encode(calls[0]!.keyspace, fields, options);
-        const answer = await this.network.exchange(address, fields[0].op, request, ms, signal);
-        const { replies } = answer;
-        calls.forEach((call, at) => call.answered(Array.isArray(replies) ? replies[at]! : replies));
-        if (answer.isMistrusted) mistrusted.add(address);
-        if (toOlderNode || calls.length > 1 || !(await this.#adaptToOlderNode(calls[0]!))) break;
+      // A third, so that a node that hangs leaves time for others; at first less.
+      let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
+      const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
+      if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
+      if (await this.#attempt(calls, address, ms, false)) mistrusted.add(address);
+      if (calls.length === 1 && (await this.#adaptToOlderNode(calls[0]!))) {
+        await this.#attempt(calls, address, ms, true);
       }
       calls = calls.filter((call) => call.maySucceedLater);
       if (order.every((each) => mistrusted.has(each))) {
@@ -120,8 +111,23 @@ export class Cluster {
       }
       const pause = pauseMs(attempt);
       if (!calls.length || performance.now() + pause + leastMs > deadline) return;
-      await sleep(pause, signal);
+      await sleep(pause, this.options.signal);
     }
+  }
+
+  /** Returns whether TLS has failed in a way that no repeat corrects. */
+  async #attempt(calls: Call<unknown>[], address: string, ms: number, toOlderNode: boolean) {
+    const { r, w, strict, signal } = this.options;
+    signal?.throwIfAborted();
+    // The node gives up first, so that its answer arrives.
+    const timeout_ms = toOlderNode ? undefined : Math.min(Math.ceil(ms * 0.8), 60_000);
+    const fields = calls.map((call) => call.attempt(toOlderNode)) as [Fields];
+    const options = { r, w, mode: strict ? "strict" : undefined, timeout_ms };
+    const request = encode(calls[0]!.keyspace, fields, options);
+    const answer = await this.network.exchange(address, fields[0].op, request, ms, signal);
+    const { replies } = answer;
+    calls.forEach((call, at) => call.answered(Array.isArray(replies) ? replies[at]! : replies));
+    return answer.isMistrusted;
   }
 
   /** Returns whether to ask again without the fields that the release 40162e1 refuses. */

@@ -164,7 +164,7 @@ class AsyncClient(Cluster):
         try:
             exchange.is_sent = True
             writer.write(exchange.request)
-            while not exchange.outcome:
+            while not exchange.replies:
                 exchange.receive(await reader.read(1 << 16))
         finally:
             timer.cancel()

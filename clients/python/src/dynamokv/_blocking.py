@@ -133,7 +133,7 @@ class Client(Cluster):
             # A node that stops reading a value that is too large has said so.
             with suppress(ConnectionError):
                 connection.sendall(exchange.request)
-            while not exchange.outcome:
+            while not exchange.replies:
                 connection.settimeout(max(deadline - time.monotonic(), 1e-6))
                 exchange.receive(connection.recv(1 << 16))
         finally:

@@ -17,9 +17,9 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._call import NOT_SENT, Call
-from ._connection import Addresses, Exchange
+from ._connection import Address, Addresses, Exchange
 from ._errors import Error
-from ._http import Reply, Response, decode, encode
+from ._http import Reply, encode
 from ._values import Entry, Resolver, Seconds, as_value, seconds
 from .ops import Operation, get
 
@@ -124,31 +124,16 @@ class Cluster:
         deadline, order = monotonic() + self._timeout, self._addresses.in_order()
         for call in calls:
             call.reply = NOT_SENT
-        mistrusted = set()
+        least, mistrusted = self._timeout / 10, set()
         for attempt, address in enumerate(cycle(order)):
-            for to_older_node in (False, True):
-                # A third, so that a node that hangs leaves time for others; at first less.
-                wait = max(min(self._timeout / 3, deadline - monotonic()), self._timeout / 10)
-                is_small = len(calls) == 1 and len(calls[0].fields.get("value", b"")) < SMALL_BYTES
-                if attempt == 0 and len(order) > 1 and is_small:
-                    wait = min(wait, max(self._timeout / 10, 1))
-                timeout_ms = None if to_older_node else min(math.ceil(wait * 800), 60_000)
-                fields = [call.attempt(to_older_node) for call in calls]
-                options = self._quorums | {"timeout_ms": timeout_ms}
-                request = encode(calls[0].keyspace, fields, options)
-                request.headers |= self._headers
-                yield (exchange := Exchange(address, request, wait))
-                outcome = exchange.outcome
-                if isinstance(outcome, Response):
-                    replies = decode(request, outcome, fields[0]["op"], len(calls))
-                else:
-                    assert outcome
-                    replies = [outcome] * len(calls)
-                self._addresses.note(address, any(0 < reply.status < 500 for reply in replies))
-                for call, reply in zip(calls, replies, strict=True):
-                    call.answered(reply)
-                if to_older_node or not (yield from self._adapt_to_older_node(calls)):
-                    break
+            # A third, so that a node that hangs leaves time for others; at first less.
+            wait = max(min(self._timeout / 3, deadline - monotonic()), least)
+            is_small = len(calls) == 1 and len(calls[0].fields.get("value", b"")) < SMALL_BYTES
+            if attempt == 0 and len(order) > 1 and is_small:
+                wait = min(wait, max(least, 1))
+            exchange = yield from self._attempt(calls, address, wait, to_older_node=False)
+            if (yield from self._adapt_to_older_node(calls)):
+                yield from self._attempt(calls, address, wait, to_older_node=True)
             calls = [call for call in calls if call.may_succeed_later]
             if exchange.is_mistrusted:
                 mistrusted.add(address)
@@ -157,9 +142,23 @@ class Cluster:
                     call.reply = Reply(401, call.reply.body)
                 return
             rest = pause(attempt)
-            if not calls or monotonic() + rest + self._timeout / 10 > deadline:
+            if not calls or monotonic() + rest + least > deadline:
                 return
             yield rest
+
+    def _attempt(
+        self, calls: list[Call], address: Address, wait: float, to_older_node: bool
+    ) -> Plan[Exchange]:
+        # The node gives up first, so that its answer arrives.
+        timeout_ms = None if to_older_node else min(math.ceil(wait * 800), 60_000)
+        fields = [call.attempt(to_older_node) for call in calls]
+        request = encode(calls[0].keyspace, fields, self._quorums | {"timeout_ms": timeout_ms})
+        request.headers |= self._headers
+        yield (exchange := Exchange(address, request, wait))
+        self._addresses.note(address, any(0 < reply.status < 500 for reply in exchange.replies))
+        for call, reply in zip(calls, cycle(exchange.replies)):
+            call.answered(reply)
+        return exchange
 
     def _adapt_to_older_node(self, calls: list[Call]) -> Plan[bool]:
         """Returns whether to ask again without the fields that the release 40162e1 refuses."""

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import h11
 
-from ._http import Reply, Request, Response
+from ._http import Reply, Request, decode
 
 AVOID_S = 10.0
 # Room for the largest context.
@@ -70,9 +70,9 @@ class Exchange:
     """A request as bytes, and the parser of its response."""
 
     def __init__(self, address: Address, request: Request, timeout: float) -> None:
-        self.address, self.timeout = address, timeout
+        self.address, self.timeout, self._op = address, timeout, request.op
         self.is_sent = self.is_mistrusted = False
-        self.outcome: Response | Reply | None = None
+        self.replies: list[Reply] = []
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._head: h11.Response | None = None
         self._chunks: list[bytes | bytearray] = []
@@ -103,7 +103,7 @@ class Exchange:
                 self._chunks.append(event.data)
             elif isinstance(event, h11.EndOfMessage) and (head := self._head):
                 headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
-                self.outcome = Response(head.status_code, headers, b"".join(self._chunks))
+                self.replies = decode(self._op, head.status_code, headers, b"".join(self._chunks))
                 return
 
     def fail(self, error: Exception) -> None:
@@ -113,4 +113,4 @@ class Exchange:
         cause = str(error) or f"no answer within {self.timeout:.2g} s"
         hint = "; check the scheme, `ca` and `cert`" if self.is_mistrusted else ""
         detail = f"{self.address.authority}: {cause}{hint}"
-        self.outcome = Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)
+        self.replies = [Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)]

@@ -41,15 +41,9 @@ TARGET_BYTES_MAX = 65_534
 
 @dataclass
 class Request:
+    op: str
     method: str
     target: str
-    headers: dict[str, str]
-    body: bytes
-
-
-@dataclass
-class Response:
-    status: int
     headers: dict[str, str]
     body: bytes
 
@@ -123,28 +117,26 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
     # In the query, no proxy takes the key `..` for a step in the path.
     target = f"{base}/{route}?{_query(query)}"
     if len(operations) == 1 and (len(target) <= TARGET_BYTES_MAX or route != "keys/"):
-        return Request(method, target, {"accept": "application/json", **headers}, body)
+        return Request(op, method, target, {"accept": "application/json", **headers}, body)
     body = json.dumps({"operations": [_in_batch(fields) for fields in operations]}).encode()
     headers = {"content-type": "application/json"}
-    return Request("POST", f"{base}/batch?{_query(_given(options))}", headers, body)
+    return Request("batch", "POST", f"{base}/batch?{_query(_given(options))}", headers, body)
 
 
-def decode(request: Request, response: Response, op: str, count: int) -> list[Reply]:
-    status, headers, body = response.status, response.headers, response.body
+def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[Reply]:
+    """Returns the reply to each operation, or one that holds for all."""
     fields: Fields = {"etag": headers.get("etag")}
     try:
         if status == 404 and "dynamokv-context" in headers and op == "get":
             fields.update(values=[], context=headers["dynamokv-context"])
         elif status >= 400:
             problem = json.loads(body)
+            if "outcome" not in problem:
+                raise ValueError
             if OLDER_KIND_REFUSAL in problem["detail"]:
                 problem.setdefault("reason", "keyspace_kind")
-            fields["problem"] = {
-                "detail": problem["detail"],
-                "outcome": problem["outcome"],
-                **problem,
-            }
-        elif "/batch?" in request.target:
+            fields["problem"] = problem
+        elif op == "batch":
             return [Reply(result["status"], result) for result in json.loads(body)["results"]]
         elif op == "get" and status == 200:
             value = {"data": body, "content_type": headers.get("content-type")}
@@ -161,8 +153,8 @@ def decode(request: Request, response: Response, op: str, count: int) -> list[Re
     except (ValueError, KeyError, TypeError):
         text = body[:300].decode(errors="replace").strip()
         detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"
-        return [Reply.failed(status, detail, status >= 500)] * count
-    return [Reply(status, fields)] * count
+        return [Reply.failed(status, detail, status >= 500)]
+    return [Reply(status, fields)]
 
 
 def _given(fields: Fields) -> Fields:
