@@ -69,6 +69,11 @@ impl Batch {
         self
     }
 
+    /// Adds the operations of another batch, whatever its claim.
+    pub(crate) fn append(&mut self, other: Self) {
+        self.ops.extend(other.ops);
+    }
+
     /// Adds the deletion of a key.
     pub fn delete(&mut self, family: &Family, key: impl Into<Bytes>) -> &mut Self {
         self.ops.push(Op::Delete {

@@ -248,11 +248,14 @@ impl ObjectStore {
         {
             let position = self.valid_position(stored.position);
             let indexed = Indexed::of(&stored.state);
-            let claim = update.batch.claim().min(Claim::Deletion);
-            let batch = update.batch.set_claim(claim);
+            let mut batch = Batch::new();
             // The record is written unchanged, so the cached one stays valid.
             let state = (&stored.state).into();
-            self.stage(batch, key, engine_key, position, state, indexed)?;
+            self.stage(&mut batch, key, engine_key, position, state, indexed)?;
+            batch.set_claim(update.batch.claim().min(Claim::Deletion));
+            // Last, or the record's empty index entry would replace a confirmation.
+            batch.append(update.batch);
+            update.batch = batch;
         }
         if dropped.is_some() {
             key.with_encoded(|engine_key| self.cache.remove(engine_key));

@@ -130,6 +130,18 @@ fn repeated_refusals_cost_no_sync_and_a_delete_does_not_end_them() {
 }
 
 #[test]
+fn a_tombstone_keeps_its_confirmation_after_a_refused_removal() {
+    let (world, key) = (World::with_free(9), key("deleted"));
+    let (store, hash) = (&world.store, world.deleted.hash);
+    store.delete_tombstone(&key, hash).unwrap_err();
+    world.disk.set_room(u64::MAX);
+    let (change, since_ms) = (1, 1);
+    let proof = TombstoneConfirmation { change, since_ms };
+    assert!(store.confirm_tombstone(&key, hash, proof).unwrap());
+    assert_eq!(store.tombstone(&key, hash).unwrap().unwrap().1, Some(proof));
+}
+
+#[test]
 fn the_planted_bug_refuses_the_reserve() {
     let store = World::with_free(20).store;
     planted::with(Some(Bug::ReserveRefused), || {
