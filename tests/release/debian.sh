@@ -23,7 +23,7 @@ clean_up() {
 trap clean_up EXIT
 
 machines=(n1 n2 n3)
-install_on() { on "$1" dpkg --install /root/dynamokv.deb >/dev/null; }
+install_on() { on "$1" dpkg --install /dynamokv.deb >/dev/null; }
 answers() { until_so 60 "the node of $1 answers" on "$1" dynamokv keys; }
 property() { on "$1" systemctl show --value --property "$2" "${3:-dynamokv}"; }
 listens_at() { beside "$1" ss --no-header --listening --tcp --numeric | awk '{ print $4 }' | sort | xargs; }
@@ -34,7 +34,7 @@ is_formed() {
 
 scripts/setup.sh mmdebstrap
 prepare_machines
-cp "$package" "$work/system/root/dynamokv.deb"
+cp "$package" "$work/system/dynamokv.deb"
 
 for machine in "${machines[@]}"; do
     boot "$machine"
