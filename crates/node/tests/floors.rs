@@ -1,5 +1,6 @@
 //! The modules of the node stand on floors, which `lib.rs` lists. None imports from its own floor
 //! or a higher one, so there are no cycles among them.
+#![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,18 +10,38 @@ use std::path::{Path, PathBuf};
 fn a_module_imports_only_from_lower_floors() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let lib = fs::read_to_string(src.join("lib.rs")).unwrap();
-    let floors = floors(&lib);
-    let exported = exported(&lib);
+    let parts = floors(&lib);
+    assert!(parts["process"] > parts["local"], "{parts:?}");
+
+    let mut wrong = upward_imports(&src, "crate::", &lib);
+    for part in parts.keys() {
+        let folder = src.join(part);
+        let list = fs::read_to_string(folder.join("mod.rs")).unwrap_or_default();
+        wrong.extend(upward_imports(&folder, &format!("crate::{part}::"), &list));
+    }
+    assert_eq!(wrong, [""; 0], "move what is needed to a lower floor");
+}
+
+#[test]
+fn imports_are_found_in_paths_and_groups_but_not_in_comments() {
+    let code = "use crate::{Error, a::{b, c},\n d};\n/// [`crate::e`]\nfn f() -> crate::g::H {}";
+    assert_eq!(imports(code, "crate::"), ["Error", "a", "d", "g"]);
+    assert_eq!(imports(code, "crate::g::"), ["H"]);
+}
+
+/// Checks the modules of `folder`, whose paths begin with `prefix`, against the floors in `list`.
+fn upward_imports(folder: &Path, prefix: &str, list: &str) -> Vec<String> {
+    let floors = floors(list);
+    let exported = exported(list);
     let mut wrong = Vec::new();
+
     for (module, floor) in &floors {
-        let files = [
-            files(&src.join(module)),
-            files(&src.join(format!("{module}.rs"))),
-        ]
-        .concat();
-        assert!(!files.is_empty(), "{module} has no file");
-        for file in files {
-            for name in imports(&fs::read_to_string(&file).unwrap()) {
+        let mut sources = files(&folder.join(module));
+        sources.extend(files(&folder.join(format!("{module}.rs"))));
+        assert!(!sources.is_empty(), "{module} has no file");
+
+        for file in sources {
+            for name in imports(&fs::read_to_string(&file).unwrap(), prefix) {
                 let other = exported.get(&name).unwrap_or(&name);
                 if other != module && floors.get(other).is_some_and(|its| its >= floor) {
                     wrong.push(format!("{} imports {other}", file.display()));
@@ -28,24 +49,18 @@ fn a_module_imports_only_from_lower_floors() {
             }
         }
     }
-    assert!(floors["node"] > floors["config"], "{floors:?}");
-    assert_eq!(wrong, [""; 0], "move what is needed to a lower floor");
+    wrong
 }
 
-#[test]
-fn imports_are_found_in_paths_and_groups_but_not_in_comments() {
-    let code = "use crate::{Error, a::{b, c},\n d};\n/// [`crate::e`]\nfn f() -> crate::g::H {}";
-    assert_eq!(imports(code), ["Error", "a", "d", "g"]);
-}
-
-/// Returns the floor of each module.
-fn floors(lib: &str) -> BTreeMap<String, usize> {
+/// Returns the floor of each module that is listed with a comment.
+fn floors(list: &str) -> BTreeMap<String, usize> {
     let mut floors = BTreeMap::new();
-    for (floor, paragraph) in lib.split("\n\n").enumerate() {
+    for (floor, paragraph) in list.split("\n\n").enumerate() {
         let modules = paragraph
             .lines()
-            .filter_map(|line| line.strip_prefix("mod "));
-        floors.extend(modules.map(|rest| (word(rest), floor)));
+            .filter(|line| line.contains("; // "))
+            .filter_map(|line| line.split_once("mod "));
+        floors.extend(modules.map(|(_, rest)| (word(rest), floor)));
     }
     floors
 }
@@ -53,7 +68,7 @@ fn floors(lib: &str) -> BTreeMap<String, usize> {
 /// Returns the module of each name that the crate exports.
 fn exported(lib: &str) -> BTreeMap<String, String> {
     let mut modules = BTreeMap::new();
-    for rest in lib.split("pub use ").skip(1) {
+    for rest in lib.split(" use ").skip(1) {
         let path = rest.split(';').next().unwrap_or_default();
         let names = path
             .rsplit("::")
@@ -65,14 +80,14 @@ fn exported(lib: &str) -> BTreeMap<String, String> {
     modules
 }
 
-/// Returns the names that follow `crate::` in the code.
-fn imports(code: &str) -> Vec<String> {
+/// Returns the names that follow `prefix` in the code.
+fn imports(code: &str, prefix: &str) -> Vec<String> {
     let lines = code
         .lines()
         .filter(|line| !line.trim_start().starts_with("//"));
     let code = lines.collect::<Vec<_>>().join(" ");
     let mut names = Vec::new();
-    for path in code.split("crate::").skip(1) {
+    for path in code.split(prefix).skip(1) {
         names.push(word(path));
         let mut depth = 0;
         for (at, sign) in path.char_indices() {

@@ -12,7 +12,7 @@ use dynamokv_storage::ObjectStore;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::saved_state::{self, SavedMembership};
+use crate::base::saved_state::{self, SavedMembership};
 use crate::{Error, NodeConfig};
 
 /// Gossip intervals after the creation in which this node stops if it meets an older cluster of the

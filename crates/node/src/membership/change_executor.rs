@@ -18,15 +18,15 @@ use tokio::sync::watch;
 
 use crate::Error;
 use crate::base::Base;
-use crate::cluster_settings::{self, Features};
+use crate::base::saved_state::{self, SavedMembership};
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::cluster::settings::{self, Features};
 use crate::membership::audit;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
-use crate::rebalance::stream_in::{self, StreamInStatus};
+use crate::membership::rebalance::stream_in::{self, StreamInStatus};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
-use crate::saved_state::{self, SavedMembership};
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
 
 /// Longest interval between checks for steps that become due by time alone, such as the replacement
 /// of a member that has been silent for long enough.
@@ -403,7 +403,7 @@ impl<T: Transport> ChangeExecutor<T> {
                 // Votes of an earlier time must not count in a partition that returns.
                 let released = registers::local::release_unowned(&self.registers);
                 // A node that joins must know the linearizable keyspaces.
-                let followed = cluster_settings::catch_up(&self.base, &self.features).await;
+                let followed = settings::catch_up(&self.base, &self.features).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     self.worker
                         .failed(format_args!("membership change not prepared: {error}"));
@@ -446,7 +446,7 @@ impl<T: Transport> ChangeExecutor<T> {
             // A majority of the next ring need not include one that has confirmed an order. This
             // waits only for members that the change needs anyway.
             while !matches!(
-                cluster_settings::catch_up(&self.base, &self.features).await,
+                settings::catch_up(&self.base, &self.features).await,
                 Ok(true)
             ) {
                 tokio::time::sleep(self.base.config.gossip_interval() / 4).await;

@@ -8,12 +8,11 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::bootstrap::Bootstrap;
 use crate::Error;
-use crate::base::Base;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::base::{Base, saved_state};
 use crate::recovery::quarantine::{self, Quarantine};
 use crate::recovery::rejoin;
-use crate::saved_state;
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
 
 /// Runs for as long as the node does. Returns the reason why the node must stop.
 ///

@@ -8,9 +8,9 @@ use dynamokv_storage::Keyspace;
 use super::keyspace_creation::in_use;
 use crate::Error;
 use crate::base::Base;
-use crate::cluster_settings::{Features, gossiped};
+use crate::base::transport::Transport;
+use crate::cluster::settings::{Features, gossiped};
 use crate::registers::{Registers, catch_up};
-use crate::transport::Transport;
 
 /// `searched` has the state in which the store was last searched.
 pub(super) async fn step<T: Transport>(

@@ -16,11 +16,11 @@ use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 use super::keyspace_drops::purge;
 use crate::Error;
 use crate::base::Base;
-use crate::cluster_settings::drops::{PURGED, refuse_writes};
-use crate::cluster_settings::{Features, gossiped};
+use crate::base::transport::Transport;
+use crate::base::workers::Worker;
+use crate::cluster::settings::drops::{PURGED, refuse_writes};
+use crate::cluster::settings::{Features, gossiped};
 use crate::registers::Registers;
-use crate::transport::Transport;
-use crate::workers::Worker;
 
 /// Takes the steps that are due.
 pub(super) async fn carry_out<T: Transport>(

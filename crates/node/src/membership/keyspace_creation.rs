@@ -15,12 +15,12 @@ use futures_util::future::join_all;
 
 use crate::Error;
 use crate::base::Base;
-use crate::catalog::{Creations, Entry, Order, Question, reachable};
-use crate::cluster_settings::{Features, ORDER_WAIT};
-use crate::keyspaces::Defined;
+use crate::base::keyspaces::Defined;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::cluster::catalog::{Creations, Entry, Order, Question, reachable};
+use crate::cluster::settings::{Features, ORDER_WAIT};
 use crate::registers::{Registers, catch_up};
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
 
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;

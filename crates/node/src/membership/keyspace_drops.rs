@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::base::Base;
-use crate::cluster_settings::Features;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::cluster::settings::Features;
 use crate::registers::{Registers, local};
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
 
 /// The sum of all incarnations before the last second pass. It grows with each drop and clear.
 const PURGED: &str = "catalog/purged";

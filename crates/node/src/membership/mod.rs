@@ -1,7 +1,7 @@
 //! Who is in the cluster, and how that changes.
 //!
 //! Gossip (`dynamokv-gossip`) tells each node about the others. From that, and from the stage that this
-//! node has reached in the open membership change, [`view`](crate::view) makes the one
+//! node has reached in the open membership change, [`view`](crate::base::view) makes the one
 //! [`View`](dynamokv_coordinator::View) that all requests go by. [`change_executor`] takes this node
 //! through a change, stage by stage; [`gossip_events`] stops the node where going on would be wrong.
 //!
@@ -17,3 +17,4 @@ mod gossiped_creation;
 mod gossiped_drops;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
+pub(crate) mod rebalance;

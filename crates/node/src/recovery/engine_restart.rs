@@ -8,10 +8,10 @@ use dynamokv_storage::{Engine, Error as StorageError};
 use futures_util::future::BoxFuture;
 
 use super::{lost_records, unknown_loss};
-use crate::base::Base;
-use crate::problems::{Kind, LOST_WRITES};
-use crate::transport::Transport;
-use crate::{Error, lost};
+use crate::Error;
+use crate::base::transport::Transport;
+use crate::base::{Base, lost};
+use crate::local::problems::{Kind, LOST_WRITES};
 
 /// Interval between checks of the engine.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -9,12 +9,12 @@ use dynamokv_storage::ObjectKey;
 
 use super::lost_records::Mender;
 use crate::base::Base;
-use crate::hints::Hints;
-use crate::problems::redaction::KeyName;
-use crate::recipients::damage;
-use crate::transport::Transport;
-use crate::view::ViewPublisher;
-use crate::workers::{Ended, Worker};
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::view::ViewPublisher;
+use crate::base::workers::{Ended, Worker};
+use crate::local::problems::redaction::KeyName;
+use crate::repair::recipients::damage;
 
 /// Pause after an owner has not answered. Also finds keys that repairs have replaced.
 const RETRY: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! Records that the engine has lost and can name. They are logged, and replaced by the copies of
-//! the other owners. Without other owners they stay [lost](crate::lost).
+//! the other owners. Without other owners they stay [lost](crate::base::lost).
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use dynamokv_register::Acceptor;
 use dynamokv_storage::{Error as StorageError, Family, Loss, LostRecord};
 use futures_util::future::join_all;
 
-use crate::base::Base;
-use crate::problems::redaction::KeyName;
-use crate::recipients::damage;
-use crate::transport::Transport;
-use crate::workers::Worker;
-use crate::{Error, lost};
+use crate::Error;
+use crate::base::transport::Transport;
+use crate::base::workers::Worker;
+use crate::base::{Base, lost};
+use crate::local::problems::redaction::KeyName;
+use crate::repair::recipients::damage;
 
 /// Records that are fetched at the same time.
 const AT_ONCE: usize = 64;

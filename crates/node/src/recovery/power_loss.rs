@@ -4,7 +4,7 @@
 
 use dynamokv_storage::{Batch, ObjectStore, Opened};
 
-use crate::saved_state;
+use crate::base::saved_state;
 use crate::{DurabilityMode, Error};
 
 const BOOT: &str = "cluster/boot";

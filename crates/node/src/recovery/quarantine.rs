@@ -21,13 +21,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::Error;
+use crate::base::saved_state::{self, LivenessRecord, SavedMembership};
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
-use crate::cluster_settings::{self, Features};
+use crate::cluster::settings::{self, Features};
 use crate::recovery::restart_ticket::{self, Ticket};
 use crate::registers::Registers;
-use crate::saved_state::{self, LivenessRecord, SavedMembership};
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
 
 /// How far heartbeats may run ahead of the saved limit. A copy of the disk that is older than this
 /// is recognised. On a disk that refuses writes, a node can send heartbeats for this long.
@@ -234,7 +234,7 @@ pub(crate) async fn run<T: Transport>(
         if quarantine.cluster.is_quarantined() {
             accepted(quarantine).await?;
             // It must know first which keyspaces were dropped, and which tokens revoked.
-            match cluster_settings::catch_up(quarantine, &quarantine.features).await {
+            match settings::catch_up(quarantine, &quarantine.features).await {
                 Ok(_) => {}
                 Err(error @ Error::OlderDisk { .. }) => return Err(error),
                 Err(error) => {

@@ -9,9 +9,9 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
 
 use crate::base::Base;
-use crate::saved_state::{self, LivenessRecord};
-use crate::seed::random_seed;
-use crate::transport::Transport;
+use crate::base::saved_state::{self, LivenessRecord};
+use crate::base::transport::Transport;
+use crate::local::seed::random_seed;
 use crate::{Error, NodeConfig};
 
 /// How a removed node rejoins.

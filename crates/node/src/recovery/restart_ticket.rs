@@ -18,7 +18,7 @@ use dynamokv_storage::{Batch, Error, ObjectStore};
 use parking_lot::Mutex;
 
 use crate::base::Base;
-use crate::transport::Transport;
+use crate::base::transport::Transport;
 
 /// Longest time for a member to store or delete a ticket.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

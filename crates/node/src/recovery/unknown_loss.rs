@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dynamokv_storage::{Batch, Engine, Family, Loss, ObjectStore, StoreOptions};
 
 use super::lost_records;
-use crate::saved_state;
+use crate::base::saved_state;
 use crate::{Error, NodeConfig};
 
 /// Returns whether the opening has missed writes that a member gets back only by a refill.

@@ -13,8 +13,8 @@ use prost::{DecodeError, Message};
 use super::message::{Digests, Question, Subject};
 use super::peers::epoch;
 use super::{Registers, forward};
-use crate::keyspaces::OTHER_INCARNATION;
-use crate::transport::Transport;
+use crate::base::keyspaces::OTHER_INCARNATION;
+use crate::base::transport::Transport;
 
 /// Answers the encoded request of another node.
 pub(crate) async fn encoded<T: Transport>(

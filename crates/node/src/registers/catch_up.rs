@@ -14,13 +14,12 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
-use super::Registers;
-use super::has_registers;
 use super::peers::{epoch, sorted_owners};
 use super::survey::{Survey, groups};
-use crate::problems::Kind;
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
+use super::{Registers, has_registers};
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::local::problems::Kind;
 
 const RETRY: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "linearizable keys";

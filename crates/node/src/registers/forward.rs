@@ -19,8 +19,8 @@ use super::Registers;
 use super::message::{Subject, Submit, Submitted};
 use super::peers::Peers;
 use super::queue::{self, Decided};
-use crate::relayed::reported;
-use crate::transport::Transport;
+use crate::base::relayed::reported;
+use crate::base::transport::Transport;
 
 /// Has a command decided by the first owner of its key that can, or else by this node.
 ///

@@ -7,8 +7,8 @@ use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
 use super::Registers;
 use super::requests::state_of;
-use crate::expiry;
-use crate::transport::Transport;
+use crate::base::transport::Transport;
+use crate::repair::expiry;
 
 /// Returns the value that this node has accepted last, which a majority may not have.
 pub(crate) fn own_copy<T: Transport>(

@@ -38,10 +38,9 @@ use dynamokv_register::{Acceptor, Now};
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
-use crate::base::{Base, deref_to_base};
-use crate::cluster_settings::Features;
-use crate::lost;
-use crate::transport::Transport;
+use crate::base::transport::Transport;
+use crate::base::{Base, deref_to_base, lost};
+use crate::cluster::settings::Features;
 
 /// Number of keys whose next ballot this node remembers, about 350 bytes each.
 const QUEUES_MAX: usize = 1 << 17;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Registers;
 use super::answer::answer;
 use super::message::{Question, Subject};
-use crate::transport::Transport;
+use crate::base::transport::Transport;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
 /// when it has all values.

@@ -24,9 +24,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Registers;
 use super::requests::{self, applied, check_copies, command, decide};
-use crate::relayed::reported;
-use crate::transport::Transport;
-use crate::{keyspaces, lost};
+use crate::base::relayed::reported;
+use crate::base::transport::Transport;
+use crate::base::{keyspaces, lost};
 
 /// The name of the function.
 pub(super) const NAME: &str = "redis";

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::Registers;
 use super::peers::{Peers, epoch};
 use super::queue::Queue;
-use crate::lost;
-use crate::transport::Transport;
+use crate::base::lost;
+use crate::base::transport::Transport;
 
 /// The pause before another attempt is random, and its limit doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(2);

@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::Registers;
 use super::batch::{Batch, Queued};
 use super::proposer::{Promise, Proposer};
-use crate::transport::Transport;
+use crate::base::transport::Transport;
 
 /// A round that runs out of time gets so much more to tell its callers why.
 const GRACE: Duration = Duration::from_millis(5);

@@ -23,8 +23,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::proposer::Proposer;
 use super::queue::Decided;
 use super::{Registers, forward};
-use crate::lost;
-use crate::transport::Transport;
+use crate::base::lost;
+use crate::base::transport::Transport;
 
 pub(crate) async fn get<T: Transport>(
     registers: &Arc<Registers<T>>,

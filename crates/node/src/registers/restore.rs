@@ -12,7 +12,7 @@ use dynamokv_storage::{Error as StorageError, ObjectKey};
 
 use super::requests::{applied, check_copies, command, decide};
 use super::{Registers, ballots};
-use crate::transport::Transport;
+use crate::base::transport::Transport;
 
 /// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
 pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;

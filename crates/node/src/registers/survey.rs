@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::Registers;
 use super::peers::{Peers, sorted_owners};
 use super::proposer::Proposer;
-use crate::problems::redaction::KeyName;
-use crate::transport::Transport;
+use crate::base::transport::Transport;
+use crate::local::problems::redaction::KeyName;
 
 /// Longest time for one request or round.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);

@@ -19,9 +19,9 @@ use super::message::{Compare, Digests, Subject};
 use super::peers::Peers;
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
-use crate::problems::redaction::KeyName;
-use crate::transport::Transport;
-use crate::workers::{Ended, Worker};
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::local::problems::redaction::KeyName;
 
 /// Gossip intervals between two sweeps.
 const EVERY: u32 = 5;

@@ -7,7 +7,7 @@ use dynamokv_storage::engine::EVERYTHING;
 use dynamokv_storage::{Batch, Error as StorageError, Family, open_folder_read_only};
 
 use super::{NO_NODE, refused};
-use crate::engine;
+use crate::local::engine;
 use crate::{EngineKind, Error, NodeConfig};
 
 /// A batch is written once it has this size, or [`BATCH_ENTRIES`].

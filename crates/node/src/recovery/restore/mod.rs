@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dynamokv_storage::{Engine, Loss, ObjectStore, StoreOptions};
 
-use crate::saved_state::{self, LivenessRecord};
+use crate::base::saved_state::{self, LivenessRecord};
 use crate::{EngineKind, Error, NodeConfig};
 
 pub use folder::restore;

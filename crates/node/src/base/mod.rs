@@ -1,0 +1,15 @@
+//! What nearly every higher part uses: the view of the cluster, calls to other nodes, and the state
+//! that is saved across restarts.
+
+pub(crate) mod hints; // hinted handoff: writes kept for unreachable replicas
+pub(crate) mod keyspaces; // the settings of keyspaces
+pub(crate) mod lost; // keys of which no replica has a readable copy
+pub(crate) mod relayed; // failures that pass from node to node
+pub(crate) mod saved_state; // what a node knows of the cluster across restarts
+pub(crate) mod transport; // calls to other nodes, and the network below them
+pub(crate) mod view; // the current view of the cluster
+
+mod shared; // the struct `Base`, which holds the modules above
+pub(crate) mod workers; // paces, restarts and reports the background loops
+
+pub(crate) use shared::{Base, deref_to_base};

@@ -1,0 +1,98 @@
+//! What nearly every part of a node uses. Anything else is handed to the parts that need it.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Coordinator, Membership, View};
+use dynamokv_handoff::Entry;
+use dynamokv_ring::NodeId;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, ObjectStore, WriteSeq};
+
+use crate::NodeConfig;
+use crate::base::hints::Hints;
+use crate::base::keyspaces::Keyspaces;
+use crate::base::transport::Transport;
+use crate::base::view::ViewPublisher;
+use crate::local::blocking::Blocking;
+use crate::local::clock::Clock;
+use crate::local::problems::Problems;
+
+pub(crate) struct Base<T> {
+    pub(crate) me: NodeId,
+    pub(crate) config: NodeConfig,
+    pub(crate) store: Arc<ObjectStore>,
+    pub(crate) cluster: Arc<ViewPublisher>,
+    pub(crate) keyspaces: Arc<Keyspaces>,
+    pub(crate) clock: Clock,
+    pub(crate) transport: Arc<T>,
+    /// Also knows the operations in progress, for which a membership change waits.
+    pub(crate) coordinator: Coordinator<ViewPublisher, T, Hints>,
+    pub(crate) blocking: Blocking,
+    /// What does not work now.
+    pub(crate) problems: Arc<Problems>,
+}
+
+/// Lets a part with a field `base` stand wherever a [`Base`] is needed.
+macro_rules! deref_to_base {
+    ($part:ident) => {
+        impl<T> std::ops::Deref for $part<T> {
+            type Target = $crate::base::Base<T>;
+
+            fn deref(&self) -> &Self::Target {
+                &self.base
+            }
+        }
+    };
+}
+pub(crate) use deref_to_base;
+
+/// Entries merged before the task yields; about 0.5 ms of work.
+const JOINED_AT_ONCE: usize = 32;
+
+impl<T: Transport> Base<T> {
+    /// See [`Blocking::prefetch`].
+    pub(crate) async fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) {
+        self.blocking.prefetch(&self.store, keys).await;
+    }
+
+    /// R for requests that do not name one, under this view.
+    pub(crate) fn read_quorum(&self, view: &View) -> NonZeroUsize {
+        let copies = view.read_ring().replicas_wanted();
+        self.config.quorums().read_of(copies)
+    }
+
+    /// W for requests that do not name one, in the current ring.
+    pub(crate) fn write_quorum(&self) -> NonZeroUsize {
+        let copies = self.cluster.view().current.replicas_wanted();
+        self.config.quorums().write_of(copies)
+    }
+
+    /// Merges all entries into the store and yields between chunks. Returns the sequence number of
+    /// the last write, which covers the others; `None` if there were no entries. Those of ended
+    /// incarnations are discarded.
+    pub(crate) async fn join_all<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
+        let entries: Vec<&Entry> = entries.collect();
+        let (mut newest, mut outcome) = (None, Ok(()));
+        for some in entries.chunks(JOINED_AT_ONCE) {
+            let is_taken = |entry: &&&Entry| {
+                !self.keyspaces.has_ended(entry.key.keyspace())
+                    || planted::is(Bug::OldIncarnationTaken)
+            };
+            let some = some
+                .iter()
+                .filter(is_taken)
+                .map(|entry| (&entry.key, &entry.state));
+            match self.store.join_all(some) {
+                // The deletes among the later entries make room.
+                Err(full @ dynamokv_storage::Error::DiskFull { .. }) => outcome = Err(full),
+                joined => newest = newest.max(joined?),
+            }
+            tokio::task::yield_now().await;
+        }
+        outcome.map(|()| newest)
+    }
+}

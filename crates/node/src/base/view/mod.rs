@@ -1,0 +1,428 @@
+//! Builds the node's [`View`] of the cluster from gossip and from the stage of the open membership
+//! change.
+
+mod breakers;
+mod notifier;
+mod report_throttle;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use dynamokv_api::NodeNames;
+use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_coordinator::{Fence, Membership, View};
+use dynamokv_gossip::{ChangeId, ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
+use dynamokv_ring::{NodeId, PartitionId, PartitionRing, Placement};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::base::view::breakers::SharedBreakers;
+use crate::base::view::notifier::{ViewNotifier, ViewSubscriber};
+use crate::base::view::report_throttle::ReportThrottle;
+use crate::local::config::Quorums;
+
+/// Gossip key of a node that is being refilled: it may lack writes that it has acknowledged.
+pub(crate) const KEY_RECOVERING: &str = "recovering";
+
+/// Interval between gossip exchanges while a request waits for a newer view.
+const CATCH_UP_EVERY: Duration = Duration::from_millis(50);
+
+/// Publishes the current view, and wakes tasks when it has changed.
+pub(crate) struct ViewPublisher {
+    me: NodeId,
+    quorums: Quorums,
+    gossip: GossipHandle,
+    view: ArcSwap<View>,
+    names: watch::Sender<NodeNames>,
+    /// The ring of a node that knows no cluster.
+    empty_ring: Arc<PartitionRing>,
+    inputs: Mutex<ViewInputs>,
+    reports: ReportThrottle,
+    pub(crate) breakers: SharedBreakers,
+    changes: Arc<ViewNotifier>,
+    cleaned_up: watch::Sender<Option<u64>>,
+    /// Whether this node is in [`quarantine`](crate::recovery::quarantine) and serves no requests.
+    quarantined: AtomicBool,
+}
+
+/// What the view depends on beside gossip.
+struct ViewInputs {
+    mark: Option<StageMark>,
+    rings: Rings,
+    /// Nodes known before the start that gossip has not met yet. They count as live until a request
+    /// to them fails.
+    assumed_live: BTreeSet<NodeId>,
+    /// See [`View::forgotten`].
+    forgotten: Arc<BTreeSet<PartitionId>>,
+}
+
+/// The rings of the cluster facts, rebuilt only when these change.
+struct Rings {
+    of: Option<(u64, Option<ChangeId>)>,
+    current: Arc<PartitionRing>,
+    next: Option<Arc<PartitionRing>>,
+}
+
+impl Rings {
+    fn of(
+        facts: Option<&ClusterFacts>,
+        empty_ring: &Arc<PartitionRing>,
+    ) -> Result<Self, dynamokv_gossip::Error> {
+        let Some(facts) = facts else {
+            return Ok(Self {
+                of: None,
+                current: Arc::clone(empty_ring),
+                next: None,
+            });
+        };
+        Ok(Self {
+            of: Some((facts.current.number, facts.open_id())),
+            current: Arc::new(facts.current_ring()?),
+            next: facts.next_ring()?.map(Arc::new),
+        })
+    }
+}
+
+impl ViewPublisher {
+    pub(crate) fn new(
+        me: NodeId,
+        quorums: Quorums,
+        gossip: GossipHandle,
+        mark: Option<StageMark>,
+        assumed_live: BTreeSet<NodeId>,
+        forgotten: BTreeSet<PartitionId>,
+    ) -> Result<Self, crate::Error> {
+        let empty_ring = Arc::new(PartitionRing::new(1, 1, [])?);
+        let rings = gossip.with(|gossip| Rings::of(gossip.facts(), &empty_ring))?;
+        let inputs = ViewInputs {
+            mark,
+            rings,
+            assumed_live,
+            forgotten: Arc::new(forgotten),
+        };
+        let view = gossip.with(|gossip| snapshot(me, gossip, &inputs, 0));
+        Ok(Self {
+            me,
+            quorums,
+            names: watch::Sender::new(
+                gossip.with(|gossip| names_in(gossip, &NodeNames::default())),
+            ),
+            gossip,
+            view: ArcSwap::from_pointee(view),
+            empty_ring,
+            inputs: Mutex::new(inputs),
+            reports: ReportThrottle::default(),
+            breakers: SharedBreakers::default(),
+            changes: Arc::default(),
+            cleaned_up: watch::Sender::new(None),
+            quarantined: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn gossip(&self) -> &GossipHandle {
+        &self.gossip
+    }
+
+    /// Subscribes to changes of the view.
+    pub(crate) fn changes(&self) -> ViewSubscriber {
+        self.changes.subscribe()
+    }
+
+    pub(crate) fn fence(&self) -> Fence {
+        self.view.load().fence
+    }
+
+    /// Returns the names of nodes, separated by commas.
+    pub(crate) fn names(&self, nodes: impl IntoIterator<Item = NodeId>) -> String {
+        let names = self.names.borrow();
+        let names: Vec<String> = nodes.into_iter().map(|id| names.of(id)).collect();
+        names.join(", ")
+    }
+
+    /// Returns a message with the names of nodes in place of their ids.
+    pub(crate) fn with_names(&self, message: &str) -> String {
+        self.names.borrow().in_text(message)
+    }
+
+    /// Subscribes to the names of all known nodes.
+    pub(crate) fn node_names(&self) -> watch::Receiver<NodeNames> {
+        self.names.subscribe()
+    }
+
+    /// The members whose data cannot be read any more: those that the open change removes, and
+    /// those that all others have given up since.
+    pub(crate) fn given_up(&self) -> BTreeSet<NodeId> {
+        self.gossip.with(|gossip| {
+            let mut unavailable = gossip.change_view().excused;
+            unavailable.extend(
+                gossip
+                    .open_change()
+                    .iter()
+                    .flat_map(|open| open.removing.iter()),
+            );
+            unavailable
+        })
+    }
+
+    /// Applies the rules of a stage from now on. Returns the phase of the new view.
+    pub(crate) fn act_on(&self, mark: Option<StageMark>) -> u64 {
+        self.inputs.lock().mark = mark;
+        self.refresh()
+    }
+
+    /// Makes this node the first member of a new cluster. It needs no refill.
+    pub(crate) fn bootstrap_cluster(&self, facts: ClusterFacts) -> Result<(), crate::Error> {
+        let mut inputs = self.inputs.lock();
+        inputs.rings = Rings::of(Some(&facts), &self.empty_ring)?;
+        self.gossip.with(|gossip| gossip.set_facts(facts))?;
+        self.republish(inputs);
+        Ok(())
+    }
+
+    /// Publishes a new view from the current state of gossip. Returns its phase.
+    pub(crate) fn refresh(&self) -> u64 {
+        self.republish(self.inputs.lock())
+    }
+
+    fn republish(&self, mut inputs: MutexGuard<'_, ViewInputs>) -> u64 {
+        let old = self.view.load_full();
+        let view = self.gossip.with(|gossip| {
+            let facts = gossip.facts();
+            let was_unknown = inputs.rings.of.is_none();
+            if inputs.rings.of != facts.map(|facts| (facts.current.number, facts.open_id())) {
+                match Rings::of(facts, &self.empty_ring) {
+                    Ok(rings) => inputs.rings = rings,
+                    // Gossip accepts valid facts only.
+                    Err(error) => {
+                        tracing::error!(%error, "invalid ring in the cluster metadata")
+                    }
+                }
+            }
+            // A node knows when it becomes a member. If this one does not, its disk was emptied
+            // since.
+            if was_unknown && facts.is_some_and(|facts| facts.current.contains(self.me)) {
+                tracing::warn!(
+                    "data directory of a member was emptied: all partitions are refilled"
+                );
+                inputs.forgotten = Arc::new(inputs.rings.current.partition_ids().collect());
+            }
+            snapshot(self.me, gossip, &inputs, old.phase)
+        });
+        let phase = view.phase;
+        let recovering = if view.forgotten.is_empty() { "" } else { "1" };
+        // The value is short and the key exists from the start, so this cannot fail.
+        let _ = self
+            .gossip
+            .with(|gossip| gossip.set_kv(KEY_RECOVERING, recovering));
+        let before = self.names.borrow().clone();
+        let names = self.gossip.with(|gossip| names_in(gossip, &before));
+        self.names.send_replace(names);
+        self.view.store(Arc::new(view));
+        drop(inputs);
+        self.changes.notify();
+        phase
+    }
+
+    /// Returns whether this node is in [`quarantine`](crate::recovery::quarantine) and serves no
+    /// requests.
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.quarantined.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_quarantined(&self, quarantined: bool) {
+        if self.quarantined.swap(quarantined, Ordering::AcqRel) != quarantined {
+            self.changes.notify();
+        }
+    }
+
+    pub(crate) async fn quarantine_began(&self) {
+        self.await_quarantine(true).await;
+    }
+
+    pub(crate) async fn quarantine_ended(&self) {
+        self.await_quarantine(false).await;
+    }
+
+    async fn await_quarantine(&self, wanted: bool) {
+        let mut changes = self.changes();
+        while self.is_quarantined() != wanted {
+            changes.changed().await;
+        }
+    }
+
+    /// Excludes this node's copies of all partitions from reads until they are refilled.
+    pub(crate) fn begin_full_refill(&self) {
+        let mut inputs = self.inputs.lock();
+        inputs.forgotten = Arc::new(inputs.rings.current.partition_ids().collect());
+        self.republish(inputs);
+    }
+
+    /// Excludes this node's copies of these partitions from reads until they are refilled.
+    pub(crate) fn begin_refill(&self, partitions: &BTreeSet<PartitionId>) {
+        let mut inputs = self.inputs.lock();
+        inputs.forgotten = Arc::new(&*inputs.forgotten | partitions);
+        self.republish(inputs);
+    }
+
+    /// Counts this node's copies of these partitions in reads again.
+    pub(crate) fn end_refill(&self, partitions: &BTreeSet<PartitionId>) {
+        let mut inputs = self.inputs.lock();
+        let left = inputs.forgotten.difference(partitions).copied().collect();
+        inputs.forgotten = Arc::new(left);
+        self.republish(inputs);
+    }
+
+    /// Records that the cleanup after change `number` has finished: this node holds only data that
+    /// it owns.
+    pub(crate) fn cleanup_done(&self, number: u64) {
+        self.cleaned_up.send_replace(Some(number));
+    }
+
+    /// The number of the last change whose cleanup has finished.
+    pub(crate) fn last_cleanup(&self) -> watch::Receiver<Option<u64>> {
+        self.cleaned_up.subscribe()
+    }
+}
+
+/// Gossip keeps no name of a node that has left, so that comes from `before`.
+fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
+    let met = gossip.members().map(|node| (node.id, &*node.profile.name));
+    let unmet = gossip.remembered().map(|node| (node.id, &*node.name));
+    let present: BTreeMap<NodeId, &str> = unmet.chain(met).collect();
+    let left = before.iter().filter(|(id, _)| !present.contains_key(id));
+    let left = left.map(|(id, name)| (id, name, true));
+    NodeNames::new(left.chain(present.iter().map(|(id, name)| (*id, *name, false))))
+}
+
+fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {
+    let (rings, mark) = (&inputs.rings, inputs.mark);
+    let facts = gossip.facts();
+    let open = facts.and_then(ClusterFacts::open_id);
+    let stage = open.and_then(|open| mark.and_then(|mark| mark.stage_of(open)));
+    let number = facts.map_or(0, |facts| facts.current.number);
+    let open_number = open.map_or(number, |open| open.number);
+    let in_a_ring = |id: &NodeId| {
+        rings.current.contains(*id) || rings.next.as_ref().is_some_and(|next| next.contains(*id))
+    };
+    let unmet = |id: &NodeId| in_a_ring(id) && gossip.address_of(*id).is_none();
+    let live: BTreeSet<NodeId> = gossip
+        .members()
+        .map(|state| state.id)
+        .filter(|id| gossip.is_live(*id))
+        .chain(inputs.assumed_live.iter().copied().filter(unmet))
+        .collect();
+    let next = rings
+        .next
+        .as_ref()
+        .map(|next| Arc::clone(next) as Arc<dyn Placement>);
+    View {
+        me,
+        current: Arc::clone(&rings.current) as Arc<dyn Placement>,
+        next,
+        next_complete: stage >= Some(Stage::Streamed),
+        forgotten: Arc::clone(&inputs.forgotten),
+        writes: Stage::writes_to(stage),
+        reads: Stage::reads_from(stage),
+        phase: phase + 1,
+        fence: Fence {
+            cluster: facts.map_or(0, |facts| facts.cluster_id),
+            number,
+            fingerprint: rings.current.fingerprint(),
+            seen: if stage.is_some() { open_number } else { number },
+        },
+        required: if stage >= Some(Stage::Double) {
+            open_number
+        } else {
+            number
+        },
+        live: Arc::new(live),
+    }
+}
+
+impl Membership for ViewPublisher {
+    fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    fn read_quorum(&self, copies: usize) -> Option<NonZeroUsize> {
+        Some(self.quorums.read_of(copies))
+    }
+
+    fn write_quorum(&self, copies: usize) -> Option<NonZeroUsize> {
+        Some(self.quorums.write_of(copies))
+    }
+
+    fn is_recovering(&self, node: NodeId) -> bool {
+        self.gossip
+            .with(|gossip| gossip.kv(node, KEY_RECOVERING).is_some())
+    }
+
+    fn suspect(&self, node: NodeId) {
+        if node != self.me {
+            self.breakers.suspect(node);
+        }
+    }
+
+    #[inline]
+    fn is_avoided(&self, node: NodeId) -> bool {
+        self.breakers.health(node) != PeerHealth::Healthy
+    }
+
+    fn report(&self, node: NodeId, reached: bool) {
+        if !reached && node != self.me {
+            self.breakers.failed(node);
+        }
+
+        let now = Instant::now();
+        if !self.reports.should_report(node, reached, now) {
+            return;
+        }
+        let now = now.into_std();
+        if !reached && self.inputs.lock().assumed_live.remove(&node) {
+            self.refresh();
+        }
+        self.gossip.with(|gossip| {
+            if reached {
+                gossip.report_success(node, now);
+            } else {
+                gossip.report_failure(node, now);
+            }
+        });
+    }
+
+    async fn catch_up(&self, _with: NodeId, seen: Fence) {
+        let mut changes = self.changes();
+        while self.fence() == seen {
+            self.gossip.gossip_now();
+            // After a timeout the next exchange may reach a node that knows the newer view.
+            let _ = tokio::time::timeout(CATCH_UP_EVERY, changes.changed()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_coordinator::replication::testing::check_membership;
+    use dynamokv_gossip::{Config, LocalNode};
+    use dynamokv_ring::Member;
+
+    use super::*;
+    use crate::NodeConfig;
+
+    #[tokio::test]
+    async fn the_membership_of_a_node_conforms() {
+        let (me, now) = (NodeId(1), std::time::Instant::now());
+        let local = LocalNode::new(me, 1, "n1:7070");
+        let mut gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
+        let facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(me)).unwrap();
+        gossip.set_facts(facts).unwrap();
+        let (quorums, gossip) = (NodeConfig::default().quorums(), GossipHandle::new(gossip));
+        let members = ViewPublisher::new(me, quorums, gossip, None, [].into(), [].into());
+        check_membership(&members.unwrap());
+    }
+}

@@ -1,0 +1,129 @@
+//! Requests between members about the catalog and its keyspaces.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::ReplicaError;
+use dynamokv_ring::NodeId;
+use prost::{Message, Oneof};
+
+use super::record::Record;
+use crate::base::Base;
+use crate::base::transport::Transport;
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Request {
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    question: Option<Question>,
+}
+
+/// What a member is asked, with the type of its answer.
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub(crate) enum Question {
+    /// Merges a record. [`Response`], with the merged one.
+    #[prost(message, boxed, tag = "1")]
+    Merge(Box<Record>),
+    /// [`Response`], with a page of records.
+    #[prost(message, tag = "2")]
+    Fetch(Fetch),
+    /// [`Creations`]
+    #[prost(message, tag = "3")]
+    Creations(()),
+    /// The text of its usage reports.
+    #[prost(message, tag = "4")]
+    Usage(()),
+    /// Counts keyspaces from a cursor on. `CountKeyspacesResponse`.
+    #[prost(bytes = "bytes", tag = "5")]
+    Count(Bytes),
+    /// An encoded `Scan` of its records. `Scanned`.
+    #[prost(bytes = "bytes", tag = "6")]
+    Records(Bytes),
+    /// Raises the floor of its registers. The answer is empty.
+    #[prost(uint64, tag = "7")]
+    Floor(u64),
+    /// Probes its health. The text of what impairs it; empty if nothing does.
+    #[prost(message, tag = "8")]
+    Health(()),
+}
+
+/// Requests the buckets that differ.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Fetch {
+    #[prost(uint32, tag = "1")]
+    pub(super) first: u32,
+    /// The digests of the sender's buckets.
+    #[prost(btree_map = "uint32, fixed64", tag = "2")]
+    pub(super) digests: BTreeMap<u32, u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Response {
+    #[prost(message, required, tag = "1")]
+    pub(super) standing: Standing,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) records: Vec<Record>,
+    /// The first bucket of the next page.
+    #[prost(uint32, optional, tag = "3")]
+    pub(super) next: Option<u32>,
+    /// For a fetch: the digest of all records.
+    #[prost(fixed64, tag = "4")]
+    pub(super) digest: u64,
+}
+
+/// What the answer of a member is worth.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Standing {
+    /// Whether its start is accepted, and the sender knows the rings that it requires.
+    #[prost(bool, tag = "1")]
+    pub(super) counts: bool,
+    /// Whether it has all that it ever promised or accepted. Otherwise it is a learner.
+    #[prost(bool, tag = "2")]
+    pub(super) is_voter: bool,
+    /// Whether it has had a whole catalog, however old.
+    #[prost(bool, tag = "3")]
+    pub(super) has_copy: bool,
+    /// The latest generation that it knows of each node, its own too.
+    #[prost(btree_map = "fixed64, uint64", tag = "4")]
+    pub(super) generations: BTreeMap<u64, u64>,
+}
+
+/// The keyspaces that are being created and that a member refuses, by the version of their entry.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Creations {
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub(crate) refused: BTreeMap<String, u64>,
+    /// Those of which it has no key.
+    #[prost(btree_map = "string, uint64", tag = "2")]
+    pub(crate) empty: BTreeMap<String, u64>,
+}
+
+impl Question {
+    pub(crate) fn decode(request: Bytes) -> Result<Self, ReplicaError> {
+        let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
+        decode::<Request>(request)?.question.ok_or_else(unknown)
+    }
+
+    /// Asks another member.
+    pub(crate) async fn ask<T: Transport, A: Message + Default>(
+        self,
+        base: &Base<T>,
+        to: NodeId,
+        timeout: Duration,
+    ) -> Result<A, ReplicaError> {
+        let request = Request {
+            question: Some(self),
+        }
+        .encode_to_vec()
+        .into();
+        let answered = base
+            .transport
+            .ask_catalog(to, base.cluster.fence(), request, timeout)
+            .await;
+        decode(answered?)
+    }
+}
+
+fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, ReplicaError> {
+    M::decode(bytes).map_err(|error| ReplicaError::Failed(error.to_string()))
+}

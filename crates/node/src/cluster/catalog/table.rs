@@ -1,0 +1,254 @@
+//! All records of a member, in buckets whose digests show where two members differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::message::Fetch;
+use super::record::{Ballot, Record};
+
+/// With the most tokens, a bucket has about 100 records.
+const BUCKETS: u64 = 1_024;
+/// Size of a page, which ends with a whole bucket.
+const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct Table {
+    buckets: BTreeMap<u32, Bucket>,
+    /// The names with a ballot above that of their entry. Some member may have a proposal for them.
+    pub(super) open: BTreeSet<String>,
+    /// The sum of the versions.
+    pub(super) version: u64,
+    /// The highest ballot of an entry that an order made, and the node that took it.
+    pub(super) latest: (Ballot, u64),
+    /// The highest number of any ballot.
+    pub(super) highest: u64,
+    /// Entries that are kept until before this time are forgotten, and are not taken again.
+    horizon_s: u64,
+}
+
+#[derive(Default)]
+struct Bucket {
+    /// The XOR of the hashes of the records.
+    digest: u64,
+    records: BTreeMap<String, Record>,
+}
+
+/// What a merge has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changed {
+    Nothing,
+    Votes,
+    Entry,
+}
+
+impl Table {
+    pub(super) fn get(&self, name: &str) -> Option<&Record> {
+        self.buckets.get(&bucket_of(name))?.records.get(name)
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.buckets
+            .values()
+            .flat_map(|bucket| bucket.records.values())
+    }
+
+    pub(super) fn merge(&mut self, other: Record) -> Changed {
+        let absent = Record::prepare(&other.name, Ballot::default());
+        let known = self.get(&other.name);
+        let before = known.unwrap_or(&absent);
+        let mut merged = before.clone();
+        merged.merge(other);
+        if merged == *before || is_forgotten(&merged, self.horizon_s) {
+            return Changed::Nothing;
+        }
+        let changed = if merged.entry == before.entry {
+            Changed::Votes
+        } else {
+            Changed::Entry
+        };
+        let difference = known.map_or(0, hash) ^ hash(&merged);
+        self.version = self.version - before.entry.version + merged.entry.version;
+        self.highest = self.highest.max(merged.promised.number);
+        if merged.entry.version > 0 {
+            self.latest = self.latest.max((merged.entry.ballot, merged.entry.writer));
+        }
+        if merged.promised > merged.entry.ballot {
+            self.open.insert(merged.name.clone());
+        } else {
+            self.open.remove(&merged.name);
+        }
+        let bucket = self.buckets.entry(bucket_of(&merged.name)).or_default();
+        bucket.digest ^= difference;
+        bucket.records.insert(merged.name.clone(), merged);
+        changed
+    }
+
+    /// Deletes the entries that are kept until before a time, and returns their names.
+    pub(super) fn forget(&mut self, horizon_s: u64) -> Vec<String> {
+        let mut names = Vec::new();
+        if std::mem::replace(&mut self.horizon_s, horizon_s) == horizon_s {
+            return names;
+        }
+        for Bucket { digest, records } in self.buckets.values_mut() {
+            records.retain(|name, record| {
+                let is_kept = !is_forgotten(record, horizon_s);
+                if !is_kept {
+                    *digest ^= hash(record);
+                    names.push(name.clone());
+                }
+                is_kept
+            });
+        }
+        names
+    }
+
+    /// Equal on members that have the same records.
+    pub(super) fn digest(&self) -> u64 {
+        self.buckets
+            .values()
+            .fold(0, |sum, bucket| sum ^ bucket.digest)
+    }
+
+    /// Returns the request for what another member has beyond this one, from a bucket on.
+    pub(super) fn fetch(&self, first: u32) -> Fetch {
+        let digests = self
+            .buckets
+            .range(first..)
+            .map(|(id, bucket)| (*id, bucket.digest));
+        Fetch {
+            first,
+            digests: digests.collect(),
+        }
+    }
+
+    /// Returns the records of the buckets that differ, and the bucket at which the next page begins.
+    pub(super) fn page(&self, fetch: &Fetch) -> (Vec<Record>, Option<u32>) {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for (id, bucket) in self.buckets.range(fetch.first..) {
+            if bytes >= PAGE_BYTES {
+                return (page, Some(*id));
+            }
+            if fetch.digests.get(id) != Some(&bucket.digest) {
+                bytes += bucket
+                    .records
+                    .values()
+                    .map(Message::encoded_len)
+                    .sum::<usize>();
+                page.extend(bucket.records.values().cloned());
+            }
+        }
+        (page, None)
+    }
+}
+
+fn is_forgotten(record: &Record, horizon_s: u64) -> bool {
+    record
+        .entry
+        .kept_until_s
+        .is_some_and(|until_s| until_s < horizon_s)
+}
+
+fn bucket_of(name: &str) -> u32 {
+    (xxh3_64(name.as_bytes()) % BUCKETS) as u32
+}
+
+fn hash(record: &Record) -> u64 {
+    xxh3_64(&record.encode_to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::cluster::catalog::Entry;
+
+    fn record() -> impl Strategy<Value = Record> {
+        ("[a-c]", 0_u64..6, 0..3).prop_map(|(name, number, phase)| {
+            let ballot = Ballot { number, nonce: 1 };
+            let entry = Entry {
+                rank: number / 3,
+                ballot,
+                version: number,
+                ..Entry::default()
+            };
+            match phase {
+                0 => Record::prepare(&name, ballot),
+                1 => Record::propose(&name, entry),
+                _ => Record::of(name, entry),
+            }
+        })
+    }
+
+    fn table(records: impl IntoIterator<Item = Record>) -> Table {
+        let mut table = Table::default();
+        for record in records {
+            table.merge(record);
+        }
+        table
+    }
+
+    /// Returns the numbers of records and pages that were fetched.
+    fn pull(to: &mut Table, from: &Table) -> (usize, usize) {
+        let (mut next, mut records, mut pages) = (Some(0), 0, 0);
+        while let Some(first) = next {
+            let page;
+            (page, next) = from.page(&to.fetch(first));
+            (records, pages) = (records + page.len(), pages + 1);
+            for record in page {
+                to.merge(record);
+            }
+        }
+        (records, pages)
+    }
+
+    fn token(number: u64, rank: u64) -> Record {
+        let (value, kept_until_s) = (Some("x".repeat(200)), Some(number));
+        let entry = Entry {
+            rank,
+            value,
+            kept_until_s,
+            ..Entry::default()
+        };
+        Record::of(format!("token/{number}"), entry)
+    }
+
+    proptest! {
+        #[test]
+        fn two_members_that_fetch_from_each_other_have_all_records_in_any_order(
+            ours in vec(record(), 0..8),
+            theirs in vec(record(), 0..8),
+        ) {
+            let all = table(ours.iter().chain(&theirs).rev().cloned());
+            let (mut ours, mut theirs) = (table(ours), table(theirs));
+            pull(&mut ours, &theirs);
+            pull(&mut theirs, &ours);
+            for merged in [&ours, &theirs] {
+                prop_assert!(merged.records().eq(all.records()));
+                prop_assert_eq!(merged.digest(), all.records().map(hash).fold(0, |a, b| a ^ b));
+                prop_assert_eq!((merged.version, &merged.open), (all.version, &all.open));
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_difference_is_fetched() {
+        let (mut ours, mut theirs) = (Table::default(), table((0..10_000).map(|n| token(n, 0))));
+        assert_eq!(pull(&mut ours, &theirs), (10_000, 3));
+        assert_eq!(pull(&mut ours, &theirs), (0, 1));
+        theirs.merge(token(5, 1));
+        assert!(matches!(pull(&mut ours, &theirs), (1..30, 1)));
+        assert_eq!(ours.digest(), theirs.digest());
+    }
+
+    #[test]
+    fn a_forgotten_entry_is_not_taken_again() {
+        let [mut ours, theirs] = [(); 2].map(|()| table([token(1, 0), token(2, 0)]));
+        assert_eq!(ours.forget(2), ["token/1"]);
+        pull(&mut ours, &theirs);
+        assert_eq!(ours.digest(), table([token(2, 0)]).digest());
+    }
+}

@@ -1,0 +1,106 @@
+//! Whether this node reaches enough members. Each error is a text for people.
+
+use std::collections::BTreeSet;
+use std::num::{NonZeroU32, NonZeroUsize};
+
+use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_gossip::{Gossip, KeyspaceSettings};
+use dynamokv_ring::{NodeId, PartitionId};
+use tokio::time::Instant;
+
+use crate::base::Base;
+use crate::base::transport::Transport;
+
+/// Checks that this node reaches enough members for its default R and W. O(members).
+pub(crate) fn check_quorums<T: Transport>(base: &Base<T>, view: &View) -> Result<(), String> {
+    let needed = base.read_quorum(view).max(base.write_quorum()).get();
+    let missing = missing(base, view, PeerHealth::Unreachable);
+
+    // The founder of a cluster is ready, since tools wait for that before they start the others.
+    check_count(view, &missing, needed.min(view.current.members().len()))
+}
+
+/// Checks that this node can read or write some key of a keyspace. O(members + partitions).
+pub(crate) fn check_keyspace<T: Transport>(
+    base: &Base<T>,
+    keyspace: &KeyspaceSettings,
+) -> Result<(), String> {
+    let view = base.cluster.view();
+    let missing = missing(base, &view, PeerHealth::Unreachable);
+
+    let or_usual = |own: Option<NonZeroU32>, usual: NonZeroUsize| {
+        own.map_or(usual.get(), |own| own.get() as usize)
+    };
+    let read = or_usual(keyspace.read_quorum, base.read_quorum(&view));
+    let quorum = read.min(or_usual(keyspace.write_quorum, base.write_quorum()));
+    if !keyspace.linearizable && !keyspace.strict {
+        return check_count(&view, &missing, quorum);
+    }
+
+    let suffice = |owners| match keyspace.linearizable {
+        true => has_majority(owners, &missing),
+        false => count_without(owners, &missing) >= quorum,
+    };
+    if owner_sets(&view).any(suffice) {
+        return Ok(());
+    }
+    let names = base.cluster.names(missing);
+    Err(format!("no key has enough owners without {names}"))
+}
+
+/// Checks that this node reaches a majority of the owners of its keys wherever other nodes do.
+/// Members that are down for all do not count against it, since no node would serve better.
+pub(super) fn check_links<T>(base: &Base<T>) -> Result<(), String> {
+    let view = base.cluster.view();
+    let missing = missing(base, &view, PeerHealth::Silent);
+    let (cut_off, down): (BTreeSet<_>, BTreeSet<_>) = base
+        .cluster
+        .gossip()
+        .with(|gossip| missing.iter().partition(|id| is_heard(gossip, **id)));
+
+    let is_better_elsewhere = |owners: &[NodeId]| {
+        owners.contains(&view.me) && !has_majority(owners, &missing) && has_majority(owners, &down)
+    };
+    if !cut_off.is_empty() && owner_sets(&view).any(is_better_elsewhere) {
+        return Err(format!("it cannot reach {}", base.cluster.names(cut_off)));
+    }
+    Ok(())
+}
+
+/// Returns whether the heartbeats of a node arrive, directly or through others.
+pub(crate) fn is_heard(gossip: &Gossip, node: NodeId) -> bool {
+    let phi = gossip.phi(node, Instant::now().into_std());
+    phi.is_some_and(|phi| phi < gossip.config().phi_threshold)
+}
+
+/// Returns the members that are down, or whose health is at least as bad as `from`.
+fn missing<T>(base: &Base<T>, view: &View, from: PeerHealth) -> BTreeSet<NodeId> {
+    let members = view.current.members().iter().map(|member| member.id);
+    members
+        .filter(|id| !view.live.contains(id) || base.cluster.breakers.health(*id) >= from)
+        .collect()
+}
+
+fn check_count(view: &View, missing: &BTreeSet<NodeId>, needed: usize) -> Result<(), String> {
+    let members = view.current.members().len();
+    let reached = members - missing.len();
+    if reached < needed {
+        return Err(format!(
+            "it reaches {reached} of {members} members, itself included, and needs {needed}"
+        ));
+    }
+    Ok(())
+}
+
+fn owner_sets(view: &View) -> impl Iterator<Item = &[NodeId]> {
+    (0..view.current.partitions()).map(|id| view.current.owners_of(PartitionId(id)))
+}
+
+fn count_without(owners: &[NodeId], missing: &BTreeSet<NodeId>) -> usize {
+    owners.iter().filter(|id| !missing.contains(id)).count()
+}
+
+fn has_majority(owners: &[NodeId], missing: &BTreeSet<NodeId>) -> bool {
+    count_without(owners, missing) * 2 > owners.len()
+}

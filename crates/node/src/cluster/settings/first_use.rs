@@ -1,0 +1,109 @@
+//! The keyspaces of the databases of Redis. The first write to each creates it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv_api::{Failure, NodeId};
+use dynamokv_coordinator::{Error, ErrorKind, Membership, View};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_redis::database_number;
+use dynamokv_rpc::AdminError;
+use dynamokv_storage::Keyspace;
+use tokio::time::Instant;
+
+use super::names::Name;
+use super::{Features, orders};
+use crate::base::Base;
+use crate::base::keyspaces::Keyspaces;
+use crate::base::relayed::reported;
+use crate::base::transport::Transport;
+
+const CHANGE: &str = "create linearizable";
+/// Less than the time after which a gateway gives up an attempt.
+const WAIT: Duration = Duration::from_millis(800);
+/// Each attempt searches all data, and stops the requests of the keyspace meanwhile.
+const PAUSE: Duration = Duration::from_secs(60);
+
+/// Held during an attempt. By name, it has the last ones that found keys: their time, and the
+/// incarnation of the keys.
+pub(super) type Attempts = tokio::sync::Mutex<BTreeMap<String, (Instant, u64)>>;
+
+/// Returns the error for a keyspace of such a name which was used without being created.
+pub(crate) fn has_keys(node: NodeId, keyspace: &str) -> Error {
+    let message = format!(
+        "keyspace: `{keyspace}` has keys with siblings, so it cannot become linearizable; drop it, or name another one in `redis-databases`"
+    );
+    reported(node, Failure::malformed(message))
+}
+
+/// Returns whether this is the keyspace of a database, and it is not created yet.
+pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
+    database_number(keyspace.as_str()).is_some() && !keyspaces.is_created(keyspace.as_str())
+}
+
+/// Returns whether a keyspace has the name of a database from 1 to 15, and was created by a release
+/// in which that name meant nothing.
+pub(crate) fn is_foreign(keyspaces: &Keyspaces, features: &Features, keyspace: &str) -> bool {
+    let is_missing = |mark: Name<'_>| features.catalog.entry(&mark.to_string()).value.is_none();
+    keyspaces.is_created(keyspace) && Name::database(keyspace).is_some_and(is_missing)
+}
+
+/// Returns a member without which no keyspace of a database can be created now.
+pub(crate) fn member_down(view: &View) -> Option<NodeId> {
+    let mut members = view.current.members().iter().map(|member| member.id);
+    members.find(|id| *id != view.me && !view.live.contains(id))
+}
+
+/// Orders the keyspace, and returns the error for the write that needs it: usually that it must be
+/// sent again.
+pub(crate) async fn create<T: Transport>(
+    base: &Base<T>,
+    features: &Features,
+    keyspace: &str,
+) -> Error {
+    let Ok(mut refused) = features.first_use.try_lock() else {
+        return Error::KeyspacePending;
+    };
+    let incarnation = || {
+        let table = base.keyspaces.table();
+        let defined = table.by_name.get(keyspace);
+        defined.map_or(0, |defined| defined.keyspace.incarnation())
+    };
+    if refused
+        .get(keyspace)
+        .is_some_and(|&(at, of)| at.elapsed() < PAUSE && of == incarnation())
+    {
+        return has_keys(base.me, keyspace);
+    }
+    let failed = |cause| Error::Relayed {
+        node: base.me,
+        kind: ErrorKind::NotApplied,
+        message: format!("the keyspace {keyspace} cannot be created now: {cause}"),
+    };
+    // While it waited for a member, the keyspace would refuse reads too.
+    if let Some(down) = member_down(&base.cluster.view()) {
+        return failed(format!("that needs all members, and {down} is down"));
+    }
+    let name = KeyspaceSettings::name_of(keyspace);
+    // Before the order, which may outlast this request.
+    tracing::info!(
+        target: "dynamokv::audit",
+        identity = "-",
+        address = "-",
+        request = "-",
+        method = "first write of a Redis client",
+        subject = name,
+        change = CHANGE,
+        outcome = "proposed",
+        "request",
+    );
+    match orders::change(base, features, &[(&name, Some(CHANGE))], WAIT).await {
+        Ok(_) => Error::KeyspacePending,
+        Err(_) if base.keyspaces.is_created(keyspace) => Error::KeyspacePending,
+        Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {
+            refused.insert(keyspace.to_owned(), (Instant::now(), incarnation()));
+            has_keys(base.me, keyspace)
+        }
+        Err(error) => failed(error.to_string()),
+    }
+}

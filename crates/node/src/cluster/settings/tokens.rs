@@ -1,0 +1,97 @@
+//! Tokens in the catalog. They need no vote: each has a random id, and a revocation outranks all else.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dynamokv_security::{TokenRecord, Tokens};
+use parking_lot::Mutex;
+
+use super::names::Name;
+use crate::cluster::catalog::{Entry, Record};
+
+/// Greatest number of valid tokens.
+pub(crate) const TOKENS_MAX: usize = 100_000;
+/// Seconds for which the record of an expired token is kept, since clocks differ.
+pub(super) const KEPT_S: u64 = 24 * 3_600;
+
+#[derive(Debug, Default)]
+pub(crate) struct ClusterTokens {
+    /// What requests are checked against.
+    pub(crate) valid: Arc<Tokens>,
+    /// For each token of the catalog, the end of its validity; 0 if it is revoked.
+    ends_s: Mutex<BTreeMap<u64, u64>>,
+}
+
+impl ClusterTokens {
+    /// Applies the values of entries.
+    pub(super) fn apply(&self, cluster: u64, values: Vec<(u64, Option<String>)>) {
+        let mut ends_s = self.ends_s.lock();
+        let records = values.into_iter().map(|(id, value)| {
+            let record = value.and_then(|text| text.parse::<TokenRecord>().ok());
+            match &record {
+                Some(record) => ends_s.insert(id, record.hash.map_or(0, |_| record.expires_s)),
+                None => ends_s.remove(&id),
+            };
+            (id, record)
+        });
+        self.valid.apply(cluster, records);
+    }
+
+    /// Returns whether at least so many tokens are valid. O(1) while fewer are known.
+    pub(crate) fn are_at_least(&self, count: usize, now_s: u64) -> bool {
+        let ends_s = self.ends_s.lock();
+        ends_s.len() >= count && ends_s.values().filter(|end_s| **end_s > now_s).count() >= count
+    }
+
+    /// Returns ascending ids, from `first` on.
+    pub(super) fn ids(&self, first: u64, limit: usize) -> Vec<u64> {
+        let ends_s = self.ends_s.lock();
+        ends_s
+            .range(first..)
+            .map(|(id, _)| *id)
+            .take(limit)
+            .collect()
+    }
+}
+
+/// Returns a token as the catalog has it.
+pub(super) fn record_of(token: &TokenRecord) -> Record {
+    let entry = Entry {
+        rank: token.hash.is_none().into(),
+        value: Some(token.to_string()),
+        kept_until_s: Some(token.expires_s.saturating_add(KEPT_S)),
+        ..Entry::default()
+    };
+    Record::of(Name::Token(token.id).to_string(), entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_security::Token;
+
+    use super::*;
+
+    #[test]
+    fn revoked_and_expired_tokens_take_no_room() {
+        let (tokens, hash) = (ClusterTokens::default(), Token::create(1).unwrap().hash());
+        let values = [(1, 50, Some(hash)), (2, 50, None), (3, 9, Some(hash))].map(
+            |(id, expires_s, hash)| {
+                let identity = "shop read".parse().unwrap();
+                (
+                    id,
+                    record_of(&TokenRecord {
+                        id,
+                        identity,
+                        expires_s,
+                        hash,
+                    })
+                    .entry
+                    .value,
+                )
+            },
+        );
+        tokens.apply(1, values.into());
+        assert!(tokens.are_at_least(2, 8) && !tokens.are_at_least(3, 8));
+        assert!(tokens.are_at_least(1, 9) && !tokens.are_at_least(2, 9));
+    }
+}

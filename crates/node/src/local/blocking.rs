@@ -1,0 +1,180 @@
+//! Runs work that reads the disk, or computes for long, outside of the runtime's worker threads.
+//!
+//! The thread that polls such work first hands its other tasks to a thread of the blocking pool
+//! ([`block_in_place`]). Unlike a job in a queue, the work begins at once, so a check of the view
+//! or of pauses just before it is still valid; and it ends with the task that awaits it.
+//!
+//! Requests for single keys stay on the worker threads, since caches answer most of them. When one
+//! misses, the store calls [`leave_runtime`]. That frees the thread but not the task, which may
+//! serve a whole stream of requests. So while misses are frequent, requests first
+//! [`prefetch`](Blocking::prefetch) their records.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
+use dynamokv_storage::{ObjectKey, ObjectStore, SyncMode, waiting};
+use futures_util::future::join_all;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{block_in_place, spawn_blocking};
+
+/// Number of further records that are prefetched. Each wait for the disk adds some, so that the
+/// switches of threads cost less than the waits that they hide. Updates may overwrite each other.
+static PREFETCHES: AtomicU32 = AtomicU32::new(0);
+const PREFETCHES_PER_WAIT: u32 = 8;
+const PREFETCHES_MAX: u32 = 1_024;
+/// Far fewer than the 512 threads of tokio's blocking pool, which [`block_in_place`] needs too.
+static PREFETCH_THREADS: Semaphore = Semaphore::const_new(64);
+
+/// Makes all engines of the process leave the runtime's worker threads before they wait for a disk.
+pub(crate) fn hook_storage() {
+    waiting::set_hook(leave_runtime);
+}
+
+/// Runs `work` after handing the other tasks of this thread to another. Where that is impossible,
+/// it leaves `work` to the caller.
+fn leave_runtime(work: &mut dyn FnMut()) {
+    thread_local!(static IS_LOCAL_SET: Cell<bool> = const { Cell::new(false) });
+    // The panic below must not end the program.
+    if cfg!(panic = "abort") || !has_worker_threads() || IS_LOCAL_SET.get() {
+        return;
+    }
+    let prefetches = PREFETCHES.load(Relaxed) + PREFETCHES_PER_WAIT;
+    PREFETCHES.store(prefetches.min(PREFETCHES_MAX), Relaxed);
+    let mut has_begun = false;
+    let left = catch_unwind(AssertUnwindSafe(|| {
+        block_in_place(|| {
+            has_begun = true;
+            work();
+        });
+    }));
+    match left {
+        Ok(()) => {}
+        Err(panic) if has_begun => resume_unwind(panic),
+        // A program may call its node from a `LocalSet`, which tokio reveals only by this panic.
+        Err(_) => IS_LOCAL_SET.set(true),
+    }
+}
+
+fn has_worker_threads() -> bool {
+    Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
+/// Work runs in place on a runtime with a single thread, and in a simulated node.
+#[derive(Clone)]
+pub(crate) struct Blocking {
+    /// Each running job holds a receiver. `None` in a simulated node.
+    jobs: Option<watch::Sender<()>>,
+}
+
+impl Blocking {
+    pub(crate) fn new(mode: SyncMode) -> Self {
+        let jobs = (mode == SyncMode::Thread).then(watch::Sender::default);
+        Self { jobs }
+    }
+
+    /// Completes `work`, which may block wherever it likes. Each time that it is woken costs a
+    /// switch of threads, and other futures of the same task wait while it blocks.
+    pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
+        let job = self.jobs.as_ref().map(watch::Sender::subscribe);
+        let mut work = pin!(work);
+        if job.is_none() || !has_worker_threads() {
+            return work.await;
+        }
+        poll_fn(|context| block_in_place(|| work.as_mut().poll(context))).await
+    }
+
+    /// Reads records into the caches on other threads, if reads have lately waited for the disk.
+    /// Otherwise completes at once. Call it before any check that must still hold at the real read.
+    pub(crate) async fn prefetch<'a>(
+        &self,
+        store: &Arc<ObjectStore>,
+        keys: impl IntoIterator<Item = &'a ObjectKey>,
+    ) {
+        let prefetches = self.prefetches();
+        if prefetches == 0 {
+            return;
+        }
+        let mut reads = Vec::new();
+        for key in keys {
+            if store.warm_hash(key).is_none() {
+                reads.push(Box::pin(self.fetch(Arc::clone(store), key.clone())));
+            }
+        }
+        PREFETCHES.store(prefetches.saturating_sub(reads.len() as u32), Relaxed);
+        Box::pin(join_all(reads)).await;
+    }
+
+    /// Returns whether [`prefetch`](Self::prefetch) would read the record of a key.
+    pub(crate) fn would_prefetch(&self, store: &ObjectStore, key: &ObjectKey) -> bool {
+        self.prefetches() > 0 && store.warm_hash(key).is_none()
+    }
+
+    /// Returns how many further records are prefetched.
+    pub(crate) fn prefetches(&self) -> u32 {
+        match PREFETCHES.load(Relaxed) {
+            count @ 1.. if self.jobs.is_some() && has_worker_threads() => count,
+            _ => 0,
+        }
+    }
+
+    /// The real read reports any failure.
+    async fn fetch(&self, store: Arc<ObjectStore>, key: ObjectKey) {
+        // No queue: the request is not yet counted as in progress.
+        let Ok(thread) = PREFETCH_THREADS.try_acquire() else {
+            return;
+        };
+        let job = self.jobs.as_ref().map(watch::Sender::subscribe);
+        let read = spawn_blocking(move || {
+            let _ = store.get(&key);
+            // The store first: the end of the job tells that it is released.
+            drop((store, job, thread));
+        });
+        let _ = read.await;
+    }
+
+    /// Completes when no job is left. A cancelled one ends at its next wait.
+    pub(crate) async fn ended(&self) {
+        if let Some(jobs) = &self.jobs {
+            jobs.closed().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_blocked_job_delays_no_task_and_is_waited_for_when_cancelled() {
+        let (blocking, store) = (Blocking::new(SyncMode::Thread), Arc::new(()));
+        let ((begin, begun), (release, released)) = (oneshot::channel(), mpsc::channel());
+        let (of_job, held) = (blocking.clone(), Arc::clone(&store));
+        let job = async move {
+            let _held = held;
+            begin.send(()).unwrap();
+            released.recv_timeout(Duration::from_secs(60)).unwrap();
+            std::future::pending::<()>().await;
+        };
+        let task = tokio::spawn(async move { of_job.run(job).await });
+        begun.await.unwrap();
+        task.abort();
+        assert!(blocking.ended().now_or_never().is_none());
+        // This needs the only worker thread of the runtime.
+        let other = tokio::spawn(async move { release.send(()) });
+        other.await.unwrap().unwrap();
+        blocking.ended().await;
+        assert_eq!(Arc::strong_count(&store), 1);
+    }
+}

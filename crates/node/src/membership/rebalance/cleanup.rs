@@ -1,0 +1,178 @@
+//! Cleanup after a membership change: sends data that this node no longer owns to its owners, then
+//! deletes the local copy.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_antientropy::Ranges;
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_handoff::{Backoff, Entry};
+use dynamokv_ring::{Placement, TokenRange};
+use dynamokv_storage::{ObjectKey, StateHash};
+use parking_lot::Mutex;
+
+use crate::base::Base;
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::local::problems::Kind;
+use crate::local::problems::retries::Retries;
+use crate::registers::{Registers, local};
+use crate::repair::recipients::{damage, send_to_recipients};
+
+const PAGE_ITEMS: usize = 128;
+const PAGE_BYTES: usize = 1 << 20;
+/// Pauses before a failed object is tried again.
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_secs(1),
+    max: Duration::from_secs(10),
+};
+
+/// Cleans up after each finished membership change, once at the start, and whenever unowned data is
+/// reported.
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    registers: &Registers<T>,
+    worker: &Worker,
+) -> Ended {
+    let of = (Kind::Strays, "unowned data for");
+    let retries = Mutex::new(Retries::new(of, PAUSES, &base.problems));
+    let mut changes = base.cluster.changes();
+    let mut done_for = None;
+    loop {
+        let view = base.cluster.view();
+        let due =
+            view.next.is_none() && view.fence.cluster != 0 && done_for != Some(view.fence.number);
+        if due {
+            match clean_up(base, hints, registers, &view, &retries, worker).await {
+                Ok(()) => {
+                    done_for = Some(view.fence.number);
+                    base.cluster.cleanup_done(view.fence.number);
+                }
+                // Hints are delivered separately, and soon.
+                Err(crate::Error::HintsLeft { .. }) => worker.rest(PAUSES.min).await,
+                Err(error) => {
+                    worker.note(error);
+                    worker.back_off().await;
+                }
+            }
+            continue;
+        }
+        let _idle = worker.resting();
+        tokio::select! {
+            biased;
+            () = changes.changed() => {}
+            () = hints.unowned() => done_for = None,
+        }
+    }
+}
+
+/// Cleans up everything that this node does not own. A range that fails does not delay the others.
+async fn clean_up<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    registers: &Registers<T>,
+    view: &View,
+    retries: &Mutex<Retries>,
+    worker: &Worker,
+) -> Result<(), crate::Error> {
+    let ring = view.current.as_ref();
+    let unowned = ring.partition_ids().filter(|id| !ring.owns(base.me, *id));
+    // Neighbouring ranges are read together: there may be many partitions with few keys each.
+    let unowned = Ranges::union(unowned.map(|id| ring.range_of(id)).collect());
+    let mut cleaned_up = local::release_unowned(registers).map_err(Into::into);
+    let ranges: Vec<TokenRange> = unowned.iter().collect();
+    for (done, &range) in ranges.iter().enumerate() {
+        cleaned_up = clean_up_range(base, hints, ring, range, retries)
+            .await
+            .and(cleaned_up);
+        worker.progress(done + 1, ranges.len(), "ranges");
+    }
+    // A node that leaves for good delivers its hints first.
+    if !ring.contains(base.me) {
+        for target in hints.targets() {
+            if !hints.held(target)?.is_empty() {
+                return Err(crate::Error::HintsLeft { target });
+            }
+        }
+    }
+    cleaned_up
+}
+
+async fn clean_up_range<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    ring: &dyn Placement,
+    range: TokenRange,
+    retries: &Mutex<Retries>,
+) -> Result<(), crate::Error> {
+    let mut after: Option<ObjectKey> = None;
+    // The number of objects that were not accepted, and the partition of the first one.
+    let (mut refused, mut first) = (0, None);
+    let mut damaged = BTreeSet::new();
+    loop {
+        let (_guard, view) = base.coordinator.begin();
+        let page = base
+            .store
+            .scan(range, after.as_ref(), PAGE_ITEMS, PAGE_BYTES)?;
+        let news = page.damaged.iter().filter_map(|record| record.key.clone());
+        let news: Vec<ObjectKey> = news.filter(|key| damaged.insert(key.clone())).collect();
+        if let Some(one) = news.first() {
+            // Anti-entropy replaces only what this node owns. Replaced records are then read again.
+            if !damage::replace(base, &view, &news).await? {
+                refused += news.len();
+                first.get_or_insert(ring.partition_of(one.token()));
+            }
+            continue;
+        }
+        let mut unowned = Vec::with_capacity(page.entries.len());
+        for (key, state) in page.entries {
+            // Hints are delivered separately.
+            if !hints.is_held(&key)? {
+                unowned.push(Entry { key, state });
+            }
+        }
+        let owners = |token| view.write_sets(token).concat();
+        // After a failure the next pages may still contain objects whose owners can be reached.
+        let accepted = send_to_recipients(base, &view, retries, &unowned, owners)
+            .await
+            .unwrap_or_else(|_| vec![false; unowned.len()]);
+        for (entry, accepted) in unowned.iter().zip(&accepted) {
+            if *accepted {
+                delete_unowned(base, hints, entry)?;
+            } else {
+                refused += 1;
+                first.get_or_insert(ring.partition_of(entry.key.token()));
+            }
+        }
+        match (page.next, first) {
+            (Some(next), _) => after = Some(next),
+            (None, None) => return Ok(()),
+            (None, Some(partition)) => {
+                return Err(crate::Error::HandoverRefused { partition, refused });
+            }
+        }
+    }
+}
+
+/// Deletes the local copy under the key's lock: only if it is still the state that all owners have
+/// acknowledged, has no hint, and does not belong to this node again.
+fn delete_unowned<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    entry: &Entry,
+) -> Result<(), crate::Error> {
+    let acknowledged = StateHash::of(&entry.key, &entry.state);
+    base.store
+        .update_locked(&entry.key, |state, update| {
+            let same = state.is_some_and(|(_, hash)| hash == acknowledged);
+            let owned = base.cluster.view().stores(base.me, entry.key.token());
+            if same && !owned && !hints.is_held(&entry.key)? {
+                update.drop_record();
+            }
+            Ok::<(), dynamokv_storage::Error>(())
+        })?
+        .output?;
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! Streams in the partitions that this node gains by a membership change, before it counts as their
+//! owner.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_gossip::ChangeId;
+use dynamokv_handoff::{
+    Backoff, GainedPartition, PageFetch, Progress, RangeRequest, StoredPage, Stream, Transfer,
+    TransferConfig,
+};
+use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_storage::planted::{self, Bug};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::base::transport::Transport;
+use crate::base::{Base, saved_state};
+use crate::local::clock::sleep_until;
+use crate::local::problems::Kind;
+use crate::local::problems::retries::{PartitionName, Retries};
+
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between progress messages in the log.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Greatest number of streams shown to operators.
+const STREAMS_SHOWN_MAX: usize = 64;
+
+/// Status of the last transfer, for operators.
+#[derive(Debug, Clone)]
+pub(crate) struct StreamInStatus {
+    pub(crate) change: ChangeId,
+    pub(crate) began: Instant,
+    /// When the transfer was complete, or was replaced by another plan.
+    pub(crate) ended: Option<Instant>,
+    pub(crate) progress: Progress,
+    pub(crate) streams: Vec<Stream>,
+}
+
+type Fetched = (PartitionId, NodeId, Result<StoredPage, crate::Error>);
+
+/// Fetches all `gains`. Completes when all data is stored and synced. Continues where an earlier
+/// run for the same change has stopped. Dropping the future cancels the rest.
+pub(crate) async fn run<T: Transport>(
+    base: &Arc<Base<T>>,
+    config: &TransferConfig,
+    change: ChangeId,
+    gains: Vec<GainedPartition>,
+    shown: &watch::Sender<Option<StreamInStatus>>,
+) -> Result<(), crate::Error> {
+    let partitions: Vec<PartitionId> = gains.iter().map(GainedPartition::partition).collect();
+    let mut transfer = Transfer::new(config.clone(), gains);
+    for partition in partitions {
+        let positions = saved_state::load_transfer_progress(&base.store, change, partition);
+        transfer.resume(partition, &positions);
+    }
+    let began = Instant::now();
+    let resumed = transfer.progress().complete;
+    tracing::info!(
+        %change, partitions = transfer.progress().partitions, complete = resumed, "streaming begins"
+    );
+    let mut log = ProgressLog {
+        shown,
+        change,
+        began,
+        logged: began,
+    };
+    let pauses = Backoff {
+        min: config.backoff_min,
+        max: config.backoff_max,
+    };
+    let of = (Kind::Transfers, "transfer from");
+    let mut retries = Retries::new(of, pauses, &base.problems);
+    // Separate tasks, so that pages are merged on all threads of the runtime.
+    let mut fetches: JoinSet<Fetched> = JoinSet::new();
+    while !transfer.is_complete() {
+        let now = Instant::now();
+        while let Some(pull) = transfer.poll(now.into_std()) {
+            let (partition, source) = (pull.partition, pull.source);
+            let (base, page_bytes) = (Arc::clone(base), config.page_bytes.get());
+            let blocking = base.blocking.clone();
+            let fetch =
+                async move { (partition, source, fetch_page(&base, pull, page_bytes).await) };
+            fetches.spawn(async move { blocking.run(fetch).await });
+            if planted::is(Bug::TransferConfirmedEarly) {
+                transfer.on_page(partition, source, None, 0, 0, now.into_std());
+            }
+        }
+        log.update(&transfer, now);
+        let wakeup = transfer.next_wakeup(now.into_std());
+        tokio::select! {
+            biased;
+            Some(fetched) = fetches.join_next() => match fetched {
+                Ok(fetched) => on_fetched(base, change, (&mut transfer, &mut retries), fetched),
+                // Tasks are aborted only together with this future.
+                Err(error) => match error.try_into_panic() {
+                    Ok(panic) => std::panic::resume_unwind(panic),
+                    Err(_) => return Err(crate::Error::Stopped),
+                },
+            },
+            () = sleep_until(wakeup) => {}
+        }
+    }
+    let Progress {
+        items,
+        bytes,
+        failures,
+        ..
+    } = transfer.progress();
+    let took = began.elapsed();
+    tracing::info!(%change, items, bytes, failures, ?took, "streaming finished");
+    log.show(&transfer, Some(Instant::now()));
+    Ok(())
+}
+
+fn on_fetched<T: Transport>(
+    base: &Base<T>,
+    change: ChangeId,
+    (transfer, retries): (&mut Transfer, &mut Retries),
+    (partition, source, landed): Fetched,
+) {
+    let now = Instant::now().into_std();
+    match landed {
+        Ok(landed) => {
+            let had = transfer.on_pages(partition, source, landed, now);
+            tracing::debug!(%partition, partitions = had.len(), %source, "page stored");
+            let reached = had.iter().map(|id| (*id, transfer.positions(*id)));
+            if let Err(error) = saved_state::save_transfer_progress(&base.store, change, reached) {
+                tracing::debug!(%partition, %error, "progress of the transfer not saved");
+            }
+            had.iter().for_each(|id| retries.done(PartitionName(*id)));
+        }
+        Err(error) => {
+            tracing::debug!(%partition, %source, %error, "fetching a page failed");
+            transfer.on_failed(partition, source, now);
+            retries.failed(source, PartitionName(partition), error);
+        }
+    }
+}
+
+async fn fetch_page<T: Transport>(
+    base: &Base<T>,
+    pull: PageFetch,
+    bytes_max: usize,
+) -> Result<StoredPage, crate::Error> {
+    let fence = base.cluster.fence();
+    let request = RangeRequest {
+        partition: pull.partition,
+        after: pull.after,
+        bytes_max,
+        further: pull.further,
+        asker: Some(base.me),
+    };
+    let mut page = base
+        .transport
+        .fetch_range(pull.source, fence, &request, PAGE_TIMEOUT)
+        .await?;
+    if planted::is(Bug::MoveSkipsKey) {
+        page.entries.pop();
+    }
+    if let Some(newest) = base.join_all(page.entries.iter()).await? {
+        base.store.wait_fsync(newest).await?;
+    }
+    Ok(StoredPage {
+        further: page.further,
+        items: page.entries.len(),
+        bytes: page.bytes(),
+        next: page.next,
+    })
+}
+
+/// Reports the progress to operators and to the log.
+struct ProgressLog<'a> {
+    shown: &'a watch::Sender<Option<StreamInStatus>>,
+    change: ChangeId,
+    began: Instant,
+    logged: Instant,
+}
+
+impl ProgressLog<'_> {
+    fn update(&mut self, transfer: &Transfer, now: Instant) {
+        self.show(transfer, None);
+        if now.saturating_duration_since(self.logged) >= LOG_INTERVAL {
+            self.logged = now;
+            let Progress {
+                partitions,
+                complete,
+                bytes,
+                bytes_per_second,
+                failures,
+                ..
+            } = transfer.progress();
+            let change = self.change;
+            tracing::info!(%change, partitions, complete, bytes, bytes_per_second, failures, "streaming");
+        }
+    }
+
+    fn show(&self, transfer: &Transfer, ended: Option<Instant>) {
+        self.shown.send_replace(Some(StreamInStatus {
+            change: self.change,
+            began: self.began,
+            ended,
+            progress: transfer.progress(),
+            streams: transfer.streams(STREAMS_SHOWN_MAX),
+        }));
+    }
+}

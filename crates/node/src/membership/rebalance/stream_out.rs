@@ -1,0 +1,125 @@
+//! Reads pages of partitions for other nodes.
+
+use std::iter;
+
+use dynamokv_antientropy::Ranges;
+use dynamokv_coordinator::ReplicaError;
+use dynamokv_handoff::{Entry, Page};
+use dynamokv_ring::{NodeId, PartitionId, Placement, Token};
+use dynamokv_storage::ObjectKey;
+
+use crate::base::Base;
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+
+/// What a page should contain.
+pub(crate) struct Wanted<'a> {
+    /// In ascending order. Further partitions follow the first one as far as there is room.
+    pub(crate) partitions: &'a [PartitionId],
+    /// Start after this key.
+    pub(crate) after: Option<&'a ObjectKey>,
+    /// Greatest number of objects.
+    pub(crate) items: usize,
+    /// Approximate limit of the size.
+    pub(crate) bytes: usize,
+}
+
+/// The partitions of a request that this node reads: the first one, and further ones up to one that
+/// `check` refuses.
+///
+/// # Errors
+/// What `check` has against the first one.
+pub(crate) fn accepted(
+    first: PartitionId,
+    further: &[PartitionId],
+    check: impl Fn(&PartitionId) -> Result<(), ReplicaError>,
+) -> Result<Vec<PartitionId>, ReplicaError> {
+    check(&first)?;
+    let further = further.iter().take_while(|id| check(id).is_ok());
+    Ok(iter::once(&first).chain(further).copied().collect())
+}
+
+/// Reads a page of the objects of some partitions.
+///
+/// # Errors
+/// The failure of the store.
+pub(crate) fn read<T: Transport>(
+    base: &Base<T>,
+    ring: &dyn Placement,
+    wanted: &Wanted<'_>,
+) -> Result<Page, dynamokv_storage::Error> {
+    let mut page = Page::default();
+    let (mut bytes, mut end) = (0, Token::MIN);
+    // Neighbouring partitions are read together: there may be many with few keys each.
+    let ranges = wanted.partitions.iter().map(|id| ring.range_of(*id));
+    for range in Ranges::union(ranges.collect()).iter() {
+        let room = wanted.items.saturating_sub(page.entries.len());
+        let room = (room, wanted.bytes.saturating_sub(bytes));
+        let scanned = base.store.scan(range, wanted.after, room.0, room.1)?;
+        let scanned = Page::from(scanned);
+        bytes += scanned.bytes();
+        page.entries.extend(scanned.entries);
+        page.next = scanned.next;
+        end = page.next.as_ref().map_or(range.last, ObjectKey::token);
+        if page.next.is_some() || page.entries.len() >= wanted.items || bytes >= wanted.bytes {
+            break;
+        }
+    }
+    page.further = further(ring, wanted.partitions, end);
+    Ok(page)
+}
+
+/// Reads a page, as [`read`] does, for a node that gains the partitions. The page ends before an
+/// object that is too large for one. That object is sent separately, as a hint, and no partition is
+/// complete before all such objects have arrived.
+///
+/// # Errors
+/// The failure of the store, or that the rest of the partition is such an object, which has not
+/// arrived yet.
+pub(crate) async fn read_for<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    heir: NodeId,
+    ring: &dyn Placement,
+    wanted: Wanted<'_>,
+) -> Result<Page, ReplicaError> {
+    let is_waiting = hints.oldest_ms(heir).is_some();
+    let first = wanted.partitions.get(..1).unwrap_or_default();
+    let wanted = Wanted {
+        partitions: if is_waiting { first } else { wanted.partitions },
+        ..wanted
+    };
+    let mut page = read(base, ring, &wanted)?;
+    if let Some(at) = page.entries.iter().position(Entry::is_large) {
+        let large = page.entries.swap_remove(at).key;
+        page.entries.truncate(at);
+        let held = hints.hold(&large, heir)?;
+        // The next page continues after this object, so its hint must be durable.
+        base.store.wait_fsync(held).await?;
+        page.further = further(ring, wanted.partitions, large.token());
+        page.next = Some(large);
+        return Ok(page);
+    }
+    let is_held = match first {
+        [id] if is_waiting => hints.holds_within(heir, ring.range_of(*id)),
+        _ => Ok(false),
+    };
+    if page.next.is_none() && is_held? {
+        page.next = page.entries.last().map(|entry| entry.key.clone());
+        if page.next.is_none() {
+            return Err(ReplicaError::Failed(ON_ITS_WAY.to_owned()));
+        }
+    }
+    Ok(page)
+}
+
+/// Returns how many partitions after the first one are complete in a page that ends with this
+/// token.
+pub(crate) fn further(ring: &dyn Placement, partitions: &[PartitionId], end: Token) -> usize {
+    let last = ring.partition_of(end);
+    let behind = partitions.iter().skip(1);
+    behind.take_while(|id| **id <= last).count()
+}
+
+const ON_ITS_WAY: &str =
+    "an object that is too large for a page is sent separately, and has not arrived yet";

@@ -1,0 +1,149 @@
+//! Builds the parts of a node from the lowest floor up, and hands each one the parts that it uses.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Coordinator, PauseDetector, Replica, WallClock};
+use dynamokv_ring::NodeId;
+use dynamokv_storage::ObjectStore;
+use tokio::sync::watch;
+
+use crate::base::Base;
+use crate::base::hints::Hints;
+use crate::base::saved_state::{LivenessRecord, SavedMembership};
+use crate::base::transport::Transport;
+use crate::base::view::ViewPublisher;
+use crate::cluster::settings::Features;
+use crate::local::blocking::Blocking;
+use crate::local::clock::Clock;
+use crate::local::problems::Problems;
+use crate::membership::bootstrap::Bootstrap;
+use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::recovery::quarantine::Quarantine;
+use crate::registers::Registers;
+use crate::repair::anti_entropy::AntiEntropy;
+use crate::repair::observers::Observers;
+use crate::repair::tombstone_gc::TombstoneGc;
+use crate::requests::Gate;
+use crate::requests::data_path::DataPath;
+use crate::services::grpc::Service;
+use crate::services::grpc::cursors::Cursors;
+use crate::services::health::HealthChecks;
+use crate::{Error, NodeConfig};
+
+pub(super) fn assemble<T: Transport>(
+    config: &NodeConfig,
+    (store, observers): (Arc<ObjectStore>, Observers),
+    (cluster, bootstrap): (Arc<ViewPublisher>, Bootstrap),
+    (saved, liveness): (&SavedMembership, Option<LivenessRecord>),
+    transport: Arc<T>,
+    (wall_clock, address): (WallClock, String),
+    streaming: watch::Receiver<Option<StreamInStatus>>,
+) -> Result<Service<T>, Error> {
+    let Observers {
+        trees,
+        quotas,
+        agenda,
+    } = observers;
+    crate::local::blocking::hook_storage();
+    let clock = Clock::new(config, wall_clock, cluster.gossip().clone());
+    let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
+    let hints = Arc::new(hints?);
+    let replica = Arc::new(Replica::new(
+        Arc::clone(&store),
+        Arc::clone(&cluster),
+        Arc::clone(&hints),
+    ));
+    let settings = dynamokv_coordinator::Config {
+        timeout: Duration::from_millis(config.timeout_ms),
+        slow_after: Duration::from_millis(config.slow_ms),
+        in_flight_max: NonZeroUsize::new(config.in_flight_max).unwrap_or(NonZeroUsize::MIN),
+        idempotency_window: config.idempotency_window(),
+        idempotency_records_max: config.idempotency_records_max(),
+        ..dynamokv_coordinator::Config::default()
+    };
+    let pauses = Arc::new(PauseDetector::default());
+    let coordinator = Coordinator::with_pause_detector(
+        settings,
+        Arc::clone(&cluster),
+        Arc::clone(&transport),
+        Arc::clone(&replica),
+        clock.hand(|time| time.now_ms),
+        Some(Arc::clone(&pauses)),
+    );
+    coordinator.set_ttl_clock(clock.hand(|time| time.latest_ms));
+    let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
+    let base = Arc::new(Base {
+        me: NodeId(store.options().node),
+        config: config.clone(),
+        blocking: Blocking::new(store.options().sync_mode),
+        store,
+        cluster,
+        keyspaces: Arc::default(),
+        clock,
+        transport,
+        coordinator,
+        problems: Arc::new(problems),
+    });
+    let features = Arc::new(Features::open(&base, quotas)?);
+    let (base, features) = (|| Arc::clone(&base), || Arc::clone(&features));
+    let registers = Arc::new(Registers::open(base(), features(), Arc::clone(&pauses))?);
+    let (hints, registers) = (|| Arc::clone(&hints), || Arc::clone(&registers));
+    let anti_entropy = Arc::new(AntiEntropy {
+        base: base(),
+        trees,
+        hints: hints(),
+        comparisons: Default::default(),
+    });
+    let tombstone_gc = TombstoneGc {
+        base: base(),
+        hints: hints(),
+        pauses: Arc::clone(&pauses),
+        agenda,
+        delays: Arc::default(),
+    };
+    let quarantine = Quarantine::new(base(), features(), registers(), saved, liveness);
+    let refusals = Arc::default();
+    let health = HealthChecks {
+        base: base(),
+        bootstrap: Arc::new(bootstrap),
+        quarantine: Arc::new(quarantine),
+        features: features(),
+        registers: registers(),
+        hints: hints(),
+        delays: Arc::clone(&tombstone_gc.delays),
+        guard: Default::default(),
+        memory: Default::default(),
+        refusals: Arc::clone(&refusals),
+        probe: Default::default(),
+        growth: Default::default(),
+        has_lost_keys: Default::default(),
+        has_counted: Default::default(),
+    };
+    let core = Arc::new(DataPath {
+        base: base(),
+        features: features(),
+        registers: registers(),
+        replica,
+        pauses,
+        self_test: Default::default(),
+    });
+    Ok(Service {
+        gate: Arc::new(Gate::new(Arc::clone(&core), refusals)),
+        cursors: Cursors::new(core.me, core.store.generation()).into(),
+        core,
+        hints: hints(),
+        anti_entropy,
+        tombstone_gc,
+        health,
+        activity: Default::default(),
+        drops: Default::default(),
+        tickets: Default::default(),
+        expired: 0.into(),
+        workers: Default::default(),
+        address,
+        streaming,
+        topology: Default::default(),
+    })
+}

@@ -1,0 +1,423 @@
+//! Starts and stops a node.
+//!
+//! [`Node`] listens and connects over TCP. [`parts`] holds everything else; [`startup`] opens the store, loads
+//! the state that was saved before and starts gossip, and [`assembly`] hands each part what it
+//! uses. [`serve`] runs a node until a signal stops it, and [`standalone`] a raw store without a
+//! cluster. [`tasks`] lists the background workers, and [`console`] serves browsers.
+
+mod assembly;
+mod console;
+pub(crate) mod parts;
+pub(crate) mod serve;
+pub(crate) mod standalone;
+pub(crate) mod startup;
+pub(crate) mod stop_signal;
+mod tasks;
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dynamokv_coordinator::WallClock;
+use dynamokv_http::Server as HttpServer;
+use dynamokv_redis::{FrontEnd, Server as RedisServer};
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::{Listener, PauseDetector, Peers, RunningServer, machine_clock};
+use dynamokv_security::{Guard, TlsMode};
+use dynamokv_storage::{Engine, SyncMode};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::net::TcpListener;
+
+use crate::local::engine;
+use crate::local::memory::MemoryLimit;
+use crate::local::open_files::OpenFiles;
+use crate::local::seed::random_seed;
+use crate::process::parts::{Addresses, Parts, Surroundings};
+use crate::services::scrape::Scrape;
+use crate::{Error, Network, NodeConfig};
+
+/// Configures and starts a [`Node`].
+pub struct NodeBuilder {
+    config: NodeConfig,
+    engine: Option<Arc<dyn Engine>>,
+    sync_mode: SyncMode,
+    random_seed: u64,
+    wall_clock: WallClock,
+}
+
+impl NodeBuilder {
+    /// Creates a builder for a node with this configuration.
+    pub fn new(config: NodeConfig) -> Self {
+        Self {
+            config,
+            engine: None,
+            sync_mode: SyncMode::Thread,
+            random_seed: random_seed(),
+            wall_clock: Arc::new(wall_clock_ms),
+        }
+    }
+
+    /// Stores the data in `engine` instead of the configured one. A memory engine that the caller
+    /// keeps acts as a disk that outlives the node.
+    #[must_use]
+    pub fn engine(mut self, engine: Arc<dyn Engine>) -> Self {
+        self.engine = Some(engine);
+        self
+    }
+
+    /// Sets what runs the fsyncs; a thread of the node by default.
+    #[must_use]
+    pub fn sync_mode(mut self, mode: SyncMode) -> Self {
+        self.sync_mode = mode;
+        self
+    }
+
+    /// Sets the seed of all randomness; drawn from the operating system by default. It must differ
+    /// from start to start.
+    #[must_use]
+    pub fn random_seed(mut self, seed: u64) -> Self {
+        self.random_seed = seed;
+        self
+    }
+
+    /// Sets the clock for the time of day; that of the machine by default.
+    #[must_use]
+    pub fn wall_clock(mut self, clock: WallClock) -> Self {
+        self.wall_clock = clock;
+        self
+    }
+
+    /// Opens the store, creates or joins the cluster, and serves requests.
+    ///
+    /// # Errors
+    /// The reason why the node cannot start; nothing runs then.
+    pub fn start(self) -> BoxFuture<'static, Result<Node, Error>> {
+        // Boxed here: every program that calls an `async fn` compiles its body again, and this one
+        // is a whole node.
+        self.start_on_tcp().boxed()
+    }
+
+    async fn start_on_tcp(mut self) -> Result<Node, Error> {
+        self.config = self.config.with_plain_addresses()?;
+        let limit_mib = self.config.memory_limit_mib;
+        self.config.fit_memory();
+        let engine = self.open_engine()?;
+        let memory = MemoryLimit::new(limit_mib, Arc::clone(&engine));
+        self.config.connections_max = OpenFiles::share(&self.config).connections;
+        let (guard, security) = self.config.load_security()?;
+        let (listener, local) = listen(&self.config.listen).await?;
+        let peers = self.config.peers();
+        let connect = |book| Peers::secured(Arc::new(book), peers, security.clone());
+        let config = self.config.clone();
+        let mut node = self.serve((engine, memory), (listener, guard), local, connect)?;
+        let pauses = Arc::clone(node.parts.pauses());
+        pauses.set_clock(machine_clock());
+        node.serve_redis(&config).await?;
+
+        let scrape = Scrape {
+            service: node.parts.service(),
+            load: node.server.load(),
+            redis_connections: node.redis.as_ref().map(RedisServer::connections),
+            health: node.server.health(),
+        };
+        if let Some(address) = &config.http_listen {
+            let keys = dynamokv_http::key_routes(node.parts.service(), config.http());
+            let routes = dynamokv_http::probes(scrape.clone()).merge(keys);
+            let guard = (node.parts.guard(), config.hosts()?);
+            let max = config.connections_max;
+            node.http = Some(serve_http(address, routes, max, Some(pauses), guard).await?);
+        }
+        if let Some(address) = &config.console_listen {
+            let own = (node.address.as_str(), security);
+            node.console = Some(console::serve(address, &config, &node.parts, own).await?);
+        }
+        if let Some(address) = &config.admin_listen {
+            let routes = dynamokv_http::operators(scrape);
+            let guard = (node.parts.guard(), config.hosts()?);
+            let max = ADMIN_CONNECTIONS_MAX;
+            node.admin = Some(serve_http(address, routes, max, None, guard).await?);
+        }
+        Ok(node)
+    }
+
+    /// Starts the node over a network of the caller, as [`start`](Self::start) does over TCP. The
+    /// configuration must name the port. No HTTP port is opened, and that for Redis is one of TCP.
+    ///
+    /// # Errors
+    /// The same as those of [`start`](Self::start).
+    pub async fn start_over(mut self, network: impl Network) -> Result<Node, Error> {
+        // Other machines do not reach that network.
+        self.config.insecure = true;
+        let engine = self.open_engine()?;
+        let local = self.config.listen.clone();
+        let listening = network.listen(&local).await;
+        let listener = listening.map_err(|reason| Error::listen(&local, reason))?;
+        let mode = if network.identifies_callers() {
+            TlsMode::Required
+        } else {
+            TlsMode::Off
+        };
+        let guard = Guard {
+            nodes: mode,
+            clients: mode,
+            ..Guard::default()
+        };
+        let peers = self.config.peers();
+        let connect = |book| Peers::over(Arc::new(book), peers, network);
+        let config = self.config.clone();
+        let mut node = self.serve((engine, None), (listener, guard), local, connect)?;
+        node.serve_redis(&config).await?;
+        Ok(node)
+    }
+
+    fn open_engine(&self) -> Result<Arc<dyn Engine>, Error> {
+        self.config.validate()?;
+        match &self.engine {
+            Some(engine) => Ok(Arc::clone(engine)),
+            None => engine::open(&self.config),
+        }
+    }
+
+    fn serve(
+        self,
+        (engine, memory): (Arc<dyn Engine>, Option<Arc<MemoryLimit>>),
+        (listener, guard): (impl Listener, Guard),
+        local: String,
+        connect: impl FnOnce(Addresses) -> Peers,
+    ) -> Result<Node, Error> {
+        let (config, brought) = (self.config, self.engine.is_some());
+        let given = config.advertise.clone();
+        let address = given.unwrap_or_else(|| reachable(local, gethostname::gethostname()));
+        let around = Surroundings {
+            engine,
+            sync_mode: self.sync_mode,
+            random_seed: self.random_seed,
+            wall_clock: self.wall_clock,
+            address: address.clone(),
+        };
+        let parts = Parts::start(&config, around, connect).map_err(|error| {
+            if brought {
+                error
+            } else {
+                error.in_folder(&config.data_dir)
+            }
+        })?;
+        if let Some(memory) = memory {
+            memory.fit_budget(config.value_bytes_max);
+            parts.store().limit_memory(memory.clone());
+            parts.service().health.memory.get_or_init(|| memory);
+        }
+        let server = parts.service().serve(listener, guard);
+        let engine = parts.store().engine().name();
+        tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
+        Ok(Node {
+            parts,
+            address,
+            server,
+            http: None,
+            admin: None,
+            console: None,
+            redis: None,
+        })
+    }
+}
+
+/// Returns the address to advertise if none is configured. Other nodes cannot reach `0.0.0.0`, but
+/// they can mostly reach a container by its host name.
+fn reachable(local: String, host: OsString) -> String {
+    match (local.parse::<SocketAddr>(), host.into_string()) {
+        (Ok(address), Ok(host)) if address.ip().is_unspecified() => {
+            format!("{host}:{}", address.port())
+        }
+        _ => local,
+    }
+}
+
+/// A running node. Dropping it stops it without warning, as a crash would; see [`shutdown`](Self::shutdown).
+///
+/// ```no_run
+/// use dynamokv::{Node, NodeConfig};
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let config = NodeConfig::from_toml("bootstrap = true\ndata-dir = \"data/n1\"")?;
+///     let node = Node::builder(config).start().await?;
+///     println!("{} listens on {}", node.id(), node.address());
+///     node.shutdown().await?;
+///     Ok(())
+/// }
+/// ```
+pub struct Node {
+    parts: Parts<Peers>,
+    address: String,
+    server: RunningServer,
+    http: Option<HttpServer>,
+    admin: Option<HttpServer>,
+    console: Option<HttpServer>,
+    redis: Option<RedisServer>,
+}
+
+impl Node {
+    /// Returns a builder for a node with this configuration.
+    pub fn builder(config: NodeConfig) -> NodeBuilder {
+        NodeBuilder::new(config)
+    }
+
+    /// The id of the node.
+    pub fn id(&self) -> NodeId {
+        self.parts.id()
+    }
+
+    /// The name of the storage engine.
+    pub(crate) fn engine(&self) -> &'static str {
+        self.parts.store().engine().name()
+    }
+
+    /// The address at which other nodes reach this one, `host:port`.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The address of the HTTP port for operators' tools, if there is one.
+    pub fn admin_address(&self) -> Option<&str> {
+        self.admin.as_ref().map(HttpServer::address)
+    }
+
+    /// The address of the HTTP port for keys, if there is one.
+    pub fn http_address(&self) -> Option<&str> {
+        self.http.as_ref().map(HttpServer::address)
+    }
+
+    /// The address of the console, if there is one.
+    pub fn console_address(&self) -> Option<&str> {
+        self.console.as_ref().map(HttpServer::address)
+    }
+
+    /// The address of the port for Redis clients, if there is one.
+    pub fn redis_address(&self) -> Option<&str> {
+        self.redis.as_ref().map(RedisServer::address)
+    }
+
+    async fn serve_redis(&mut self, config: &NodeConfig) -> Result<(), Error> {
+        let Some(address) = &config.redis_listen else {
+            return Ok(());
+        };
+        let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
+        let (guard, pauses) = (self.parts.guard(), Arc::clone(self.parts.pauses()));
+        let server = RedisServer::start(
+            address,
+            front_end,
+            config.connections_max,
+            guard,
+            Some(pauses),
+        );
+        let server = server
+            .await
+            .map_err(|reason| Error::listen(address, reason))?;
+        tracing::info!(address = server.address(), "listening for Redis clients");
+        self.redis = Some(server);
+        Ok(())
+    }
+
+    /// The node without its listeners.
+    pub fn parts(&self) -> &Parts<Peers> {
+        &self.parts
+    }
+
+    /// Completes when the node must stop: it has left as requested ([`Error::Left`]), was removed,
+    /// or cannot continue. The caller then calls [`shutdown`](Self::shutdown). After
+    /// [`Error::Storage`] the node can be started again once its engine is dropped, as
+    /// [`serve`](crate::serve) does.
+    pub async fn ended(&self) -> Arc<Error> {
+        self.parts.ended().await
+    }
+
+    /// Waits until the node is a member of the ring and no membership change is open, for at most
+    /// `within`. Returns whether that is so.
+    pub async fn wait_until_stable(&self, within: Duration) -> bool {
+        self.parts.wait_until_stable(within).await
+    }
+
+    /// Stops cleanly: informs the other nodes, finishes requests in progress, syncs, and marks the
+    /// stop as clean.
+    ///
+    /// # Errors
+    /// The failure of the store. The stop then counts as unclean, and the next start numbers its
+    /// writes by fresh epochs.
+    pub fn shutdown(self) -> BoxFuture<'static, Result<(), Error>> {
+        self.stop().boxed()
+    }
+
+    async fn stop(mut self) -> Result<(), Error> {
+        self.parts.announce_stop().await;
+        for http in [self.console.take(), self.http.take()]
+            .into_iter()
+            .flatten()
+        {
+            http.stop(GRACE).await;
+        }
+        if let Some(redis) = self.redis.take() {
+            redis.stop(GRACE).await;
+        }
+        self.server.stop().await;
+        let id = self.id();
+        self.parts.close().await?;
+        drop(self.admin);
+        tracing::info!(node = %id, "stopped");
+        Ok(())
+    }
+}
+
+async fn serve_http(
+    address: &str,
+    routes: axum::Router,
+    connections_max: usize,
+    pauses: Option<Arc<PauseDetector>>,
+    (guard, hosts): (Arc<Guard>, dynamokv_http::AllowedHosts),
+) -> Result<HttpServer, Error> {
+    let server =
+        HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);
+    let server = server
+        .await
+        .map_err(|reason| Error::listen(address, reason))?;
+    tracing::info!(address = server.address(), "listening for HTTP");
+    Ok(server)
+}
+
+/// Listens on `address`. Returns the listener with its actual address.
+pub(crate) async fn listen(address: &str) -> Result<(TcpListener, String), Error> {
+    let bound = async {
+        let listener = TcpListener::bind(address).await?;
+        let local = listener.local_addr()?.to_string();
+        Ok((listener, local))
+    };
+    bound.await.map_err(|reason| Error::listen(address, reason))
+}
+
+fn wall_clock_ms() -> u64 {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Greatest number of connections to the port for operators' tools.
+const ADMIN_CONNECTIONS_MAX: usize = 64;
+/// Longest wait at a stop for HTTP requests and Redis commands in progress.
+const GRACE: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::reachable;
+
+    #[test]
+    fn an_unspecified_address_is_advertised_by_host_name() {
+        let of = |local: &str| reachable(local.to_owned(), "box".into());
+        assert_eq!(of("0.0.0.0:7070"), "box:7070");
+        assert_eq!(of("[::]:7070"), "box:7070");
+        assert_eq!(of("127.0.0.1:7070"), "127.0.0.1:7070");
+        assert_eq!(of("inside:7070"), "inside:7070");
+    }
+}

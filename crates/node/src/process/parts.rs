@@ -1,0 +1,325 @@
+//! A whole node without its listener, its connections and the clocks of the machine.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Membership, PauseDetector, WallClock};
+use dynamokv_gossip::GossipHandle;
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::Envelope;
+use dynamokv_security::Guard;
+use dynamokv_storage::{Engine, ObjectStore, SyncMode};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::base::saved_state;
+use crate::base::transport::Transport;
+use crate::base::view::ViewPublisher;
+use crate::membership::bootstrap::Bootstrap;
+use crate::process::assembly::assemble;
+use crate::process::startup::{load_membership, open_store, start_gossip};
+use crate::process::tasks::{self, StopReason};
+use crate::recovery::{engine_restart, power_loss, quarantine, restart_ticket};
+use crate::registers::catch_up;
+use crate::repair::anti_entropy::hash_trees;
+use crate::requests::data_path::DataPath;
+use crate::services::grpc::Service;
+use crate::services::health;
+use crate::{Error, NodeConfig};
+
+/// Longest wait at a stop for operations in progress.
+const DRAIN_GRACE: Duration = Duration::from_secs(5);
+
+/// What a node gets from the program that runs it.
+pub struct Surroundings {
+    /// Stores the data.
+    pub engine: Arc<dyn Engine>,
+    /// What runs the fsyncs.
+    pub sync_mode: SyncMode,
+    /// Seed of all randomness. It must differ from start to start.
+    pub random_seed: u64,
+    /// Milliseconds since the Unix epoch.
+    pub wall_clock: WallClock,
+    /// The address at which other nodes reach this one, `host:port`.
+    pub address: String,
+}
+
+/// Addresses of the other nodes: from gossip, or those saved before this start.
+#[derive(Clone)]
+pub struct Addresses {
+    gossip: GossipHandle,
+    saved: Arc<BTreeMap<NodeId, String>>,
+}
+
+impl dynamokv_rpc::AddressBook for Addresses {
+    fn address_of(&self, node: NodeId) -> Option<String> {
+        self.gossip
+            .with(|gossip| gossip.address_of(node).map(str::to_owned))
+            .or_else(|| self.saved.get(&node).cloned())
+    }
+
+    fn envelope(&self, to: Option<NodeId>) -> Option<Envelope> {
+        let envelope = self.gossip.with(|gossip| Envelope {
+            cluster: gossip.facts().map_or(0, |facts| facts.cluster_id),
+            from: gossip.id(),
+            generation: gossip.local().generation,
+            to,
+        });
+        Some(envelope)
+    }
+
+    /// Spares each request the lock of gossip, which takes far longer to learn of a new address.
+    fn cache_time(&self) -> Duration {
+        Duration::from_millis(50)
+    }
+}
+
+/// The parts of one node, wired together over a transport. A [`Node`](crate::Node) puts them behind
+/// a listener, a simulator into a network of its own.
+///
+/// Dropping them stops all tasks without warning, as a crash would.
+pub struct Parts<T> {
+    core: Arc<DataPath<T>>,
+    service: Arc<Service<T>>,
+    tasks: Mutex<JoinSet<()>>,
+    stop_reason: StopReason,
+}
+
+impl<T: Transport> Parts<T> {
+    /// Opens the store, creates or joins the cluster, and starts the background tasks. `connect`
+    /// makes the transport to the other nodes. Blocks for a few fsyncs. Must be called within a
+    /// tokio runtime.
+    ///
+    /// # Errors
+    /// The reason why the node cannot start; nothing runs then.
+    pub fn start(
+        config: &NodeConfig,
+        around: Surroundings,
+        connect: impl FnOnce(Addresses) -> T,
+    ) -> Result<Self, Error> {
+        Self::start_held(config, around, connect, |task| task)
+    }
+
+    /// Starts the node as [`start`](Self::start) does, with each background task wrapped by `hold`.
+    /// A simulator pauses the process this way.
+    ///
+    /// # Errors
+    /// The same as those of [`start`](Self::start).
+    pub fn start_held(
+        config: &NodeConfig,
+        around: Surroundings,
+        connect: impl FnOnce(Addresses) -> T,
+        hold: impl Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
+    ) -> Result<Self, Error> {
+        config.validate()?;
+        let (store, observers) = open_store(config, &around)?;
+        power_loss::check(&store, config.durability)?;
+        let me = NodeId(store.options().node);
+        let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
+        let saved = load_membership(&store, me, &bootstrap)?;
+        let liveness = saved_state::load_liveness(&store)?;
+        let ticket = restart_ticket::load(&store)?;
+        let gossip = start_gossip(
+            config,
+            &store,
+            (&saved, liveness.map_or(0, |record| record.heartbeats)),
+            &around.address,
+            around.random_seed,
+        )?;
+        let partitions = saved.facts.as_ref().map_or(0, |facts| facts.partitions);
+        let cluster = Arc::new(ViewPublisher::new(
+            me,
+            config.quorums(),
+            gossip.clone(),
+            saved.mark,
+            saved.nodes.keys().copied().collect(),
+            saved_state::load_refill(&store, partitions)?,
+        )?);
+        let transport = Arc::new(connect(Addresses {
+            gossip: gossip.clone(),
+            saved: Arc::new(saved.addresses()),
+        }));
+        let (streaming, progress) = watch::channel(None);
+        let service = Arc::new(assemble(
+            config,
+            (store, observers),
+            (cluster, bootstrap),
+            (&saved, liveness),
+            transport,
+            (around.wall_clock, around.address),
+            progress,
+        )?);
+        let core = Arc::clone(&service.core);
+        quarantine::begin(&service.health.quarantine)?;
+        engine_restart::report_loss(&core);
+        let stop_reason = StopReason::new();
+        let mut running = JoinSet::new();
+        let events = gossip.events();
+        tasks::spawn(
+            (&mut running, &hold),
+            &service,
+            (saved, ticket),
+            streaming,
+            events,
+            &stop_reason,
+        );
+        Ok(Self {
+            core,
+            service,
+            tasks: Mutex::new(running),
+            stop_reason,
+        })
+    }
+
+    /// The id of the node.
+    pub fn id(&self) -> NodeId {
+        self.core.me
+    }
+
+    /// The services for clients, other nodes and operators.
+    pub fn service(&self) -> Arc<Service<T>> {
+        Arc::clone(&self.service)
+    }
+
+    /// The versioned object store.
+    pub fn store(&self) -> &Arc<ObjectStore> {
+        &self.core.store
+    }
+
+    /// The membership as gossip knows it.
+    pub fn gossip(&self) -> &GossipHandle {
+        self.core.cluster.gossip()
+    }
+
+    pub(crate) fn node_names(&self) -> tokio::sync::watch::Receiver<dynamokv_api::NodeNames> {
+        self.core.cluster.node_names()
+    }
+
+    /// The current view of the cluster.
+    pub fn view(&self) -> Arc<dynamokv_coordinator::View> {
+        self.core.cluster.view()
+    }
+
+    /// The rules of this node's ports.
+    pub(crate) fn guard(&self) -> Arc<Guard> {
+        self.service.health.guard.get().cloned().unwrap_or_default()
+    }
+
+    /// Detects pauses of this process. No operation continues that began before a pause.
+    pub fn pauses(&self) -> &Arc<PauseDetector> {
+        &self.core.pauses
+    }
+
+    /// Returns whether the node serves reads and writes: it is a member, and the other members have
+    /// accepted its start.
+    pub fn is_ready(&self) -> bool {
+        health::not_ready(&self.service.health).is_empty()
+    }
+
+    /// Number of operations that this node coordinates now, including those that were answered and
+    /// continue in the background.
+    pub fn operations(&self) -> usize {
+        self.core.coordinator.drain().len()
+    }
+
+    /// Number of hints held for other nodes: objects by target, and ranges held as a whole.
+    /// O(hints).
+    ///
+    /// # Errors
+    /// The failure of the store.
+    pub fn hints(&self) -> Result<u64, Error> {
+        let hints = &self.service.hints;
+        let mut sum = 0;
+        for target in hints.targets() {
+            let held = hints.held(target)?;
+            sum += held.hints + held.slices as u64;
+        }
+        Ok(sum)
+    }
+
+    /// Number of partitions whose linearizable keys this node must catch up with before it votes.
+    /// O(partitions).
+    pub fn partitions_without_vote(&self) -> usize {
+        catch_up::behind(&self.core.registers, &self.view()).len()
+    }
+
+    /// The digest of this node's copy of the catalog, if its votes count there and no order is
+    /// open. Members with equal copies have the same one; 0 in a cluster without the catalog.
+    pub fn settled_catalog(&self) -> Option<u64> {
+        self.core.features.catalog.settled()
+    }
+
+    /// Number of background tasks that run, without those of single operations and exchanges.
+    pub fn tasks(&self) -> usize {
+        self.tasks.lock().len()
+    }
+
+    /// Completes when the node must stop, as [`Node::ended`](crate::Node::ended) does.
+    pub async fn ended(&self) -> Arc<Error> {
+        let go_on = |failure: &_| engine_restart::keeps_running_despite(&self.core, failure);
+        tokio::select! {
+            biased;
+            reason = self.stop_reason.wait() => reason,
+            failure = engine_restart::failure_to_restart_for(self.core.store.engine().as_ref(), go_on) => failure,
+        }
+    }
+
+    /// Waits for a stable membership, as
+    /// [`Node::wait_until_stable`](crate::Node::wait_until_stable) does.
+    pub async fn wait_until_stable(&self, within: Duration) -> bool {
+        let mut changes = self.core.cluster.changes();
+        let settled = async {
+            loop {
+                let view = self.core.cluster.view();
+                if view.current.contains(view.me) && view.next.is_none() {
+                    return;
+                }
+                changes.changed().await;
+            }
+        };
+        tokio::time::timeout(within, settled).await.is_ok()
+    }
+
+    /// First half of a clean stop: tells the other nodes. Requests in progress continue.
+    pub async fn announce_stop(&self) {
+        self.gossip().stop().await;
+    }
+
+    /// Second half of a clean stop, after the last request: waits for answered operations to end,
+    /// syncs, and marks the stop as clean.
+    ///
+    /// # Errors
+    /// The failure of the store. The stop then counts as unclean, and the next start numbers its
+    /// writes by fresh epochs.
+    pub async fn close(&self) -> Result<(), Error> {
+        // Acknowledged writes may still send copies to the last replicas. Each replica gets its
+        // copy, or a hint is stored for it.
+        let drain = self.core.coordinator.drain();
+        let drained = tokio::time::timeout(DRAIN_GRACE, drain.ended_before(u64::MAX)).await;
+        if drained.is_err() {
+            tracing::warn!(
+                operations = drain.len(),
+                "stopped with operations in progress"
+            );
+        }
+        self.stop_reason.set(Error::Stopped);
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+        // Their exchanges and transfers are cancelled, but may still be reading the store.
+        if tokio::time::timeout(DRAIN_GRACE, self.core.blocking.ended())
+            .await
+            .is_err()
+        {
+            tracing::warn!("stopped with disk reads in progress");
+        }
+        let ticket = restart_ticket::leave(&self.core).await;
+        let (store, trees) = (&self.core.store, &self.service.anti_entropy.trees);
+        Ok(store.close_with(|batch| {
+            hash_trees::save(trees, store, batch);
+            restart_ticket::stage(batch, ticket);
+        })?)
+    }
+}

@@ -1,0 +1,153 @@
+//! Steps of a start: opens the store, loads the saved membership, and starts gossip.
+//! `Parts::start` has all steps in their order.
+
+use std::sync::Arc;
+
+use dynamokv_antientropy::HashTrees;
+use dynamokv_gossip::{
+    Gossip, GossipHandle, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES, LocalNode, Profile, Status,
+};
+use dynamokv_ring::NodeId;
+use dynamokv_storage::{ObjectStore, StoreOptions};
+
+use crate::base::saved_state::{self, SavedMembership, WeightAndZone};
+use crate::local::config::MIB;
+use crate::local::engine;
+use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
+use crate::process::parts::Surroundings;
+use crate::recovery::unknown_loss;
+use crate::repair::agenda::Agenda;
+use crate::repair::anti_entropy::hash_trees;
+use crate::repair::observers::Observers;
+use crate::repair::tombstone_gc;
+use crate::{Error, NodeConfig};
+
+pub(crate) fn open_store(
+    config: &NodeConfig,
+    around: &Surroundings,
+) -> Result<(Arc<ObjectStore>, Observers), Error> {
+    unknown_loss::refuse(around.engine.as_ref(), config)?;
+    let kept = ObjectStore::owner(around.engine.as_ref())?.map(NodeId);
+    let id = config
+        .node_id()?
+        .or(kept)
+        .unwrap_or(NodeId(around.random_seed.max(1)));
+    let options = StoreOptions {
+        durability: engine::durability(config),
+        sync_mode: around.sync_mode,
+        sibling_limit_soft: config.siblings_soft,
+        sibling_limit_hard: config.siblings_hard,
+        sibling_bytes_max: config.siblings_bytes_max,
+        value_bytes_max: config.value_bytes_max,
+        cache_bytes: config.cache_mib.saturating_mul(MIB),
+        ..StoreOptions::new(id.0, around.random_seed)
+    };
+    // Also a new store may go back to an earlier release. The switch `catalog` ends that.
+    around.engine.hold_format(true);
+    if unknown_loss::needs_refill(around.engine.as_ref()) {
+        saved_state::save_refill_after_loss(around.engine.as_ref())?;
+    }
+    let agenda = Agenda::new(tombstone_gc::ripe_after(config)).within(config.table_bytes_max());
+    let observers = Observers::new(Arc::new(HashTrees::new(false)), agenda);
+    let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
+    if !hash_trees::load(&observers.trees, &store) {
+        tracing::debug!("hash trees must be rebuilt");
+    }
+    Ok((store, observers))
+}
+
+/// Loads the saved membership, or creates a cluster if the settings ask for one at the start.
+pub(crate) fn load_membership(
+    store: &ObjectStore,
+    me: NodeId,
+    bootstrap: &Bootstrap,
+) -> Result<SavedMembership, Error> {
+    let mut old = saved_state::load(store)?;
+    let in_a_ring = old.facts.as_ref().is_some_and(|facts| facts.in_a_ring(me));
+    // The disk may have lost the ring and kept the mark of a member. That proves no removal, and the
+    // node learns the ring from the others, as one with an empty disk does.
+    old.member &= in_a_ring || old.leaving || !store.engine().lost_synced_writes();
+    let removed = saved_state::load_removed(store)?.is_some();
+    if removed || (old.member && !in_a_ring && !old.leaving) {
+        return Err(Error::Removed);
+    }
+    match bootstrap.at_start() {
+        Some(facts) if old.facts.is_none() => bootstrap_cluster(store, old, facts, bootstrap),
+        _ => Ok(old),
+    }
+}
+
+pub(crate) fn start_gossip(
+    config: &NodeConfig,
+    store: &ObjectStore,
+    (saved, heartbeats): (&SavedMembership, u64),
+    address: &str,
+    random_seed: u64,
+) -> Result<GossipHandle, Error> {
+    let id = NodeId(store.options().node);
+    let settings = dynamokv_gossip::Config {
+        phi_threshold: config.phi_threshold,
+        ..dynamokv_gossip::Config::new(&config.cluster).with_interval(config.gossip_interval())
+    };
+    let name = if config.name.is_empty() {
+        id.to_string()
+    } else {
+        config.name.clone()
+    };
+    let place = saved_state::load_weight_and_zone(store, &WeightAndZone::configured(config))?;
+    let replaced = config.replaced_id()?;
+    let status = status_at_start(saved, id, replaced.is_some());
+    let replaces = replaced.filter(|_| status == Status::Replacing);
+    let local = LocalNode {
+        heartbeats_before: Some(heartbeats),
+        profile: Profile {
+            name,
+            address: address.to_owned(),
+            zone: place.zone,
+            weight: place.weight,
+            status,
+        },
+        kv: [
+            (
+                KEY_CHANGE,
+                saved.mark.map(|mark| mark.to_string()).unwrap_or_default(),
+            ),
+            (KEY_REMOVE, saved.removals.clone()),
+            (
+                KEY_REPLACES,
+                replaces.map(|dead| dead.to_string()).unwrap_or_default(),
+            ),
+        ]
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect(),
+        ..LocalNode::new(id, store.generation(), address)
+    };
+    let seeds = config
+        .seeds
+        .iter()
+        .cloned()
+        .chain(saved.addresses().into_values())
+        .collect();
+    let now = tokio::time::Instant::now().into_std();
+    let mut gossip = Gossip::new(settings, local, seeds, random_seed, now)?;
+    gossip.remember(saved.nodes.values().cloned());
+    if let Some(facts) = saved.facts.clone() {
+        gossip.set_facts(facts)?;
+    }
+    Ok(GossipHandle::new(gossip))
+}
+
+fn status_at_start(saved: &SavedMembership, id: NodeId, replaces: bool) -> Status {
+    let member = saved
+        .facts
+        .as_ref()
+        .is_some_and(|facts| facts.current.contains(id));
+    match (saved.leaving, member) {
+        (true, _) => Status::Leaving,
+        (false, true) => Status::Up,
+        (false, false) if replaces => Status::Replacing,
+        (false, false) => Status::Joining,
+    }
+}

@@ -1,0 +1,181 @@
+//! The background workers of a node, each with its rules and the parts that it uses.
+
+use std::sync::Arc;
+
+use dynamokv_gossip::Event;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::Error;
+use crate::base::Base;
+use crate::base::saved_state::SavedMembership;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Rules, Worker};
+use crate::cluster::{catalog, probes, quotas, settings};
+use crate::membership::change_executor::ChangeExecutor;
+use crate::membership::rebalance::cleanup;
+use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::membership::{gossip_events, keyspace_creation, keyspace_drops};
+use crate::recovery::restart_ticket::Ticket;
+use crate::recovery::{incomplete_keys, quarantine};
+use crate::registers::{catch_up, sweep};
+use crate::repair::anti_entropy::{self, hash_trees};
+use crate::repair::{expiry, hint_delivery, tombstone_gc};
+use crate::services::grpc::Service;
+use crate::services::{activity, health};
+
+/// Why the node stops. The first reason counts.
+#[derive(Clone)]
+pub(super) struct StopReason(watch::Sender<Option<Arc<Error>>>);
+
+impl StopReason {
+    pub(super) fn new() -> Self {
+        Self(watch::Sender::new(None))
+    }
+
+    pub(super) fn set(&self, reason: Error) {
+        self.0.send_if_modified(|known| {
+            let first = known.is_none();
+            known.get_or_insert_with(|| Arc::new(reason));
+            first
+        });
+    }
+
+    /// Completes when there is a reason.
+    pub(super) async fn wait(&self) -> Arc<Error> {
+        let mut reason = self.0.subscribe();
+        let reason = match reason.wait_for(Option::is_some).await {
+            Ok(reason) => reason.clone(),
+            Err(_) => None,
+        };
+        reason.unwrap_or_else(|| Arc::new(Error::Stopped))
+    }
+}
+
+/// Wraps each task, so that a simulator can suspend them all.
+type Hold<'a> = &'a dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
+
+/// Starts the loop of a worker.
+type Start<T> = Box<dyn FnMut(Arc<Service<T>>, Arc<Worker>) -> BoxFuture<'static, Ended> + Send>;
+
+/// Starts all workers. `events` must be subscribed to before the first gossip message can arrive.
+pub(super) fn spawn<T: Transport>(
+    (tasks, hold): (&mut JoinSet<()>, Hold<'_>),
+    service: &Arc<Service<T>>,
+    (saved, ticket): (SavedMembership, Option<Ticket>),
+    streaming: watch::Sender<Option<StreamInStatus>>,
+    events: Receiver<Event>,
+    stop_reason: &StopReason,
+) {
+    let core = &service.core;
+    let mut spawn = |name, rules, mut start: Start<T>| {
+        let (cluster, problems) = (Arc::clone(&core.cluster), Arc::clone(&core.problems));
+        let worker = Arc::new(Worker::new((name, rules), cluster, problems));
+        service.workers.lock().push(Arc::clone(&worker));
+        let (node, stop_reason) = (Arc::clone(service), stop_reason.clone());
+        let task = async move {
+            let start = || start(Arc::clone(&node), Arc::clone(&worker));
+            stop_reason.set(worker.run(&node.core.blocking, start).await);
+        };
+        tasks.spawn(hold(task.boxed()));
+    };
+    macro_rules! workers {
+        (|$node:ident, $worker:ident| $($name:literal, $rules:ident $(with $own:ident)?: $work:expr;)*) => {$(
+            $(let mut $own = Some($own);)?
+            spawn($name, $rules, Box::new(move |$node, $worker| {
+                // Only critical workers own something, and they are started once.
+                $(let $own = $own.take();)?
+                Box::pin(async move {
+                    $(let $own = $own.ok_or(Error::Stopped)?;)?
+                    $work.await
+                })
+            }));
+        )*};
+    }
+    let progress = (saved, streaming);
+    workers! { |n, w|
+        "gossip events", CRITICAL with events:
+            gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);
+        "quarantine", CRITICAL with ticket: quarantine::run(&n.health.quarantine, ticket, &w);
+        "wall clock", TIMER: publish_clock(&n.core, &w);
+        "gossip", TIMER: endless(dynamokv_gossip::run(
+            n.core.cluster.gossip().clone(), Arc::clone(&n.core.transport)), &w);
+        "hash trees", LOCAL:
+            hash_trees::maintain(&n.core, &n.anti_entropy.trees, &n.core.registers.acceptor, &w);
+        "pause detector", TIMER: endless(n.core.pauses.run(), &w);
+        "store probe", LOCAL: n.health.probe.run(&n.core.store, &w);
+        "peer probes", TIMER: probes::run(&n.core, &w);
+        "health checks", LOCAL: health::run(&n.health, &w);
+        "cluster settings", LOCAL:
+            settings::run(&n.core, &n.core.features, &w);
+        "catalog", LOCAL: catalog::fetch::run(&n.core, &n.core.features.catalog, &w);
+        // A count that is abandoned would leave its partition in the tallies, as empty.
+        "quota counting", CRITICAL: quotas::count(&n.core, &n.core.features.quotas, &w);
+        "quota reports", LOCAL: quotas::reports::run(&n.core, &n.core.features.quotas, &w);
+        "membership changes", CRITICAL_MEMBER with progress: ChangeExecutor::new(
+            Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.features),
+            Arc::clone(&n.core.registers), progress, w).run();
+        "hint delivery", SCHEDULER:
+            hint_delivery::run(&n.core, &n.hints, n.core.config.handoff(), &w);
+        "cleanup", MEMBER: cleanup::run(&n.core, &n.hints, &n.core.registers, &w);
+        "anti-entropy", MEMBER: anti_entropy::run(Arc::clone(&n.anti_entropy), &w);
+        "incomplete keys", MEMBER:
+            incomplete_keys::run(&n.core, &n.core.replica, &n.core.registers.acceptor, &w);
+        "keyspace drops", MEMBER:
+            keyspace_drops::run(&n.core, &n.core.features, &n.core.registers, &w);
+        "expiry", MEMBER:
+            expiry::deletion::run(&n.core, &n.expired, &w);
+        "tombstone collection", MEMBER: tombstone_gc::run(&n.tombstone_gc, &w);
+        "keyspace creation", MEMBER:
+            keyspace_creation::run(&n.core, &n.core.features, &n.core.registers, &w);
+        "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
+        "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
+        "activity", LOCAL: activity::run(&n.core, &n.activity, (&n.gate.requests, &n.hints), &w);
+        "survey", LOCAL:
+            activity::survey::run(&n.core, &n.activity.survey, &n.core.features.quotas, &w);
+    }
+}
+
+const LOCAL: Rules = Rules {
+    is_critical: false,
+    is_member: false,
+    may_block: true,
+};
+const MEMBER: Rules = Rules {
+    is_member: true,
+    ..LOCAL
+};
+const CRITICAL: Rules = Rules {
+    is_critical: true,
+    ..LOCAL
+};
+const CRITICAL_MEMBER: Rules = Rules {
+    is_member: true,
+    ..CRITICAL
+};
+/// For a worker that writes of clients wake. Only the jobs that it starts leave the runtime.
+const SCHEDULER: Rules = Rules {
+    may_block: false,
+    ..MEMBER
+};
+/// For workers that measure time, and never touch the disk.
+const TIMER: Rules = Rules {
+    may_block: false,
+    ..CRITICAL
+};
+
+async fn publish_clock<T>(base: &Base<T>, worker: &Worker) -> Ended {
+    loop {
+        base.clock.publish();
+        worker.rest(base.config.gossip_interval()).await;
+    }
+}
+
+/// Runs a loop of another crate, which keeps its own pace.
+async fn endless(work: impl Future<Output = ()>, worker: &Worker) -> Ended {
+    work.await;
+    Err(worker.ended())
+}

@@ -1,0 +1,157 @@
+//! Answers the requests of an anti-entropy exchange. Keeps no state between them.
+
+use dynamokv_antientropy::{
+    Difference, ExchangeRequest, ExchangeResponse, Listing, ListingDiff, Prefix, SubtreeHash, Sums,
+    leads,
+};
+use dynamokv_coordinator::{Membership, Refusal, ReplicaError, View};
+use dynamokv_handoff::Entry;
+use dynamokv_ring::{NodeId, PartitionId, TokenRange};
+
+use super::{AntiEntropy, join};
+use crate::base::Base;
+use crate::base::transport::Transport;
+
+/// Greatest size of a response, whatever the request asks for.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// Answers a request under `view`. Only an owner that is not being refilled answers for a range:
+/// its copy would otherwise pass for a complete one.
+pub(crate) async fn answer<T: Transport>(
+    part: &AntiEntropy<T>,
+    view: &View,
+    question: ExchangeRequest<Entry>,
+) -> Result<ExchangeResponse<Entry>, ReplicaError> {
+    match question {
+        ExchangeRequest::Overview { from, sum } => Ok(ExchangeResponse::Same(
+            sum_led_by(part, view, from) == Some(sum),
+        )),
+        ExchangeRequest::Sums(parents) => {
+            let sums = part.trees.sums(&parents);
+            let sums = sums.map_err(|error| ReplicaError::Failed(error.to_string()))?;
+            let known = parents.iter().zip(sums).map(|(parent, sums)| {
+                if check_may_answer(part, view, parent.prefix().range()).is_ok() {
+                    sums
+                } else {
+                    Sums::NotReady
+                }
+            });
+            Ok(ExchangeResponse::Sums(known.collect()))
+        }
+        ExchangeRequest::List(listing) => {
+            for range in listing.ranges().iter() {
+                check_may_answer(part, view, range)?;
+            }
+            let mut difference = difference(part, &listing)?;
+            if let Some(asker) = listing.asker() {
+                send_apart(part, &mut difference, asker)?;
+            }
+            Ok(ExchangeResponse::Difference(difference))
+        }
+        ExchangeRequest::Push(entries) => {
+            if let Some(newest) = join(part, &entries).await? {
+                part.store.wait_durable(newest).await?;
+            }
+            Ok(ExchangeResponse::Taken)
+        }
+    }
+}
+
+/// Returns the hash of all partitions that both nodes own and whose exchange `from` leads; `None`
+/// if this node cannot tell.
+fn sum_led_by<T: Transport>(part: &AntiEntropy<T>, view: &View, from: NodeId) -> Option<u128> {
+    let ring = view.current.as_ref();
+    let shared = |partition: &PartitionId| {
+        ring.owns(view.me, *partition)
+            && ring.owns(from, *partition)
+            && leads(from, view.me, *partition)
+    };
+    ring.partition_ids().filter(shared).try_fold(0, |sum, id| {
+        let range = ring.range_of(id);
+        check_may_answer(part, view, range).ok()?;
+        match part.trees.hash_of(Prefix::covering(range)?) {
+            SubtreeHash::Sum(of) => Some(sum ^ of),
+            SubtreeHash::TooFine | SubtreeHash::NotReady => None,
+        }
+    })
+}
+
+/// Checks whether this node may answer for a range: it must own it and not be refilled. If several
+/// owners are being refilled they exchange what they have, and know that it is incomplete.
+pub(crate) fn check_may_answer<T: Transport>(
+    base: &Base<T>,
+    view: &View,
+    range: TokenRange,
+) -> Result<(), ReplicaError> {
+    let ring = view.current.as_ref();
+    let (first, last) = (
+        ring.partition_of(range.first),
+        ring.partition_of(range.last),
+    );
+    for partition in (first.0..=last.0).map(PartitionId) {
+        if !ring.owns(view.me, partition) {
+            return Err(Refusal::NotOwner.into());
+        }
+        let mut others = ring.owners_of(partition).iter();
+        let refills = |owner: &NodeId| *owner != view.me && base.cluster.is_recovering(*owner);
+        let recovered = view.check_recovered(partition);
+        recovered.or_else(|error| others.any(refills).then_some(()).ok_or(error))?;
+    }
+    Ok(())
+}
+
+fn difference<T: Transport>(
+    part: &AntiEntropy<T>,
+    listing: &Listing,
+) -> Result<Difference<Entry>, ReplicaError> {
+    let capped = listing.bytes_max() > ANSWER_BYTES_MAX;
+    if capped {
+        return Err(ReplicaError::Failed(format!(
+            "`bytes_max` is {}, but must be at most {ANSWER_BYTES_MAX}",
+            listing.bytes_max()
+        )));
+    }
+    let moment = part.store.snapshot();
+    let mut matching = ListingDiff::new(listing);
+    let (mut full, mut has_items) = (false, false);
+    for range in listing.ranges().iter() {
+        // The first item of a partition key stands for all of them: the peer then compares them.
+        let walked = moment.walk_first_items(range, None, |walked| {
+            has_items |= walked.key.sort().is_some();
+            let (token, hash) = (walked.key.token(), walked.hash.0);
+            let entry = Entry {
+                key: walked.key,
+                state: walked.state,
+            };
+            let next = matching.add_local(token, hash, walked.bytes, entry);
+            full = next.is_break();
+            next
+        });
+        walked?;
+        if full {
+            break;
+        }
+    }
+    let difference = matching.finish();
+    if difference.entries.is_empty() && difference.wanted.is_empty() && !has_items {
+        // The hash of a leaf differs although no key does: it does not match the disk, or the
+        // difference has been repaired meanwhile.
+        let ranges = listing.ranges().iter();
+        ranges.for_each(|range| part.trees.mark_suspect(range));
+    }
+    Ok(difference)
+}
+
+/// Removes entries that are too large for a response. They are delivered to the asking node as
+/// hints.
+fn send_apart<T: Transport>(
+    part: &AntiEntropy<T>,
+    difference: &mut Difference<Entry>,
+    asker: NodeId,
+) -> Result<(), ReplicaError> {
+    for large in difference.entries.extract_if(.., |entry| entry.is_large()) {
+        part.hints.hold(&large.key, asker)?;
+        difference.apart.push(large.key.token());
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! Keeps the hash trees in step with the store. They are updated by each write, saved at a clean
+//! stop, and otherwise rebuilt from disk while the node serves.
+//!
+//! The trees are `dynamokv_antientropy::HashTrees`.
+
+mod scrub;
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_antientropy::{HashTrees, Prefix, Rebuild, RebuildReport, SAVED_PARTS};
+use dynamokv_coordinator::Membership;
+use dynamokv_handoff::{Backoff, RateLimiter};
+use dynamokv_register::Acceptor;
+use dynamokv_ring::{Placement, TokenRange};
+use dynamokv_storage::{Batch, ObjectStore, Opened, StoreSnapshot};
+use tokio::time::Instant;
+
+use self::scrub::Scrub;
+use crate::base::Base;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::local::problems::Kind;
+use crate::local::problems::retries::Retries;
+
+/// The generation of the store that has saved the trees.
+const SAVED_BY: &str = "trees/saved-by";
+
+fn part_entry(part: usize) -> String {
+    format!("trees/{part:03}")
+}
+
+/// Adds the trees to the batch of a clean stop. Omitted after a failed write: the write may still
+/// reach the disk, and the trees would not know it.
+pub(crate) fn save(trees: &HashTrees, store: &ObjectStore, batch: &mut Batch) {
+    if store.has_failed_writes() || !trees.is_ready() {
+        return;
+    }
+    for part in 0..SAVED_PARTS {
+        if let Some(saved) = trees.save(part) {
+            ObjectStore::stage_meta(batch, &part_entry(part), saved);
+        }
+    }
+    ObjectStore::stage_meta(batch, SAVED_BY, store.generation().to_be_bytes());
+}
+
+/// Loads the trees if the last stop has saved them. Returns whether it did; missing trees are
+/// rebuilt.
+pub(crate) fn load(trees: &HashTrees, store: &ObjectStore) -> bool {
+    let loaded = || -> Option<()> {
+        let saved_by = store.meta_get(SAVED_BY).ok()??;
+        let saved_by = u64::from_be_bytes(saved_by.as_ref().try_into().ok()?);
+        (store.opened() == Opened::Clean && saved_by.checked_add(1) == Some(store.generation()))
+            .then_some(())?;
+        for part in 0..SAVED_PARTS {
+            let saved = store.meta_get(&part_entry(part)).ok()??;
+            trees.load(part, &saved).ok()?;
+        }
+        Some(())
+    };
+    loaded().is_some()
+}
+
+/// Targets for what one step of a rebuild or scrub reads. Each record may cost a disk access.
+const STEP_BYTES: u64 = 1 << 20;
+const STEP_RECORDS: u64 = 4_096;
+const STEP_BUCKETS_MAX: usize = 1_024;
+
+/// Pauses before an unreadable bucket is tried again.
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_secs(1),
+    max: Duration::from_secs(60),
+};
+
+/// Rebuilds the trees that need it, and scrubs the store slowly, for as long as the node runs.
+pub(crate) async fn maintain<T: Transport>(
+    base: &Base<T>,
+    trees: &HashTrees,
+    acceptor: &Acceptor,
+    worker: &Worker,
+) -> Ended {
+    let began = Instant::now();
+    let interval = base.config.exchange_interval();
+    let mut pace = RateLimiter::new(base.config.exchange_bytes_per_second);
+    let mut rebuilding = !trees.is_ready();
+    let mut buckets_a_step = 64;
+    let mut scrub = Scrub::new(&base.store, trees, acceptor, interval);
+    let of = (Kind::HashTrees, "hash trees of");
+    let mut retries = Retries::new(of, PAUSES, &base.problems);
+    let mut unreadable: BTreeSet<usize> = BTreeSet::new();
+    loop {
+        ensure_partition_depth(base, trees);
+        let waits = |at: &&usize| !retries.is_due(base.me, bucket(trees, **at));
+        let waiting = unreadable.iter().filter(waits).copied().collect();
+        let buckets = within_count(trees, buckets_a_step);
+        if let Some(due) = trees.next_to_rebuild_except(buckets, &waiting) {
+            let (first, count) = (due.start, due.len());
+            pace.reserve(STEP_BYTES, Instant::now().into_std());
+            match recount(&base.store, trees, due.clone()) {
+                Ok((_, bytes)) => {
+                    pace.correct(STEP_BYTES, bytes);
+                    buckets_a_step = fitting(count, bytes);
+                    for at in due.filter(|at| unreadable.remove(at)) {
+                        retries.worked(base.me, bucket(trees, at));
+                    }
+                }
+                // One of the buckets cannot be read. The others are rebuilt.
+                Err(_) if count > 1 => buckets_a_step = count / 2,
+                Err(error) => {
+                    worker.note(&error);
+                    unreadable.insert(first);
+                    retries.failed(base.me, bucket(trees, first), error);
+                }
+            }
+            let (ready, buckets) = trees.ready_share();
+            worker.progress(ready, buckets, "buckets rebuilt");
+            let now = Instant::now();
+            match pace.free_at(now.into_std()) {
+                at if at > now.into_std() => worker.pause(at - now.into_std()).await,
+                _ => tokio::task::yield_now().await,
+            }
+            continue;
+        }
+        if rebuilding && trees.is_ready() {
+            rebuilding = false;
+            let (keys, took) = (trees.keys(Prefix::ROOT), began.elapsed());
+            tracing::info!(keys, ?took, "hash trees rebuilt");
+        }
+        let ring = Arc::clone(&base.cluster.view().current);
+        match scrub.advance(ring.as_ref(), Instant::now()) {
+            Ok(Some((done, total, unit))) => worker.progress(done, total, unit),
+            Ok(None) => {}
+            Err(error) => worker.failed(format_args!("scrub: {error}")),
+        }
+        let until_due = scrub.due().saturating_duration_since(Instant::now());
+        worker.rest(interval.min(until_due)).await;
+    }
+}
+
+/// Names a bucket in messages, by its tokens.
+fn bucket(trees: &HashTrees, at: usize) -> TokenRange {
+    trees.range_of(&(at..at + 1))
+}
+
+/// Limits the buckets of a step to those that hold about [`STEP_RECORDS`], judging by the built ones.
+fn within_count(trees: &HashTrees, buckets: usize) -> usize {
+    let (ready, _) = trees.ready_share();
+    let fit = STEP_RECORDS * ready as u64 / trees.keys(Prefix::ROOT).max(1);
+    fit.clamp(1, buckets as u64) as usize
+}
+
+/// Returns the number of buckets for which a step reads about [`STEP_BYTES`].
+fn fitting(buckets: usize, bytes: u64) -> usize {
+    if bytes > STEP_BYTES {
+        (buckets / 2).max(1)
+    } else if bytes < STEP_BYTES / 2 {
+        (buckets.saturating_mul(2)).min(STEP_BUCKETS_MAX)
+    } else {
+        buckets
+    }
+}
+
+/// Makes the trees deep enough that the partitions of the ring end between leaves.
+fn ensure_partition_depth<T: Transport>(base: &Base<T>, trees: &HashTrees) {
+    let view = base.cluster.view();
+    let ring: &dyn Placement = view.current.as_ref();
+    trees.ensure_depth(ring.partitions().ilog2() as u8);
+}
+
+/// Rebuilds some buckets while the store takes writes. Blocks for the reading. Returns the bytes
+/// read as well.
+fn recount(
+    store: &ObjectStore,
+    trees: &HashTrees,
+    buckets: Range<usize>,
+) -> Result<(RebuildReport, u64), dynamokv_storage::Error> {
+    Count::begin(store, trees, buckets).finish()
+}
+
+/// A rebuild of some buckets from one snapshot of the store.
+struct Count<'a> {
+    range: TokenRange,
+    recount: Rebuild<'a>,
+    moment: StoreSnapshot<'a>,
+}
+
+impl<'a> Count<'a> {
+    fn begin(store: &'a ObjectStore, trees: &'a HashTrees, buckets: Range<usize>) -> Self {
+        let range = trees.range_of(&buckets);
+        let (ready, _) = trees.ready_share();
+        let keys_expected = trees.keys(Prefix::ROOT) / ready.max(1) as u64;
+        let (recount, moment) =
+            store.quiescent_snapshot(|| trees.begin_rebuild(buckets, keys_expected));
+        Self {
+            range,
+            recount,
+            moment,
+        }
+    }
+
+    fn finish(mut self) -> Result<(RebuildReport, u64), dynamokv_storage::Error> {
+        let mut bytes = 0;
+        self.moment.walk(self.range, |walked| {
+            bytes += walked.bytes as u64;
+            self.recount.add(walked.key.token(), walked.hash.0);
+            ControlFlow::Continue(())
+        })?;
+        Ok((self.recount.finish(), bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,318 @@
+//! One comparison with one peer: first everything at once, then each partition, and then the repair
+//! of those that differ.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_antientropy::{
+    ExchangeRequest, ExchangeResponse, PARENTS_MAX, Parent, Prefix, SubtreeHash, Verdict, leads,
+    verdicts,
+};
+use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_handoff::Entry;
+use dynamokv_ring::{NodeId, PartitionId};
+use futures_util::stream::{self, StreamExt};
+use tokio::time::Instant;
+
+use super::{AntiEntropy, Pair, SharedState, repair};
+use crate::base::transport::Transport;
+use crate::base::workers::Worker;
+use crate::local::problems::bisection::{Bisection, Blame};
+use crate::local::problems::retries::PartitionName;
+
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Partitions are repaired in groups that share messages. A group is a 64th of the ring, so that
+/// more partitions do not mean more groups, and has at least four partitions.
+const GROUPS: usize = 64;
+const PARTITIONS_MIN: usize = 4;
+
+/// Groups repaired at once: one is compared or sent while another one is merged.
+const GROUPS_AT_ONCE: usize = 2;
+
+/// Stands for all shared partitions, in place of one.
+const ALL: &str = "all partitions";
+
+/// A peer, under one view of the cluster.
+pub(super) struct Peer<'a, T> {
+    pub(super) part: &'a AntiEntropy<T>,
+    pub(super) id: NodeId,
+    /// The view when the comparison began.
+    pub(super) view: &'a View,
+}
+
+impl<T: Transport> Peer<'_, T> {
+    /// Sends a request. Fails if the cluster has changed since the comparison began.
+    pub(super) async fn ask(
+        &self,
+        question: &ExchangeRequest<Entry>,
+    ) -> Result<ExchangeResponse<Entry>, crate::Error> {
+        self.check_fence()?;
+        let transport = &self.part.transport;
+        let answer = transport
+            .exchange_trees(self.id, self.view.fence, question, ANSWER_TIMEOUT)
+            .await;
+        self.part.coordinator.report(self.id, &answer);
+        Ok(answer?)
+    }
+
+    /// Fails if the cluster has changed since the comparison began.
+    pub(super) fn check_fence(&self) -> Result<(), crate::Error> {
+        if self.part.cluster.fence() == self.view.fence {
+            Ok(())
+        } else {
+            Err(crate::Error::ExchangeOver { peer: self.id })
+        }
+    }
+
+    /// Compares partitions by their hashes, as many in one message as it can name.
+    pub(super) async fn verdicts(
+        &self,
+        partitions: &[(PartitionId, Prefix)],
+    ) -> Result<Vec<Verdict>, crate::Error> {
+        let mut all = Vec::with_capacity(partitions.len());
+        for some in partitions.chunks(PARENTS_MAX) {
+            let asked = some.iter().map(|(_, prefix)| Parent::itself(*prefix));
+            let (asked, sums) = self.sums(asked.collect()).await?;
+            // Compared at once: the longer this takes, the more writes make a difference.
+            all.extend(verdicts(&self.part.trees, &asked, &sums)?);
+        }
+        Ok(all)
+    }
+
+    /// Requests the hashes of at most [`PARENTS_MAX`] subtrees.
+    pub(super) async fn sums(
+        &self,
+        places: Vec<Parent>,
+    ) -> Result<(Vec<Parent>, Vec<dynamokv_antientropy::Sums>), crate::Error> {
+        let question = ExchangeRequest::Sums(places);
+        let answer = self.ask(&question).await?;
+        match (question, answer) {
+            (ExchangeRequest::Sums(asked), ExchangeResponse::Sums(sums)) => Ok((asked, sums)),
+            _ => Err(unexpected_response()),
+        }
+    }
+}
+
+/// The error for a response of the wrong type.
+pub(super) fn unexpected_response() -> crate::Error {
+    ReplicaError::Failed("unexpected type of response".to_owned()).into()
+}
+
+pub(super) async fn compare<T: Transport>(
+    part: &AntiEntropy<T>,
+    id: NodeId,
+    rounds: &SharedState,
+) -> Result<(), crate::Error> {
+    let view = part.cluster.view();
+    let peer = Peer {
+        part,
+        id,
+        view: &view,
+    };
+    let same = |partitions: &[PartitionId]| {
+        let now = Instant::now();
+        for partition in partitions {
+            let pair = Pair {
+                partition: *partition,
+                peer: id,
+            };
+            part.comparisons.same(pair, now);
+        }
+        // Repairs that have failed here may have been made by other nodes.
+        let mut retries = rounds.retries.lock();
+        for partition in partitions {
+            retries.worked(id, PartitionName(*partition));
+        }
+        drop(retries);
+        let mut refill = rounds.refill.lock();
+        refill.compared(part, id, partitions, &view);
+    };
+    let shared = Shared::of(&view, id);
+    if shared.forgotten.is_empty()
+        && let Some(sum) = shared.led_sum(part)
+        && !shared.led.is_empty()
+    {
+        let overview = ExchangeRequest::Overview { from: part.me, sum };
+        match peer.ask(&overview).await? {
+            ExchangeResponse::Same(true) => {
+                let all: Vec<PartitionId> = shared.led.iter().map(|(id, _)| *id).collect();
+                same(&all);
+                return Ok(());
+            }
+            ExchangeResponse::Same(false) => {}
+            _ => return Err(unexpected_response()),
+        }
+    }
+    let all: Vec<(PartitionId, Prefix)> = shared.led.union(&shared.forgotten).copied().collect();
+    let (mut equal, mut differing) = (Vec::new(), Vec::new());
+    for ((partition, prefix), verdict) in all.iter().zip(peer.verdicts(&all).await?) {
+        match verdict {
+            Verdict::Same => equal.push(*partition),
+            Verdict::NotReady => {}
+            Verdict::Differs => differing.push((*partition, *prefix)),
+        }
+    }
+    same(&equal);
+    repair_all(&peer, differing, rounds).await
+}
+
+/// Repairs all partitions that differ.
+async fn repair_all<T: Transport>(
+    peer: &Peer<'_, T>,
+    mut differing: Vec<(PartitionId, Prefix)>,
+    rounds: &SharedState,
+) -> Result<(), crate::Error> {
+    differing.sort_by_key(|(partition, _)| repair_order(peer.view, peer.id, *partition));
+    let now = Instant::now();
+    for (partition, _) in &differing {
+        let pair = Pair {
+            partition: *partition,
+            peer: peer.id,
+        };
+        peer.part.comparisons.differs(pair, now);
+    }
+    differing.retain(|(partition, _)| {
+        rounds
+            .retries
+            .lock()
+            .is_due(peer.id, PartitionName(*partition))
+    });
+    let together = peer.view.current.partitions() as usize / GROUPS;
+    let groups = differing.chunks(together.max(PARTITIONS_MIN));
+    let groups: Vec<_> = groups
+        .map(|group| repair_isolating_failures(peer, group, rounds))
+        .collect();
+    let groups = stream::iter(groups).buffer_unordered(GROUPS_AT_ONCE);
+    let outcomes: Vec<_> = groups.collect().await;
+    outcomes.into_iter().collect()
+}
+
+/// Repairs some partitions. One that fails is tried again later.
+///
+/// # Errors
+/// A failure that no single partition has caused.
+async fn repair_isolating_failures<T: Transport>(
+    peer: &Peer<'_, T>,
+    partitions: &[(PartitionId, Prefix)],
+    rounds: &SharedState,
+) -> Result<(), crate::Error> {
+    let mut bisection = Bisection::of([partitions]);
+    while let Some(some) = bisection.next() {
+        let Err(error) = repair::repair_partitions(peer, some, rounds).await else {
+            bisection.worked();
+            for (partition, _) in some {
+                rounds
+                    .retries
+                    .lock()
+                    .worked(peer.id, PartitionName(*partition));
+            }
+            continue;
+        };
+        match bisection.failed(some) {
+            _ if !may_be_of_one(&error) => return Err(error),
+            Blame::NoItem => return Err(error),
+            Blame::Item((partition, _)) => {
+                let mut retries = rounds.retries.lock();
+                retries.failed(peer.id, PartitionName(*partition), error);
+            }
+            Blame::Undecided => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether another partition may succeed after this error.
+fn may_be_of_one(error: &crate::Error) -> bool {
+    use dynamokv_storage::Error as Storage;
+    match error {
+        crate::Error::Storage(error) => !matches!(
+            error,
+            Storage::Closed
+                | Storage::Poisoned { .. }
+                | Storage::DiskFull { .. }
+                | Storage::Unsynced { .. }
+        ),
+        crate::Error::Peer(ReplicaError::Failed(_)) | crate::Error::Exchange(_) => true,
+        _ => false,
+    }
+}
+
+/// Records the outcome of a comparison.
+pub(super) fn note_outcome(
+    peer: NodeId,
+    compared: Result<(), crate::Error>,
+    rounds: &SharedState,
+    worker: &Worker,
+) {
+    let mut retries = rounds.retries.lock();
+    match compared {
+        Ok(()) => {
+            worker.did(1, "comparisons");
+            retries.worked(peer, ALL);
+        }
+        // The next comparison uses the new view.
+        Err(crate::Error::ExchangeOver { .. }) => {}
+        Err(error) => {
+            worker.note(format_args!("{peer}: {error}"));
+            retries.failed(peer, ALL, error);
+        }
+    }
+}
+
+/// Returns the position of a partition in the order of repair with `peer`. If two owners have data
+/// that a third one lacks, they should reach the partition at different times, or it gets
+/// everything twice. So some pairs of owners begin at the start of the ring, some at its end and go
+/// backwards, and some in the middle.
+fn repair_order(view: &View, peer: NodeId, partition: PartitionId) -> u32 {
+    let owners = view.current.owners_of(partition);
+    let place = |node| owners.iter().position(|owner| *owner == node).unwrap_or(0);
+    let (at, all) = (partition.0, view.current.partitions());
+    match (place(view.me) + place(peer)) % 3 {
+        0 => at,
+        1 => all - 1 - at.min(all - 1),
+        _ => (at + all / 2) % all,
+    }
+}
+
+/// The partitions that a node compares with a peer.
+struct Shared {
+    /// Partitions whose exchange this node leads.
+    led: BTreeSet<(PartitionId, Prefix)>,
+    /// Partitions that are being refilled. This node compares them with every owner.
+    forgotten: BTreeSet<(PartitionId, Prefix)>,
+}
+
+impl Shared {
+    fn of(view: &View, peer: NodeId) -> Self {
+        let ring = view.current.as_ref();
+        let (mut led, mut forgotten) = (BTreeSet::new(), BTreeSet::new());
+        for partition in ring.partition_ids() {
+            let range = ring.range_of(partition);
+            let shared = ring.owns(view.me, partition) && ring.owns(peer, partition);
+            let (true, true, Some(prefix)) = (
+                shared,
+                view.takes_writes(view.me, range.first),
+                Prefix::covering(range),
+            ) else {
+                continue;
+            };
+            if view.forgotten.contains(&partition) {
+                forgotten.insert((partition, prefix));
+            } else if leads(view.me, peer, partition) {
+                led.insert((partition, prefix));
+            }
+        }
+        Self { led, forgotten }
+    }
+
+    /// Returns the hash of all led partitions; `None` while a hash tree is being rebuilt.
+    fn led_sum<T>(&self, part: &AntiEntropy<T>) -> Option<u128> {
+        self.led
+            .iter()
+            .try_fold(0, |sum, (_, prefix)| match part.trees.hash_of(*prefix) {
+                SubtreeHash::Sum(of) => Some(sum ^ of),
+                SubtreeHash::TooFine | SubtreeHash::NotReady => None,
+            })
+    }
+}

@@ -1,0 +1,140 @@
+//! Refill of a node that may lack writes that it has acknowledged. Its copy of a partition does not
+//! count in reads until it was compared with enough other owners that one of them has every
+//! acknowledged write, or with all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_handoff::GainedPartition;
+use dynamokv_ring::{NodeId, PartitionId, ReadRing};
+
+use crate::base::transport::Transport;
+use crate::base::{Base, saved_state};
+use crate::local::problems::{Kind, LOST_WRITES};
+
+/// The owners with which each partition was compared since the start.
+#[derive(Default)]
+pub(super) struct RefillProgress {
+    /// For each owner, whether it was itself complete.
+    compared: BTreeMap<PartitionId, BTreeMap<NodeId, bool>>,
+    unsaved: bool,
+}
+
+impl RefillProgress {
+    /// Records that partitions were compared with another owner to the last key. O(partitions to
+    /// refill).
+    ///
+    /// `began` is the view when the comparison began: one that began before the refill proves
+    /// nothing.
+    pub(super) fn compared<T: Transport>(
+        &mut self,
+        base: &Base<T>,
+        peer: NodeId,
+        partitions: &[PartitionId],
+        began: &View,
+    ) {
+        let view = base.cluster.view();
+        if view.forgotten.is_empty() {
+            return;
+        }
+        let refilled = |partition: &&PartitionId| {
+            view.forgotten.contains(partition) && began.forgotten.contains(partition)
+        };
+        let is_whole = !base.cluster.is_recovering(peer);
+        let gone = gone(base);
+        let mut complete = BTreeSet::new();
+        for partition in partitions.iter().filter(refilled) {
+            let compared = self.compared.entry(*partition).or_default();
+            *compared.entry(peer).or_default() |= is_whole;
+            if self.is_complete(base, &view, &gone, *partition) {
+                complete.insert(*partition);
+            }
+        }
+        if !complete.is_empty() {
+            self.finish(base, &complete);
+        }
+    }
+
+    /// Checks all partitions again, since the ring may have changed, and saves which are left.
+    /// O(partitions to refill).
+    pub(super) fn review<T: Transport>(&mut self, base: &Base<T>) {
+        let view = base.cluster.view();
+        if view.forgotten.is_empty() && !self.unsaved {
+            return;
+        }
+        let gone = gone(base);
+        let complete = |partition: &&PartitionId| {
+            view.current.owns(base.me, **partition)
+                && self.is_complete(base, &view, &gone, **partition)
+        };
+        let complete: BTreeSet<PartitionId> =
+            view.forgotten.iter().filter(complete).copied().collect();
+        if !complete.is_empty() {
+            self.finish(base, &complete);
+        }
+        if self.unsaved {
+            self.save(base, &base.cluster.view().forgotten);
+        }
+    }
+
+    fn finish<T: Transport>(&mut self, base: &Base<T>, partitions: &BTreeSet<PartitionId>) {
+        let view = base.cluster.view();
+        let left: BTreeSet<PartitionId> = &*view.forgotten - partitions;
+        let owned = |partition: &PartitionId| view.current.owns(base.me, *partition);
+        let is_last = !left.iter().any(owned);
+        self.unsaved = true;
+        // Saved before the refill ends visibly. Otherwise a stop right afterwards would start all
+        // of it again.
+        if is_last {
+            self.save(base, &left);
+        }
+        base.cluster.end_refill(partitions);
+        self.compared
+            .retain(|partition, _| !partitions.contains(partition));
+        if is_last {
+            base.problems.clear(Kind::Disk, LOST_WRITES);
+            tracing::info!("refill finished: this node counts in all reads");
+        }
+    }
+
+    fn save<T: Transport>(&mut self, base: &Base<T>, left: &BTreeSet<PartitionId>) {
+        match saved_state::save_refill(&base.store, left) {
+            Ok(()) => self.unsaved = false,
+            Err(error) => tracing::warn!(%error, "progress of the refill not saved"),
+        }
+    }
+
+    /// Returns whether a partition was compared with enough complete owners, or with all that are
+    /// left. Nodes in `gone` do not count as owners.
+    fn is_complete<T: Transport>(
+        &self,
+        base: &Base<T>,
+        view: &View,
+        gone: &BTreeSet<NodeId>,
+        partition: PartitionId,
+    ) -> bool {
+        // As for a node that has lost the partition and gains it again.
+        let owners = view.current.owners_of(partition);
+        let copies = view.current.replicas_wanted();
+        let acknowledged = base.config.quorums().acknowledged_of(copies);
+        let gain = GainedPartition::of_quorum(partition, owners, acknowledged, gone);
+        // A single copy became several, which are owners once the change has finished. Earlier they
+        // need this one to be complete, since they copy it.
+        if gain.sources().is_empty() && copies == 1 && view.reads == ReadRing::Next {
+            return false;
+        }
+        let compared = self.compared.get(&partition);
+        let of = |owner| compared?.get(owner).copied();
+        let compared: Vec<bool> = gain.sources().iter().filter_map(of).collect();
+        let whole = compared.iter().filter(|is_whole| **is_whole).count();
+        compared.len() == gain.sources().len() || whole >= gain.needed()
+    }
+}
+
+/// The nodes whose copies are not compared: this one, and those that an operator has asked to
+/// remove.
+fn gone<T: Transport>(base: &Base<T>) -> BTreeSet<NodeId> {
+    let mut gone = base.cluster.gossip().with(|gossip| gossip.removals());
+    gone.insert(base.me);
+    gone
+}

@@ -1,0 +1,75 @@
+//! Values that expire: readers stop getting them after their time, and a replica deletes them.
+//!
+//! A ttl is counted from the latest time that it may be at the write. The value is hidden when the
+//! earliest time that it may be has reached the end. So it never ends early, whichever node answers.
+
+pub(crate) mod deletion;
+
+use dynamokv_coordinator::{Error, PutRequest};
+use dynamokv_gossip::Feature;
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{State, hide_expired, next_expiry};
+
+use crate::cluster::settings::Features;
+use crate::local::clock::{Basis, Clock};
+
+/// Checks whether a client's write can have its ttl; see also [`check_clock`].
+///
+/// # Errors
+/// [`Error::ExpiryOff`] or [`Error::ClockDiffers`]; nothing was done.
+pub(crate) fn admit(
+    clock: &Clock,
+    features: &Features,
+    request: &mut PutRequest,
+) -> Result<(), Error> {
+    if has_ttl(request) && !features.is_on(Feature::Expiry) {
+        return Err(Error::ExpiryOff);
+    }
+    check_clock(clock, request)
+}
+
+/// Checks whether this node can tell when a value will expire. The reply to the write has the key's
+/// values only if it can tell which of them have expired.
+///
+/// # Errors
+/// [`Error::ClockDiffers`] if the write has a ttl; nothing was done.
+pub(crate) fn check_clock(clock: &Clock, request: &mut PutRequest) -> Result<(), Error> {
+    if !has_ttl(request) && !request.return_values {
+        return Ok(());
+    }
+    let can_tell = hidden_until_ms(clock).map(|_| ());
+    request.return_values &= can_tell.is_ok();
+    if has_ttl(request) { can_tell } else { Ok(()) }
+}
+
+fn has_ttl(request: &PutRequest) -> bool {
+    request.options.ttl.is_some_and(|ttl| !ttl.is_zero())
+}
+
+/// Returns the state as a client gets it: without expired values.
+///
+/// # Errors
+/// [`Error::ClockDiffers`] if this node cannot tell which values have expired.
+pub(crate) fn visible(clock: &Clock, state: State) -> Result<State, Error> {
+    if next_expiry(&state).is_none() || planted::is(Bug::ExpiredShown) {
+        return Ok(state);
+    }
+    Ok(hide_expired(state, hidden_until_ms(clock)?))
+}
+
+/// Returns the latest time of expiry whose values are hidden now.
+///
+/// # Errors
+/// [`Error::ClockDiffers`] if this node cannot tell.
+pub(crate) fn hidden_until_ms(clock: &Clock) -> Result<u64, Error> {
+    let reading = clock.read();
+    match reading.basis {
+        Basis::Disputed => Err(Error::ClockDiffers),
+        Basis::Majority | Basis::Kept | Basis::Unheard => Ok(reading.time.earliest_ms),
+    }
+}
+
+/// As [`visible`], after a write that was [admitted](admit).
+pub(crate) fn visible_after_write(clock: &Clock, state: State) -> State {
+    hide_expired(state, clock.read().time.earliest_ms)
+}

@@ -1,0 +1,330 @@
+//! Hint delivery: sends the writes kept for other nodes to them as soon as they can be reached.
+//!
+//! [`Delivery`] decides which target gets the next batch, and when; this module sends it. Hints
+//! that are too old go to the other owners of the key instead.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_handoff::{Backoff, Delivered, Delivery, DeliveryJob, HintPage, PageLimits};
+use dynamokv_ring::{NodeId, Token};
+use dynamokv_storage::ObjectKey;
+use dynamokv_storage::planted::{self, Bug};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::base::Base;
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::local::clock::sleep_until;
+use crate::local::config::HandoffSettings;
+use crate::local::problems::Kind;
+use crate::local::problems::retries::Retries;
+use crate::repair::recipients::{damage, every_owner, send_to_recipients};
+
+/// Longest interval between checks for expired hints; a quarter of `hint-age-max-s` if that is
+/// shorter.
+const AGES_EVERY_MAX: Duration = Duration::from_secs(60);
+
+/// Stands for all hints of a target, in place of a key.
+const ALL: &str = "all hints";
+
+/// Delivers hints for as long as the node runs.
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    settings: HandoffSettings,
+    worker: &Worker,
+) -> Ended {
+    let pauses = Backoff {
+        min: settings.delivery.backoff_min,
+        max: settings.delivery.backoff_max,
+    };
+    let of = (Kind::Hints, "hints for");
+    let retries = Mutex::new(Retries::new(of, pauses, &base.problems));
+    let mut delivery = Delivery::new(settings.delivery.clone());
+    let mut reachable = BTreeSet::new();
+    let mut jobs = FuturesUnordered::new();
+    let mut changes = base.cluster.changes();
+    let ages_every = AGES_EVERY_MAX.min(settings.age_max / 4);
+    loop {
+        hints
+            .take_marked()
+            .into_iter()
+            .for_each(|target| delivery.on_marked(target));
+        for back in update_targets(&mut delivery, &mut reachable, base, hints, settings.age_max) {
+            retries.lock().forget(back);
+        }
+        let now = Instant::now();
+        while let Some(job) = delivery.poll(now.into_std()) {
+            jobs.push(
+                base.blocking
+                    .run(deliver(base, hints, &settings, &retries, job)),
+            );
+        }
+        let wakeup = delivery.next_wakeup(now.into_std());
+        let _idle = jobs.is_empty().then(|| worker.resting());
+        tokio::select! {
+            biased;
+            Some((target, outcome)) = jobs.next() => {
+                let now = Instant::now().into_std();
+                match outcome {
+                    Ok(delivered) => {
+                        hints.on_delivered(target, &delivered);
+                        worker.did(delivered.released as u64, "objects");
+                        retries.lock().worked(target, ALL);
+                        delivery.on_delivered(target, delivered, now);
+                    }
+                    Err(error) => {
+                        hints.on_failed(target, &error);
+                        worker.note(format_args!("{target}: {error}"));
+                        retries.lock().failed(target, ALL, &error);
+                        delivery.on_failed(target, now);
+                    }
+                }
+            }
+            () = changes.changed() => {}
+            () = hints.marked() => {}
+            () = sleep_until(wakeup) => {}
+            () = tokio::time::sleep(ages_every) => {}
+        }
+    }
+}
+
+/// Tells the scheduler which targets can be served: live ones, those that are in no ring any more,
+/// and those with expired hints; hints of the latter two go to the owners. Returns the targets that
+/// could not be served before.
+fn update_targets<T: Transport>(
+    delivery: &mut Delivery,
+    reachable: &mut BTreeSet<NodeId>,
+    base: &Base<T>,
+    hints: &Hints,
+    age_max: Duration,
+) -> Vec<NodeId> {
+    let view = base.cluster.view();
+    let serves = |target: &NodeId| {
+        view.live.contains(target)
+            || !view.has_member(*target)
+            || is_aged(base, hints, *target, age_max)
+    };
+    let now: BTreeSet<NodeId> = hints.targets().into_iter().filter(serves).collect();
+    let back: Vec<NodeId> = now.difference(reachable).copied().collect();
+    back.iter().for_each(|target| delivery.on_up(*target));
+    reachable
+        .difference(&now)
+        .for_each(|target| delivery.on_down(*target));
+    *reachable = now;
+    back
+}
+
+/// Returns whether the target has expired hints.
+fn is_aged<T: Transport>(base: &Base<T>, hints: &Hints, target: NodeId, age_max: Duration) -> bool {
+    let oldest_ms = hints.oldest_ms(target);
+    oldest_ms.is_some_and(|oldest_ms| oldest_ms < aged_before_ms(base, age_max))
+}
+
+/// Returns the time before which hints have expired, in milliseconds since the Unix epoch. While
+/// this node's clock differs from the others', no hint expires.
+fn aged_before_ms<T: Transport>(base: &Base<T>, age_max: Duration) -> u64 {
+    let age_max_ms = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
+    let now_ms = base.clock.confirmed_ms();
+    now_ms.map_or(0, |now_ms| now_ms.saturating_sub(age_max_ms))
+}
+
+async fn deliver<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    settings: &HandoffSettings,
+    retries: &Mutex<Retries>,
+    job: DeliveryJob,
+) -> (NodeId, Result<Delivered, crate::Error>) {
+    let target = job.target;
+    (
+        target,
+        try_deliver(base, hints, settings, retries, job).await,
+    )
+}
+
+/// Delivers a batch to its target. If the target is down or accepts nothing, expired hints go to
+/// the other owners.
+async fn try_deliver<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    settings: &HandoffSettings,
+    retries: &Mutex<Retries>,
+    job: DeliveryJob,
+) -> Result<Delivered, crate::Error> {
+    let target = job.target;
+    let limits = PageLimits {
+        items: settings.delivery.batch_items,
+        bytes: settings.delivery.batch_bytes,
+        held_before_ms: None,
+    };
+    let (guard, view) = base.coordinator.begin();
+    let is_member = view.has_member(target);
+    if !is_member || view.live.contains(&target) {
+        let gone = match view.next {
+            Some(_) => base.cluster.gossip().with(|gossip| gossip.removals()),
+            None => BTreeSet::new(),
+        };
+        let recipients = |token| without_gone(recipients(&view, target, token), target, &gone);
+        let delivered =
+            deliver_page(base, hints, &view, retries, (&job, &limits), recipients).await;
+        let taken = |delivered: &Delivered| delivered.released > 0 || delivered.left == 0;
+        let is_aged = || is_aged(base, hints, target, settings.age_max);
+        if delivered.as_ref().is_ok_and(taken) || !is_member || !is_aged() {
+            return delivered;
+        }
+    }
+    drop(guard);
+    let (_guard, view) = base.coordinator.begin();
+    let limits = PageLimits {
+        held_before_ms: Some(aged_before_ms(base, settings.age_max)),
+        ..limits
+    };
+    let others = |token| others(&view, target, token, base.write_quorum().get());
+    deliver_page(base, hints, &view, retries, (&job, &limits), others).await
+}
+
+async fn deliver_page<T: Transport>(
+    base: &Base<T>,
+    hints: &Hints,
+    view: &View,
+    retries: &Mutex<Retries>,
+    (job, limits): (&DeliveryJob, &PageLimits),
+    recipients: impl Fn(Token) -> Vec<NodeId>,
+) -> Result<Delivered, crate::Error> {
+    let HintPage { page, pending } = hints.batch(job, limits)?;
+    damage::replace(base, view, pending.damaged_keys()).await?;
+    let keeps = |key: &ObjectKey| base.cluster.view().stores(base.me, key.token());
+    if planted::is(Bug::HintLostBeforeAck) {
+        let all = vec![true; page.entries.len()];
+        hints.acknowledge(pending.clone(), &all, keeps)?;
+    }
+    let accepted = send_to_recipients(base, view, retries, &page.entries, recipients).await?;
+    Ok(hints.acknowledge(pending, &accepted, keeps)?)
+}
+
+/// Returns the nodes that must have a hint for `target` before it is deleted: the target itself. If
+/// the target is a current owner, also the nodes that gain the key in the next ring, since they may
+/// copy the key from the target. If the target no longer owns the key, all owners.
+///
+/// Nobody copies from a node that gains the key itself. Its hints must not wait for another such
+/// node: while they exist it does not get the whole partition, so the change cannot end, and until
+/// then a lost node cannot be removed.
+fn recipients(view: &View, target: NodeId, token: Token) -> Vec<NodeId> {
+    let sets = view.write_sets(token);
+    let mut recipients = Vec::new();
+    if sets.iter().any(|set| set.contains(&target)) {
+        recipients.push(target);
+        if let [current, next] = &*sets
+            && current.contains(&target)
+        {
+            recipients.extend(next.iter().filter(|node| !current.contains(node)));
+        }
+    } else {
+        recipients = every_owner(view, token);
+    }
+    recipients
+}
+
+/// Leaves out the recipients that are being removed, unless no other one is left. The change that
+/// removes them may wait for this hint: a transfer to `target` ends only after its hints, and a
+/// slice also has keys of partitions that `target` does not get.
+fn without_gone(
+    mut recipients: Vec<NodeId>,
+    target: NodeId,
+    gone: &BTreeSet<NodeId>,
+) -> Vec<NodeId> {
+    let stays = |node: &NodeId| *node == target || !gone.contains(node);
+    if recipients.iter().any(stays) {
+        recipients.retain(stays);
+    }
+    recipients
+}
+
+/// Returns the nodes that get an expired hint in place of `target`: all other owners, from which
+/// the target gets it later.
+///
+/// If these are fewer than W the write would lose some of its durability. The hint is kept for the
+/// target then.
+fn others(view: &View, target: NodeId, token: Token, write_quorum: usize) -> Vec<NodeId> {
+    let sets = view.write_sets(token);
+    let others_of = |set: &&[NodeId]| set.iter().filter(|owner| **owner != target).count();
+    if !sets.iter().all(|set| others_of(set) >= write_quorum) {
+        return vec![target];
+    }
+    let mut others = every_owner(view, token);
+    others.retain(|owner| *owner != target);
+    others
+}
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_ring::WriteRings;
+
+    use super::*;
+    use crate::repair::recipients::tests::{ring, view};
+
+    #[test]
+    fn a_hint_goes_to_its_target_and_to_new_owners() {
+        let sorted = |writes, target| {
+            let mut recipients = recipients(&view(writes), NodeId(target), Token(0));
+            recipients.sort();
+            recipients.into_iter().map(|id| id.0).collect::<Vec<_>>()
+        };
+        assert_eq!(sorted(WriteRings::Current, 1), [1]);
+        assert_eq!(
+            sorted(WriteRings::Both, 1),
+            [1, 3, 4],
+            "the heirs may have streamed without it"
+        );
+        assert_eq!(
+            sorted(WriteRings::Both, 3),
+            [3],
+            "the change waits for this hint, which must not wait for another heir"
+        );
+        assert_eq!(
+            sorted(WriteRings::Next, 1),
+            [3, 4],
+            "the target owns it no longer"
+        );
+        assert_eq!(sorted(WriteRings::Current, 7), [1, 2], "the target left");
+    }
+
+    #[test]
+    fn a_hint_does_not_wait_for_removed_nodes_unless_no_other_one_takes_it() {
+        let of = |target, gone: &[u64]| {
+            let all = recipients(&view(WriteRings::Both), NodeId(target), Token(0));
+            let gone = gone.iter().copied().map(NodeId).collect();
+            let left = without_gone(all, NodeId(target), &gone);
+            left.into_iter().map(|id| id.0).collect::<BTreeSet<_>>()
+        };
+        assert_eq!(of(7, &[2]), [1, 3, 4].into());
+        assert_eq!(of(1, &[1, 3]), [1, 4].into());
+        assert_eq!(of(7, &[1, 2, 3, 4]), [1, 2, 3, 4].into());
+    }
+
+    #[test]
+    fn expired_hints_go_to_the_other_owners_if_these_are_enough() {
+        let of = |view: &View, target, write_quorum| {
+            let others = others(view, NodeId(target), Token(0), write_quorum);
+            others.into_iter().map(|id| id.0).collect::<Vec<_>>()
+        };
+        let two = view(WriteRings::Current);
+        assert_eq!(of(&two, 1, 1), [2]);
+        assert_eq!(of(&two, 1, 2), [1], "one copy is fewer than W: it waits on");
+        assert_eq!(of(&two, 7, 2), [1, 2]);
+        let both = view(WriteRings::Both);
+        assert_eq!(of(&both, 1, 1), [2, 3, 4]);
+        assert_eq!(of(&both, 1, 2), [1], "each ring needs W");
+        let alone = View {
+            current: ring(1..=1),
+            ..two
+        };
+        assert_eq!(of(&alone, 1, 1), [1], "it is nobody else's");
+    }
+}

@@ -1,0 +1,52 @@
+//! Passes each change of the store to what is derived from it.
+
+use std::sync::Arc;
+
+use dynamokv_antientropy::HashTrees;
+use dynamokv_ring::TokenRange;
+use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
+
+use crate::cluster::quotas::Quotas;
+use crate::repair::agenda::Agenda;
+
+#[derive(Clone)]
+pub(crate) struct Observers {
+    pub(crate) trees: Arc<HashTrees>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) agenda: Arc<Agenda>,
+}
+
+impl Observers {
+    pub(crate) fn new(trees: Arc<HashTrees>, agenda: Agenda) -> Self {
+        Self {
+            trees,
+            quotas: Arc::default(),
+            agenda: Arc::new(agenda),
+        }
+    }
+}
+
+impl Observer for Observers {
+    fn changed(&self, change: &Change) {
+        let hash = |state: Option<StateHash>| state.map(|state| state.0);
+        self.trees
+            .change(change.token, hash(change.old), hash(change.new));
+    }
+
+    fn damaged(&self, key: &ObjectKey) {
+        let (first, last) = (key.token(), key.token());
+        self.trees.mark_suspect(TokenRange { first, last });
+    }
+
+    fn cleared(&self, range: TokenRange) {
+        self.trees.clear(range);
+    }
+
+    fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {
+        self.quotas.resized(key, before, after);
+    }
+
+    fn deleted(&self, key: &ObjectKey, hash: StateHash) {
+        self.agenda.offer(key, hash);
+    }
+}

@@ -1,0 +1,61 @@
+//! Replaces damaged records by what all owners have.
+//!
+//! Anti-entropy does so for the partitions that a node owns, but with one other owner at a time.
+
+use std::time::Duration;
+
+use dynamokv_coordinator::{ReplicaAnswer, ReplicaRead, View};
+use dynamokv_storage::ObjectKey;
+use futures_util::future::try_join_all;
+
+use super::every_owner;
+use crate::base::Base;
+use crate::base::transport::Transport;
+
+/// Longest time for an owner to send its copy of a key.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Replaces the records of `keys` by what the owners have, so that they can be sent as usual.
+/// Returns whether all owners have answered.
+///
+/// A record stays as it is until all owners have answered, since a write may be at only one.
+///
+/// # Errors
+/// The store's failure.
+pub(crate) async fn replace<T: Transport>(
+    base: &Base<T>,
+    view: &View,
+    keys: &[ObjectKey],
+) -> Result<bool, crate::Error> {
+    // Those that an operator has asked to remove may never answer.
+    let gone = base.cluster.gossip().with(|gossip| gossip.removals());
+    let mut all_answered = true;
+    let is_needed = |key: &&ObjectKey| !base.keyspaces.has_ended(key.keyspace());
+    for key in keys.iter().filter(is_needed) {
+        let request = ReplicaRead {
+            fence: view.fence,
+            key: key.clone(),
+            // An owner whose own copy is incomplete must answer too.
+            as_fallback: true,
+            known: None,
+        };
+        let owners = every_owner(view, key.token());
+        let others = owners
+            .into_iter()
+            .filter(|owner| *owner != base.me && !gone.contains(owner));
+        let reads = others.map(|owner| base.transport.read(owner, request.clone(), READ_TIMEOUT));
+        let Ok(answers) = try_join_all(reads).await else {
+            all_answered = false;
+            continue;
+        };
+        for answer in answers {
+            if let ReplicaAnswer::Copy(copy) = answer
+                && !copy.state.is_empty()
+                && is_needed(&key)
+            {
+                base.store.join(key, &copy.state, |_| {})?;
+            }
+        }
+    }
+    Ok(all_answered)
+}

@@ -1,0 +1,412 @@
+//! Tombstone garbage collection: deletes a tombstone once no replica can bring the old value back.
+//!
+//! The first owner of a partition asks every member whether it holds anything older than the
+//! tombstone, and saves when all have confirmed that they do not. After the grace time it asks
+//! again, and then all owners delete exactly this state. `docs/deletes.md` explains why that is
+//! enough. The agenda says when a tombstone is due, so each costs the same however many others wait.
+
+mod schedule;
+mod search;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Fence, Membership, PauseDetector, Refusal, ReplicaError, View};
+use dynamokv_gossip::Status;
+use dynamokv_handoff::{CollectRequest, CollectStep};
+use dynamokv_ring::{NodeId, Token};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation, WriteSeq};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use self::schedule::{Needs, Schedule};
+use self::search::Search;
+use crate::NodeConfig;
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::base::{Base, deref_to_base};
+use crate::repair::agenda::Agenda;
+use crate::repair::recipients::{accepted_by_all, by_recipient};
+
+/// Greatest number of tombstones in one message.
+const PAGE_ITEMS: usize = 256;
+/// Greatest size of their keys together.
+const PAGE_BYTES: usize = 1 << 20;
+/// Greatest number of members that are asked at the same time.
+const ASKED_AT_ONCE: usize = 32;
+/// Longest time for a member to look the tombstones up and to sync.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest time between two looks at the agenda.
+const EVERY: Duration = Duration::from_secs(1);
+/// Longest pause after a member has not answered.
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// Answer of a node in the minute after a pause of its process.
+const PAUSED: &str = "this process was paused in the last minute; earlier operations may still run";
+
+type Found = (ObjectKey, StateHash);
+
+/// What the collection of tombstones uses, and what it waits for.
+pub(crate) struct TombstoneGc<T> {
+    pub(crate) base: Arc<Base<T>>,
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) pauses: Arc<PauseDetector>,
+    pub(crate) agenda: Arc<Agenda>,
+    pub(crate) delays: Arc<Delays>,
+}
+deref_to_base!(TombstoneGc);
+
+/// Members that prevent the deletion of tombstones, with the last reason of each.
+#[derive(Default)]
+pub(crate) struct Delays(Mutex<BTreeMap<NodeId, String>>);
+
+impl Delays {
+    /// Returns the members and their reasons.
+    pub(crate) fn get(&self) -> BTreeMap<NodeId, String> {
+        self.0.lock().clone()
+    }
+
+    fn replace(&self, now: BTreeMap<NodeId, String>) {
+        let mut known = self.0.lock();
+        if !now.keys().eq(known.keys()) {
+            tracing::info!(members = ?now, "members that tombstones wait for");
+        }
+        *known = now;
+    }
+}
+
+/// Returns how long a tombstone must be known before members are asked. An operation that began
+/// before a delete may still store an older copy at a member that has just confirmed to have none.
+pub(crate) fn ripe_after(config: &NodeConfig) -> Duration {
+    if planted::is(Bug::TombstoneCollectedEarly) {
+        return Duration::ZERO;
+    }
+    config.operations_ended_after()
+}
+
+/// Collects tombstones for as long as the node runs.
+pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>, worker: &Worker) -> Ended {
+    let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
+    let mut search = Search::default();
+    loop {
+        let mut round = Round {
+            gc,
+            worker,
+            view: gc.cluster.view(),
+            ends: Instant::now() + interval,
+            deleted: 0,
+            delays: BTreeMap::new(),
+        };
+        while Instant::now() < round.ends {
+            let began = Instant::now();
+            match round.step(&mut search).await {
+                Ok(Some(overdue)) => worker.pace(began, overdue).await,
+                Ok(None) => worker.rest(interval.min(EVERY)).await,
+                Err(error) => {
+                    worker.note(error);
+                    worker.rest(interval.min(AFTER_FAILURE)).await;
+                }
+            }
+        }
+        if round.deleted > 0 {
+            tracing::info!(objects = round.deleted, "tombstones deleted");
+        }
+        gc.delays.replace(round.delays);
+    }
+}
+
+/// Returns all members, and the nodes that have left the ring but may still deliver data.
+fn all_members<T: Transport>(gc: &TombstoneGc<T>, view: &View) -> Vec<NodeId> {
+    let members = view.current.members().iter().map(|member| member.id);
+    let mut all_members: Vec<NodeId> = members.collect();
+    gc.cluster.gossip().with(|gossip| {
+        let leaving = gossip.members().filter(|state| {
+            state.profile.status == Status::Leaving && !view.current.contains(state.id)
+        });
+        all_members.extend(leaving.map(|state| state.id));
+    });
+    all_members
+}
+
+/// The tombstones of one step, by what they need.
+#[derive(Default)]
+struct Due {
+    confirmation: Vec<Found>,
+    removal: Vec<Found>,
+    /// How long the first entry had waited beyond its time; `None` if no entry was due.
+    overdue: Option<Duration>,
+}
+
+/// One `tombstone-interval-ms` of work. The members are asked about a tombstone at most once in it.
+struct Round<'a, T> {
+    gc: &'a TombstoneGc<T>,
+    worker: &'a Worker,
+    /// The view of the present step.
+    view: Arc<View>,
+    ends: Instant,
+    deleted: usize,
+    delays: BTreeMap<NodeId, String>,
+}
+
+impl<T: Transport> Round<'_, T> {
+    /// Handles a page of tombstones, and returns how overdue it was; `None` if there is nothing to
+    /// do. That is also so while a membership change is open, or the time is not confirmed.
+    async fn step(&mut self, search: &mut Search) -> Result<Option<Duration>, crate::Error> {
+        let gc = self.gc;
+        self.view = gc.cluster.view();
+        let Some(now_ms) = gc.clock.confirmed_ms().filter(|_| self.view.next.is_none()) else {
+            return Ok(None);
+        };
+        let schedule = Schedule {
+            config: &gc.config,
+            keyspaces: &gc.keyspaces,
+            change: self.view.fence.number,
+            now_ms,
+        };
+        let has_searched = search.step(gc, (&self.view, &schedule), self.worker);
+        let due = self.take_due(&schedule);
+        let confirmed = self.confirm(&due.confirmation, &schedule).await;
+        let removed = self.remove(&due.removal).await;
+        let done: BTreeSet<_> = confirmed.iter().chain(&removed).flatten().collect();
+        let asked = due.confirmation.iter().chain(&due.removal);
+        for (key, hash) in asked.filter(|(_, hash)| !done.contains(hash)) {
+            gc.agenda.put_back(key, *hash, self.ends);
+        }
+        confirmed.and(removed)?;
+        Ok(due.overdue.or(has_searched.then_some(Duration::ZERO)))
+    }
+
+    /// Takes a page of entries from the agenda. It forgets those that are outdated, and those that
+    /// another node collects.
+    fn take_due(&self, schedule: &Schedule<'_>) -> Due {
+        let (gc, now) = (self.gc, Instant::now());
+        let (mut due, mut bytes) = (Due::default(), 0);
+        for (key, hash, at) in std::iter::from_fn(|| gc.agenda.take_due(now)).take(PAGE_ITEMS) {
+            due.overdue.get_or_insert(now - at);
+            if self.view.current.owners(key.token()).first() != Some(&gc.me) {
+                continue;
+            }
+            let found = gc.store.tombstone(&key, hash);
+            let found = found.inspect_err(|error| self.worker.note(error));
+            let Ok(Some((state, proof))) = found else {
+                continue;
+            };
+            bytes += key.key().len();
+            match schedule.needs(&key, proof, state.context().expires_by_ms()) {
+                Needs::Confirmation => due.confirmation.push((key, hash)),
+                Needs::Removal => due.removal.push((key, hash)),
+                Needs::Time(left) => self.wait(&key, hash, left, schedule),
+            }
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        due
+    }
+
+    /// Looks at a tombstone again when the time that is `left` has passed, or leaves it to a search.
+    fn wait(&self, key: &ObjectKey, hash: StateHash, left: Duration, schedule: &Schedule<'_>) {
+        if left <= schedule.horizon() {
+            self.gc.agenda.put_back(key, hash, Instant::now() + left);
+        }
+    }
+
+    /// Saves since when no member has anything older, and returns of which tombstones. This is
+    /// written after the tombstone itself, and so is never durable without it.
+    async fn confirm(
+        &mut self,
+        tombstones: &[Found],
+        schedule: &Schedule<'_>,
+    ) -> Result<Vec<StateHash>, crate::Error> {
+        let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
+        let Some(since_ms) = self.gc.clock.confirmed_ms() else {
+            return Ok(Vec::new());
+        };
+        let change = self.view.fence.number;
+        for (key, hash) in &agreed {
+            let proof = TombstoneConfirmation { change, since_ms };
+            self.gc.store.confirm_tombstone(key, *hash, proof)?;
+            self.wait(key, *hash, schedule.grace(key), schedule);
+        }
+        Ok(agreed.into_iter().map(|(_, hash)| hash).collect())
+    }
+
+    /// Deletes the tombstones that all members confirm, first at the other owners, and returns them.
+    /// If the ring has changed meanwhile this node keeps them, and the others get them back.
+    async fn remove(&mut self, tombstones: &[Found]) -> Result<Vec<StateHash>, crate::Error> {
+        let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
+        let gone = self.ask(CollectStep::Drop, agreed).await?;
+        if gone.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (_guard, view) = self.gc.coordinator.begin();
+        if view.fence != self.view.fence || view.next.is_some() {
+            return Ok(Vec::new());
+        }
+        for (key, hash) in &gone {
+            self.gc.store.delete_tombstone(key, *hash)?;
+        }
+        self.deleted += gone.len();
+        self.worker.did(gone.len() as u64, "tombstones");
+        Ok(gone.into_iter().map(|(_, hash)| hash).collect())
+    }
+
+    /// Returns the nodes that have to agree to a step.
+    fn needed(&self, step: CollectStep, token: Token, all_members: &[NodeId]) -> Vec<NodeId> {
+        let step = if planted::is(Bug::MemberNotAsked) || planted::is(Bug::TombstoneCollectedEarly)
+        {
+            CollectStep::Drop
+        } else {
+            step
+        };
+        match step {
+            CollectStep::Confirm => all_members.to_vec(),
+            CollectStep::Drop => self.view.current.owners(token).to_vec(),
+        }
+    }
+
+    /// Returns the tombstones to which all required nodes agree.
+    async fn ask(
+        &mut self,
+        step: CollectStep,
+        tombstones: Vec<Found>,
+    ) -> Result<Vec<Found>, crate::Error> {
+        if tombstones.is_empty() {
+            return Ok(tombstones);
+        }
+        let (gc, live) = (self.gc, Arc::clone(&self.view.live));
+        let members = all_members(gc, &self.view);
+        let tokens = tombstones.iter().map(|(key, _)| key.token());
+        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token, &members));
+        let by_recipient = by_recipient
+            .into_iter()
+            .filter(|(to, _)| live.contains(to) || !planted::is(Bug::TombstoneCollectedEarly));
+        let by_recipient: Vec<(NodeId, Vec<usize>)> = by_recipient.collect();
+        let down = by_recipient.iter().filter(|(to, _)| !live.contains(to));
+        let down = down.map(|(to, _)| (*to, "it is down".to_owned()));
+        self.delays.extend(down);
+        if let Some((to, _)) = by_recipient.iter().find(|(to, _)| !live.contains(to)) {
+            // No other member is asked: the step fails without this one.
+            return Err(ReplicaError::Unreachable(format!("{to} is down")).into());
+        }
+        let mut answers = Vec::with_capacity(by_recipient.len());
+        for some in by_recipient.chunks(ASKED_AT_ONCE) {
+            let asked = some.iter().map(|(to, indices)| {
+                let found = indices.iter().filter_map(|nth| tombstones.get(*nth));
+                let request = CollectRequest {
+                    step,
+                    tombstones: found.cloned().collect(),
+                };
+                let fence = self.view.fence;
+                async move {
+                    let transport = &gc.transport;
+                    let answer = transport
+                        .collect_tombstones(*to, fence, &request, ANSWER_TIMEOUT)
+                        .await;
+                    gc.coordinator.report(*to, &answer);
+                    (*to, answer)
+                }
+            });
+            answers.extend(join_all(asked).await);
+        }
+        let mut failure = None;
+        let mut agreed = Vec::with_capacity(answers.len());
+        for ((_, indices), (from, answer)) in by_recipient.into_iter().zip(answers) {
+            match answer {
+                Ok(flags) => {
+                    let refused = flags.iter().filter(|agrees| !**agrees).count();
+                    if refused > 0 {
+                        let reason = format!("it has another state of {refused} keys");
+                        self.delays.insert(from, reason);
+                    }
+                    agreed.push((indices, flags));
+                }
+                Err(_) if planted::is(Bug::TombstoneCollectedEarly) => {}
+                Err(error) => {
+                    self.delays.insert(from, error.to_string());
+                    failure = Some(error);
+                }
+            }
+        }
+        if let Some(error) = failure {
+            return Err(error.into());
+        }
+        if !gc.pauses.no_recent_pause(Instant::now()) {
+            return Err(ReplicaError::Failed(PAUSED.to_owned()).into());
+        }
+        let agreed = accepted_by_all(tombstones.len(), &agreed);
+        let found = tombstones.into_iter().zip(agreed);
+        Ok(found
+            .filter_map(|(found, agreed)| agreed.then_some(found))
+            .collect())
+    }
+}
+
+/// Answers the first owner of a partition. Agrees only under the same ring, without an open change,
+/// and not within a minute after a pause of this process. An owner must have exactly the tombstone,
+/// any other node that or nothing.
+///
+/// # Errors
+/// A refusal, with nothing done, or a failure of the store.
+pub(crate) async fn answer<T: Transport>(
+    gc: &TombstoneGc<T>,
+    fence: Fence,
+    request: CollectRequest,
+) -> Result<Vec<bool>, ReplicaError> {
+    let (_guard, view) = gc.coordinator.begin();
+    view.fence.admit(&fence, view.required)?;
+    if view.fence != fence || view.next.is_some() {
+        return Err(Refusal::StaleRing {
+            required: view.fence.seen.max(fence.seen),
+        }
+        .into());
+    }
+    if !gc.pauses.no_recent_pause(Instant::now()) {
+        return Err(ReplicaError::Failed(PAUSED.to_owned()));
+    }
+    let mut newest: Option<WriteSeq> = None;
+    let mut agreed = Vec::with_capacity(request.tombstones.len());
+    for (key, hash) in &request.tombstones {
+        let owned = view.stores(view.me, key.token());
+        let answer = match request.step {
+            CollectStep::Confirm if owned => gc.store.is_tombstone(key, *hash),
+            CollectStep::Confirm => has_nothing_older(gc, key, *hash),
+            CollectStep::Drop if owned => gc.store.delete_tombstone(key, *hash),
+            CollectStep::Drop => return Err(Refusal::NotOwner.into()),
+        };
+        match answer {
+            Ok((agrees, seq)) => {
+                newest = newest.max(Some(seq));
+                agreed.push(agrees);
+            }
+            // A no is always safe, and delays no other key.
+            Err(error) => {
+                tracing::debug!(%key, %error, "tombstone not checked");
+                agreed.push(false);
+            }
+        }
+    }
+    if let Some(newest) = newest {
+        gc.store.wait_fsync(newest).await?;
+    }
+    Ok(agreed)
+}
+
+/// Returns whether this node, which does not own the key, has no state of it or exactly the
+/// tombstone. The returned write must be synced before the answer.
+fn has_nothing_older<T: Transport>(
+    gc: &TombstoneGc<T>,
+    key: &ObjectKey,
+    tombstone: StateHash,
+) -> Result<(bool, WriteSeq), dynamokv_storage::Error> {
+    let settled = gc.store.update_locked(key, |state, _| {
+        state.is_none_or(|(_, hash)| hash == tombstone)
+    })?;
+    if !settled.output && !gc.hints.is_held(key)? {
+        gc.hints.unowned_found();
+    }
+    Ok((settled.output, settled.seq))
+}

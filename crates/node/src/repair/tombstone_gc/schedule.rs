@@ -1,0 +1,145 @@
+//! Decides what a tombstone needs next, and when.
+
+use std::time::Duration;
+
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{ObjectKey, TombstoneConfirmation};
+
+use crate::NodeConfig;
+use crate::base::keyspaces::Keyspaces;
+use crate::local::clock;
+
+/// Longest time between two searches of the index.
+const HORIZON_MAX: Duration = Duration::from_secs(3_600);
+
+/// What a tombstone needs.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Needs {
+    Confirmation,
+    Time(Duration),
+    Removal,
+}
+
+/// The rules at one moment, and under one ring.
+pub(super) struct Schedule<'a> {
+    pub(super) config: &'a NodeConfig,
+    pub(super) keyspaces: &'a Keyspaces,
+    /// Number of the membership change that made the ring.
+    pub(super) change: u64,
+    pub(super) now_ms: u64,
+}
+
+impl Schedule<'_> {
+    /// The time between two searches of the index. What is due later need not be on the agenda.
+    pub(super) fn horizon(&self) -> Duration {
+        HORIZON_MAX.min(self.config.tombstone_grace() / 4)
+    }
+
+    /// `expires_by_ms` is the latest expiry of the key's values, if all that it ever had expire.
+    pub(super) fn needs(
+        &self,
+        key: &ObjectKey,
+        proof: Option<TombstoneConfirmation>,
+        expires_by_ms: Option<u64>,
+    ) -> Needs {
+        let harmless_in = expires_by_ms.map_or(Duration::MAX, |at_ms| self.harmless_in(at_ms));
+        let left = match self.grace_left(key, proof) {
+            Some(left) => left.min(harmless_in),
+            None if harmless_in <= self.grace(key) => harmless_in,
+            None => return Needs::Confirmation,
+        };
+        if left.is_zero() {
+            Needs::Removal
+        } else {
+            Needs::Time(left)
+        }
+    }
+
+    /// Returns what is left of the grace time; `None` without a valid confirmation. That counts for
+    /// one ring only, and not if it is from the future, since a clock was set back then.
+    pub(super) fn grace_left(
+        &self,
+        key: &ObjectKey,
+        proof: Option<TombstoneConfirmation>,
+    ) -> Option<Duration> {
+        let proof = proof.filter(|proof| proof.change == self.change)?;
+        let age = Duration::from_millis(self.now_ms.checked_sub(proof.since_ms)?);
+        Some(self.grace(key).saturating_sub(age))
+    }
+
+    /// Returns how long a confirmed tombstone is kept. With a longest ttl, all values that it covers
+    /// have expired after that time.
+    pub(super) fn grace(&self, key: &ObjectKey) -> Duration {
+        if planted::is(Bug::TombstoneCollectedEarly) {
+            return Duration::ZERO;
+        }
+        let keyspace = self.keyspaces.get(key.keyspace());
+        let ttl_max_s = keyspace.ttl_max_s.filter(|_| !keyspace.pending);
+        let expired = ttl_max_s.map_or(Duration::MAX, |ttl_s| {
+            // The time was uncertain at the write and at the confirmation, and is now.
+            Duration::from_secs(ttl_s.get()) + 3 * clock::skew_max(self.config)
+        });
+        expired.min(self.config.tombstone_grace())
+    }
+
+    /// Returns the time until no old disk can bring back a value that a reader would get, and no
+    /// write of one can be repeated any more.
+    fn harmless_in(&self, expires_by_ms: u64) -> Duration {
+        if planted::is(Bug::ExpiredTombstoneKept) {
+            return Duration::MAX;
+        }
+        if planted::is(Bug::ExpiryNotAwaited) {
+            return Duration::ZERO;
+        }
+        let repeats = self.config.idempotency_window() + self.config.operations_ended_after();
+        let harmless = Duration::from_millis(expires_by_ms) + repeats;
+        harmless.saturating_sub(Duration::from_millis(self.now_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_S: u64 = 86_400;
+    const NOW_S: u64 = 100 * DAY_S;
+
+    fn needs(proof: Option<(u64, u64)>, expires_by_s: Option<u64>) -> Needs {
+        let schedule = Schedule {
+            config: &NodeConfig::default(),
+            keyspaces: &Keyspaces::default(),
+            change: 7,
+            now_ms: NOW_S * 1_000,
+        };
+        let proof = proof.map(|(change, since_s)| TombstoneConfirmation {
+            change,
+            since_ms: since_s * 1_000,
+        });
+        let key = ObjectKey::new("a", "k").unwrap();
+        schedule.needs(&key, proof, expires_by_s.map(|at_s| at_s * 1_000))
+    }
+
+    fn time(seconds: u64) -> Needs {
+        Needs::Time(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn a_confirmation_counts_for_its_ring_after_the_grace_time() {
+        let long_ago = NOW_S - 10 * DAY_S;
+        assert_eq!(needs(None, None), Needs::Confirmation);
+        assert_eq!(needs(Some((7, long_ago)), None), Needs::Removal);
+        assert_eq!(needs(Some((7, long_ago + 1)), None), time(1));
+        assert_eq!(needs(Some((6, long_ago)), None), Needs::Confirmation);
+        assert_eq!(needs(Some((7, NOW_S + 1)), None), Needs::Confirmation);
+    }
+
+    #[test]
+    fn the_expiry_of_all_values_shortens_the_wait_and_never_lengthens_it() {
+        assert_eq!(needs(None, Some(NOW_S - 180)), Needs::Removal);
+        assert_eq!(needs(None, Some(NOW_S - 60)), time(120));
+        assert_eq!(needs(None, Some(NOW_S + DAY_S)), time(DAY_S + 180));
+        let (next_year, long_ago) = (Some(NOW_S + 365 * DAY_S), NOW_S - 10 * DAY_S);
+        assert_eq!(needs(None, next_year), Needs::Confirmation);
+        assert_eq!(needs(Some((7, long_ago)), next_year), Needs::Removal);
+    }
+}

@@ -1,0 +1,268 @@
+//! Writes that depend on what their ordinary key has: it is read, and then written with what the
+//! read has found.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_coordinator::{
+    Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
+    Terms,
+};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_rpc::objects::Amendment;
+use dynamokv_storage::{State, Value, visible_values};
+use dynamokv_vclock::{CausalContext, HybridTime};
+use futures_util::stream::{self, StreamExt};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
+use super::gate;
+use super::time_left::TimeLeft;
+use crate::base::lost;
+use crate::base::transport::Transport;
+use crate::requests::data_path::DataPath;
+
+/// Siblings that a touch writes at the same time.
+const AT_ONCE_MAX: usize = 16;
+
+/// A write that was applied.
+pub(super) struct Amended {
+    pub(super) reply: PutReply,
+    /// Whether its read was degraded or has failed, so that other values may be left.
+    pub(super) is_degraded: bool,
+}
+
+/// Writes a key of an ordinary keyspace, after a read from `r` replicas.
+///
+/// # Errors
+/// Those of the read and of the write, or [`Error::NotFound`].
+pub(super) async fn object<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut request: PutRequest,
+    amendment: Amendment,
+    mut terms: Terms,
+    r: Option<usize>,
+) -> Result<Amended, Error> {
+    if amendment == Amendment::Replace && terms.last_writer {
+        return core.coordinator.write(request, terms).await.map(in_full);
+    }
+
+    let time = TimeLeft::of(core, &request.options);
+    let read = GetRequest {
+        key: request.key.clone(),
+        options: time.limit(Options {
+            quorum: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
+            mode: request.options.mode,
+            ..Options::default()
+        })?,
+    };
+    if amendment == Amendment::Replace {
+        return replace(core, keyspace, read, request, terms, &time).await;
+    }
+
+    // After a degraded read, these writes could bring back an old value or an old ttl.
+    let found = gate::read_visible(core, keyspace, read, Degrade::Never).await;
+    let found = found.map_err(lost::refusal)?;
+    if amendment.replaces() || terms.last_writer {
+        request.context.merge(found.state.context());
+    }
+
+    let reply = match amendment {
+        Amendment::KeepTtl { creates, .. } => {
+            keep_ttl(&found, creates, &mut request, &mut terms)?;
+            request.options = time.limit(request.options)?;
+            core.coordinator.write(request, terms).await
+        }
+        Amendment::Touch => touch(core, found, request, terms, &time).await,
+        _ => Err(Error::NeedsLinearizable {
+            field: amendment.field(),
+        }),
+    };
+    reply.map(in_full)
+}
+
+fn in_full(reply: PutReply) -> Amended {
+    Amended {
+        reply,
+        is_degraded: false,
+    }
+}
+
+/// Replaces or deletes the values that a read finds, even expired ones, so this needs no clock.
+async fn replace<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut read: GetRequest,
+    mut request: PutRequest,
+    terms: Terms,
+    time: &TimeLeft<'_>,
+) -> Result<Amended, Error> {
+    // The worst result of a put that has not seen a value is a sibling.
+    let goes_on_unread = request.value.is_some() && request.options.mode == QuorumMode::Sloppy;
+    let degrade = if goes_on_unread {
+        read.options.timeout = read.options.timeout.map(|left| left - left / 2);
+        Degrade::Always
+    } else {
+        Degrade::IfInformed
+    };
+
+    let r = read.options.quorum;
+    let is_degraded = match gate::read(core, keyspace, read, degrade).await {
+        Ok(found) if found.is_degraded() && deletes_nothing(&request, terms, &found.state) => {
+            return Err(Error::Unreadable {
+                needed: r.unwrap_or_else(|| core.read_quorum(&core.cluster.view()).get()),
+                answers: found.answers,
+            });
+        }
+        Ok(found) => {
+            request.context.merge(found.state.context());
+            if request.value.is_none() && request.context.is_empty() {
+                if !terms.repeated {
+                    return Ok(in_full(unwritten(&found)));
+                }
+                // Without the mark of this request, a late first attempt would delete the next value.
+                request.context = lost::context(core.me);
+            }
+            found.is_degraded()
+        }
+        // No value is left that the write would have to cover.
+        Err(error) if error.kind() == ErrorKind::Damaged => {
+            request.context.merge(&lost::context(core.me));
+            false
+        }
+        Err(Error::Unreadable { .. }) if goes_on_unread => true,
+        Err(error) => return Err(error),
+    };
+
+    request.options = time.limit(request.options)?;
+    let reply = core.coordinator.write(request, terms).await?;
+    Ok(Amended { reply, is_degraded })
+}
+
+/// Returns whether a write is a delete that knows of no value. A repeat may find the tombstone of
+/// its first attempt instead.
+fn deletes_nothing(request: &PutRequest, terms: Terms, found: &State) -> bool {
+    let mut values = found.values();
+    let has_found = values.any(|(_, value)| terms.repeated || !value.is_tombstone());
+    request.value.is_none() && request.context.is_empty() && !has_found
+}
+
+/// Lets the new value expire with the last of the present ones. Where the last writer wins, it
+/// comes right after that value and its touches, so it never undoes a later write or delete.
+fn keep_ttl(
+    found: &GetReply,
+    creates: bool,
+    request: &mut PutRequest,
+    terms: &mut Terms,
+) -> Result<(), Error> {
+    let live = || {
+        let values = found.state.values().map(|(_, value)| value);
+        values.filter(|value| !value.is_tombstone())
+    };
+    if terms.last_writer {
+        let last = live().map(|value| value.time).max();
+        terms.time = last.map(|time| HybridTime(time.0.saturating_add(2)));
+    }
+    match live()
+        .map(|value| value.expires_ms.unwrap_or(u64::MAX))
+        .max()
+    {
+        None if creates => {}
+        None => return Err(Error::NotFound),
+        Some(u64::MAX) => request.options.ttl = Some(Duration::ZERO),
+        expires_ms => terms.expires_ms = expires_ms,
+    }
+    Ok(())
+}
+
+/// Writes each value again, with the ttl of the request and in its old place in the order of
+/// writes: a touch must not beat a later write.
+async fn touch<T: Transport>(
+    core: &DataPath<T>,
+    found: GetReply,
+    request: PutRequest,
+    terms: Terms,
+    time: &TimeLeft<'_>,
+) -> Result<PutReply, Error> {
+    let mut values = visible_values(&found.state);
+    values.sort_by_key(|value| value.time);
+    let (&last, others) = values.split_last().ok_or(Error::NotFound)?;
+    let renew = async |value: &Value, part: &[u8]| {
+        let mut terms = terms;
+        terms.time = Some(value.time);
+        let id = request.idempotency_key.as_deref();
+        let request = PutRequest {
+            value: value.body.clone(),
+            content_type: value.content_type.clone(),
+            context: match others {
+                [] => request.context.clone(),
+                _ => dots_of(&found.state, value),
+            },
+            idempotency_key: id.map(|id| idempotency_key(id, part)),
+            options: time.limit(request.options)?,
+            ..request.clone()
+        };
+        core.coordinator.write(request, terms).await
+    };
+    let mut renewals = Vec::new();
+    for &value in others {
+        let part = value.body.as_deref().unwrap_or_default();
+        let part = [value.time.0, xxh3_64(part)].map(u64::to_le_bytes);
+        renewals.push(async move { renew(value, part.as_flattened()).await });
+    }
+    let renewed: Vec<_> = stream::iter(renewals)
+        .buffer_unordered(AT_ONCE_MAX)
+        .collect()
+        .await;
+    // Once a value is renewed, no error may say that nothing was done.
+    let is_begun = renewed.iter().any(|reply| {
+        let kind = reply.as_ref().err().map(Error::kind);
+        matches!(kind, None | Some(ErrorKind::Unknown))
+    });
+    let failed = |error| if is_begun { Error::Interrupted } else { error };
+    let mut context = CausalContext::new();
+    for reply in renewed {
+        context.merge(&reply.map_err(failed)?.context);
+    }
+    // The last write has the same id whatever its value. So a repeat does not renew a value that
+    // was written after the first attempt.
+    let mut reply = match renew(last, &[]).await {
+        Err(error) if Failure::from(&error).reason == Reason::IdempotencyKeyReused => {
+            unwritten(&found)
+        }
+        reply => reply.map_err(failed)?,
+    };
+    reply.context.merge(&context);
+    Ok(reply)
+}
+
+/// Returns the dots of a value and of the siblings that readers cannot tell from it.
+fn dots_of(state: &State, value: &Value) -> CausalContext {
+    let is_equal =
+        |other: &Value| other.body == value.body && other.content_type == value.content_type;
+    let mut dots = CausalContext::new();
+    dots.extend(
+        state
+            .values()
+            .filter(|(_, other)| is_equal(other))
+            .map(|(dot, _)| *dot),
+    );
+    dots
+}
+
+/// Returns the idempotency key of one of the writes of a touch.
+fn idempotency_key(of_touch: &[u8], part: &[u8]) -> Bytes {
+    let hash = xxh3_128_with_seed(of_touch, xxh3_64(part));
+    Bytes::copy_from_slice(&hash.to_le_bytes())
+}
+
+/// The reply to a write for which the read has found nothing to do.
+fn unwritten(found: &GetReply) -> PutReply {
+    PutReply {
+        context: CausalContext::new(),
+        state: None,
+        answers: found.answers.clone(),
+        coordinator: found.coordinator,
+    }
+}

@@ -1,0 +1,31 @@
+//! The parts that the reads and writes of clients pass through.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_coordinator::{Options, PauseDetector, Replica};
+
+use crate::base::hints::Hints;
+use crate::base::view::ViewPublisher;
+use crate::base::{Base, deref_to_base};
+use crate::cluster::probes::self_test::SelfTest;
+use crate::cluster::settings::Features;
+use crate::registers::Registers;
+
+pub(crate) struct DataPath<T> {
+    pub(crate) base: Arc<Base<T>>,
+    pub(crate) features: Arc<Features>,
+    pub(crate) registers: Arc<Registers<T>>,
+    pub(crate) replica: Arc<Replica<ViewPublisher, Hints>>,
+    pub(crate) pauses: Arc<PauseDetector>,
+    pub(crate) self_test: SelfTest,
+}
+deref_to_base!(DataPath);
+
+impl<T> DataPath<T> {
+    /// The timeout of a request, or else that of the node.
+    pub(crate) fn timeout(&self, options: &Options) -> Duration {
+        let usual = Duration::from_millis(self.config.timeout_ms);
+        options.timeout.unwrap_or(usual)
+    }
+}

@@ -1,0 +1,392 @@
+//! The rules that a well-formed request must pass, and the access to the data that they grant.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{
+    Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
+    Terms, View,
+};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_redis::inquiry::FIRST_WRITE;
+use dynamokv_redis_core::Outline;
+use dynamokv_rpc::objects::{Amendment, Call, Reply};
+use dynamokv_storage::Error as StorageError;
+use dynamokv_vclock::CausalContext;
+
+use super::time_left::TimeLeft;
+use super::{Gate, amend, delete_range, items, keys, programs, room};
+use crate::base::transport::Transport;
+use crate::base::{keyspaces, lost};
+use crate::cluster::quotas::Charge;
+use crate::cluster::settings::first_use;
+use crate::registers;
+use crate::repair::expiry;
+use crate::requests::data_path::DataPath;
+
+/// A request that has passed the rules, completed by the settings of its keyspace.
+pub(super) struct Admitted<'a, T> {
+    core: &'a DataPath<T>,
+    keyspace: KeyspaceSettings,
+    call: Call,
+    /// R or W of the request itself. It holds for the read of an [`Amendment`] too.
+    asked_quorum: Option<usize>,
+}
+
+impl<T: Transport> Gate<T> {
+    /// Applies the rules from membership to the rate of requests.
+    ///
+    /// # Errors
+    /// That of the first rule that the request breaks; nothing was done.
+    pub(super) fn admit(&self, view: &View, mut call: Call) -> Result<Admitted<'_, T>, Error> {
+        let core = self.core.as_ref();
+        let asked_quorum = call.options().quorum;
+        if !view.has_member(core.me) {
+            return Err(Error::NotMember);
+        }
+        let (keyspace, later) = core.keyspaces.admit(call.keyspace())?;
+        if let Some(incarnation) = later {
+            call = call.moved_to(incarnation);
+        }
+        self.keyspace(&keyspace, &mut call)?;
+        if matches!(&call, Call::Run(run) if run.write.is_some())
+            && !keyspace.linearizable
+            && !keyspace.last_writer
+            && first_use::member_down(view).is_some()
+        {
+            self.refusals.note(call.keyspace(), FIRST_WRITE);
+        }
+        self.quorum(view, &keyspace, &mut call)?;
+        call.options().timeout = call.method().timeout(call.options().timeout)?;
+        if keyspace.last_writer {
+            core.coordinator.check_deadline(call.deadline_ms())?;
+        }
+        if let Call::Put(write, _, amendment, _) = &mut call
+            && *amendment != Some(Amendment::Settle)
+        {
+            keyspaces::complete_ttl(&keyspace, write)?;
+            if *amendment == Some(Amendment::Touch) && write.options.ttl.is_none() {
+                let rule = "a touch needs one, since the keyspace has no default";
+                return Err(Error::Malformed { field: "ttl", rule });
+            }
+            expiry::admit(&core.clock, &core.features, write)?;
+        }
+        // Pages follow each other without a pause, so a long listing would never end.
+        if !matches!(&call, Call::List(listing) if listing.after.is_some() && !listing.is_from_token)
+        {
+            core.features
+                .quotas
+                .admit(&keyspace, call.keyspace(), || charge(&call))?;
+        }
+        Ok(Admitted {
+            core,
+            keyspace,
+            call,
+            asked_quorum,
+        })
+    }
+
+    /// Waits for the end of the quarantine, for up to a second after the start.
+    ///
+    /// # Errors
+    /// [`Error::NotMember`] if it goes on.
+    pub(crate) async fn await_start(&self) -> Result<(), Error> {
+        let cluster = &self.core.cluster;
+        if !cluster.is_quarantined() {
+            return Ok(());
+        }
+        let ended = tokio::time::timeout_at(self.started + START_MAX, cluster.quarantine_ended());
+        Box::pin(ended).await.map_err(|_| Error::NotMember)
+    }
+
+    /// Checks that a keyspace with these settings can serve the call.
+    fn keyspace(&self, keyspace: &KeyspaceSettings, call: &mut Call) -> Result<(), Error> {
+        let features = &self.core.features;
+        let of_items = match call {
+            Call::Range(_) | Call::DeleteRange(..) => Some("range"),
+            Call::List(listing) if listing.partition_keys => Some("items"),
+            _ => call.key().and_then(|key| key.sort()).map(|_| "item"),
+        };
+        if of_items.is_some() && !features.is_on(Feature::Items) {
+            return Err(Error::ItemsOff);
+        }
+        if matches!(call, Call::List(listing) if listing.partition_keys)
+            && !features.is_on(items::LIVE_ITEMS)
+        {
+            return Err(Error::WriteOrderOff { field: "items" });
+        }
+        let quorum = if call.method().is_write() { "w" } else { "r" };
+        let unsupported = of_items.or(call.options().quorum.map(|_| quorum));
+        if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
+            return Err(Error::Linearizable { field });
+        }
+        if let Call::Run(run) = call {
+            programs::admit(&self.core, keyspace, run.key.keyspace())?;
+        }
+        if let Call::Put(write, condition, amendment, _) = call {
+            if let Some(function @ (Amendment::Increment(_) | Amendment::Settle)) = amendment {
+                let field = function.field();
+                if !keyspace.linearizable {
+                    return Err(Error::NeedsLinearizable { field });
+                } else if !features.is_on(Feature::Receipts) {
+                    return Err(Error::ReceiptsOff { field });
+                }
+            }
+            if let Some(keeping) = amendment.filter(|amendment| *amendment != Amendment::Replace)
+                && !features.is_on(Feature::WriteOrder)
+            {
+                let field = keeping.field();
+                return Err(Error::WriteOrderOff { field });
+            }
+            if condition.if_version.is_some() && !keyspace.linearizable {
+                return Err(Error::NotLinearizable);
+            }
+            let bytes = write.value.as_ref().map_or(0, Bytes::len);
+            let limit = keyspace.value_bytes_max.map(|limit| limit as usize);
+            if let Some(limit) = limit.filter(|limit| bytes > *limit) {
+                return Err(StorageError::ValueLength { bytes, limit }.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn quorum(
+        &self,
+        view: &View,
+        keyspace: &KeyspaceSettings,
+        call: &mut Call,
+    ) -> Result<(), Error> {
+        if let Call::DeleteRange(read, _) = call {
+            complete(&mut read.options, keyspace.read_quorum, keyspace.strict);
+        }
+        let (is_write, options) = (call.method().is_write(), call.options());
+        let of_keyspace = if is_write {
+            keyspace.write_quorum
+        } else {
+            keyspace.read_quorum
+        };
+        complete(options, of_keyspace, keyspace.strict);
+        // The node's own R and W follow N.
+        match (options.quorum, is_write) {
+            (None, _) => Ok(()),
+            (_, true) => self.core.coordinator.check_write_quorum(view, options),
+            (_, false) => self.core.coordinator.check_read_quorum(view, options),
+        }
+    }
+}
+
+/// Returns what a call counts against the request quota: each command of a program counts.
+fn charge(call: &Call) -> Charge {
+    let run = match call {
+        Call::Run(run) => run,
+        Call::Put(_, _, Some(Amendment::Settle), _) => return Charge::Retry(1),
+        _ => return Charge::Whole(1),
+    };
+
+    let outline = Outline::of(&run.program);
+    let commands = outline.commands().max(1);
+    match outline.is_pipeline() {
+        _ if run.write.as_ref().is_some_and(|it| it.repeated) => Charge::Retry(commands),
+        true => Charge::Divisible(commands),
+        false => Charge::Whole(commands),
+    }
+}
+
+/// How an admitted request is served.
+pub(super) enum Way<'a, T> {
+    /// In a batch of the coordinator, whose reply [`visible_after_read`] completes.
+    Get(GetRequest, KeyspaceSettings),
+    /// Likewise, with [`visible_after_write`].
+    Put(PutRequest, Terms, KeyspaceSettings),
+    /// In steps of its own.
+    Alone(Admitted<'a, T>),
+}
+
+impl<'a, T: Transport> Admitted<'a, T> {
+    /// Returns whether the last writer wins in the keyspace.
+    pub(super) fn is_last_writer(&self) -> bool {
+        self.keyspace.last_writer
+    }
+
+    /// Tells the requests that need the coordinator and nothing else from the others.
+    pub(super) fn way(self) -> Way<'a, T> {
+        let (core, keyspace) = (self.core, self.keyspace);
+        match self.call {
+            _ if keyspace.linearizable => Way::Alone(self),
+            Call::Get(request) if !core.blocking.would_prefetch(&core.store, &request.key) => {
+                Way::Get(request, keyspace)
+            }
+            Call::Put(request, condition, None, timing) if !room::is_limited(&keyspace) => {
+                Way::Put(
+                    request,
+                    terms(core, &keyspace, condition.repeated, timing.deadline_ms),
+                    keyspace,
+                )
+            }
+            _ => Way::Alone(self),
+        }
+    }
+
+    /// Returns a put that replaces all values of its key, which `context` covers, for a batch of the
+    /// caller.
+    ///
+    /// # Errors
+    /// Those of [`room::check`].
+    pub(super) async fn into_write(
+        self,
+        context: CausalContext,
+    ) -> Result<(PutRequest, Terms), Error> {
+        let (core, keyspace) = (self.core, &self.keyspace);
+        let Call::Put(mut write, ..) = self.call else {
+            unreachable!("only a put is a write");
+        };
+        write.context = context;
+        if room::is_limited(keyspace) {
+            let read = |read| self::read(core, keyspace, read, Degrade::Never);
+            Box::pin(room::check(core, keyspace, &mut write, true, read)).await?;
+        }
+        Ok((write, terms(core, keyspace, false, None)))
+    }
+
+    /// Reads or writes in the way of the keyspace. Each way begins with a permit of the
+    /// coordinator. `degrade` holds for a get or a range.
+    pub(super) async fn run(mut self, degrade: Degrade) -> Result<Reply, Error> {
+        let (core, keyspace) = (self.core, &self.keyspace);
+        if let Call::Put(write, _, amendment, _) = &mut self.call
+            && !matches!(amendment, Some(Amendment::Touch | Amendment::Settle))
+            && room::is_limited(keyspace)
+        {
+            let read = |read| self::read(core, keyspace, read, Degrade::Never);
+            let replaces_all = amendment.is_some_and(Amendment::replaces);
+            // Rare work is boxed, so that the future of an ordinary request stays small.
+            Box::pin(room::check(core, keyspace, write, replaces_all, read)).await?;
+        }
+        Ok(match self.call {
+            Call::Get(request) => Reply::Get(read_visible(core, keyspace, request, degrade).await?),
+            Call::Put(mut request, condition, amendment, timing) => {
+                let terms = terms(core, keyspace, condition.repeated, timing.deadline_ms);
+                let reply = if keyspace.linearizable {
+                    request.options =
+                        TimeLeft::of(core, &request.options).limit(request.options)?;
+                    let repeat = (condition, timing.age);
+                    Box::pin(registers::requests::put(
+                        &core.registers,
+                        request,
+                        repeat,
+                        amendment,
+                    ))
+                    .await?
+                } else if let Some(amendment) = amendment {
+                    let r = self.asked_quorum;
+                    let amended = amend::object(core, keyspace, request, amendment, terms, r);
+                    let amended = Box::pin(amended).await?;
+                    let reply = visible_after_write(core, keyspace, amended.reply);
+                    return Ok(Reply::Put(reply).degraded_if(amended.is_degraded));
+                } else {
+                    core.coordinator.write(request, terms).await?
+                };
+                Reply::Put(visible_after_write(core, keyspace, reply))
+            }
+            Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
+            Call::Range(request) => {
+                let read = Box::pin(items::range(core, request, keyspace, degrade)).await?;
+                Reply::Range(read.page).degraded_if(read.is_degraded)
+            }
+            Call::DeleteRange(read, options) => {
+                let deleted = delete_range::run(core, keyspace, read, options);
+                Reply::DeleteRange(Box::pin(deleted).await?)
+            }
+            Call::List(mut listing) => {
+                listing.options.timeout = Some(core.timeout(&listing.options));
+                let scan = |scan| keys::list(core, scan, keyspace, &listing);
+                Reply::List(Box::pin(listing.page(scan)).await?)
+            }
+        })
+    }
+}
+
+/// Returns the terms of a client's write in a keyspace that is not linearizable.
+pub(super) fn terms<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    repeated: bool,
+    deadline_ms: Option<u64>,
+) -> Terms {
+    let mut terms = Terms::default();
+    if core.features.is_on(Feature::WriteOrder) {
+        terms.last_writer = keyspace.last_writer;
+        terms.repeated = repeated;
+        // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.
+        terms.deadline_ms = deadline_ms.filter(|_| keyspace.last_writer);
+    }
+    terms
+}
+
+/// Returns the state as a client gets it.
+pub(super) async fn read_visible<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    request: GetRequest,
+    degrade: Degrade,
+) -> Result<GetReply, Error> {
+    let stored = read(core, keyspace, request, degrade).await?;
+    visible_after_read(core, keyspace, stored)
+}
+
+/// Hides the values that have expired, or that a resolver hides.
+pub(super) fn visible_after_read<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut reply: GetReply,
+) -> Result<GetReply, Error> {
+    if !keyspace.linearizable {
+        // The last value may have expired: an older one does not come back.
+        let state = keyspaces::resolve(keyspace, reply.state);
+        reply.state = expiry::visible(&core.clock, state)?;
+    }
+    Ok(reply)
+}
+
+/// As [`visible_after_read`], for the values that a write returns.
+pub(super) fn visible_after_write<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut reply: PutReply,
+) -> PutReply {
+    if !keyspace.linearizable {
+        let resolved = reply.state.map(|state| keyspaces::resolve(keyspace, state));
+        reply.state = resolved.map(|state| expiry::visible_after_write(&core.clock, state));
+    }
+    reply
+}
+
+/// Returns the stored state, with values that have expired or that a resolver hides.
+pub(super) async fn read<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    mut request: GetRequest,
+    degrade: Degrade,
+) -> Result<GetReply, Error> {
+    complete(&mut request.options, keyspace.read_quorum, keyspace.strict);
+    if keyspace.linearizable {
+        Box::pin(registers::requests::get(&core.registers, request)).await
+    } else {
+        core.prefetch([&request.key]).await;
+        let read = core.coordinator.read(request, degrade).await;
+        read.map_err(|error| lost::explain(&core.cluster.view(), error))
+    }
+}
+
+/// Fills in what a request leaves to its keyspace.
+fn complete(options: &mut Options, quorum: Option<NonZeroU32>, strict: bool) {
+    options.quorum = options
+        .quorum
+        .or(quorum.map(|quorum| quorum.get() as usize));
+    if strict {
+        options.mode = QuorumMode::Strict;
+    }
+}
+
+/// Longest time after a start for which requests wait for the end of the quarantine.
+const START_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,99 @@
+//! Answers what the front end for Redis asks about a keyspace.
+
+use dynamokv_api::{Caller, Outcome, Request};
+use dynamokv_coordinator::{Error, Membership};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
+use dynamokv_rpc::objects::Ran;
+use dynamokv_storage::Keyspace;
+use prost::Message;
+use tokio::time::Instant;
+
+use super::{Arrival, Gate, programs};
+use crate::base::transport::Transport;
+use crate::cluster::quotas::Charge;
+use crate::cluster::settings::first_use;
+
+impl<T: Transport> Gate<T> {
+    /// Serves an authorized request whose program is this inquiry.
+    pub(super) async fn inquire(
+        &self,
+        caller: &dyn Caller,
+        request: Request,
+        inquiry: Inquiry,
+    ) -> Outcome {
+        let arrived = Instant::now();
+        let outcome = match self.facts(caller, request.keyspace(), &inquiry).await {
+            Ok(facts) => {
+                let answer = facts.encode_to_vec().into();
+                let by = self.core.me;
+                Ok(Ran { answer, by }.into())
+            }
+            Err(error) => Err(error.into()),
+        };
+
+        // Metrics count what quotas count.
+        if inquiry.commands == 0 {
+            return outcome.map_err(|mut failure| {
+                self.name_nodes(&mut failure);
+                failure
+            });
+        }
+        let label = self.requests.arrived(&request, true);
+        self.conclude(Arrival::of(&request, label, arrived), outcome)
+    }
+
+    async fn facts(
+        &self,
+        caller: &dyn Caller,
+        name: &str,
+        inquiry: &Inquiry,
+    ) -> Result<Facts, Error> {
+        let core = self.core.as_ref();
+        let keyspace = Keyspace::new(name)?;
+        self.await_start().await?;
+        if !core.cluster.view().has_member(core.me) {
+            return Err(Error::NotMember);
+        }
+        self.refusals.note(&keyspace, &inquiry.refused);
+
+        let (settings, _) = core.keyspaces.admit(&keyspace)?;
+        programs::admit(core, &settings, &keyspace)?;
+        if inquiry.commands > 0 {
+            let charge = || Charge::Whole(inquiry.commands as usize);
+            let present = core.keyspaces.present(&keyspace);
+            core.features.quotas.admit(&settings, &present, charge)?;
+        }
+
+        let is_foreign = |name| first_use::is_foreign(&core.keyspaces, &core.features, name);
+        let mut keyspaces = Vec::new();
+        for name in &inquiry.keyspaces {
+            if core.keyspaces.is_created(name) && caller.can_read_in(name) {
+                let size = match inquiry.counts_keys {
+                    true => self.sizes.of(core, name).await.ok(),
+                    false => None,
+                };
+                keyspaces.push(Description {
+                    name: name.clone(),
+                    is_foreign: is_foreign(name),
+                    size,
+                });
+            }
+        }
+
+        Ok(Facts {
+            is_foreign: is_foreign(name),
+            is_unused: first_use::is_due(&core.keyspaces, &keyspace),
+            copies: self.copies_before_reply(&settings),
+            keyspaces,
+        })
+    }
+
+    fn copies_before_reply(&self, settings: &KeyspaceSettings) -> u32 {
+        match settings.write_quorum {
+            Some(quorum) => quorum.get(),
+            None if settings.last_writer => self.core.write_quorum().get() as u32,
+            None => self.core.cluster.view().current.replicas_wanted() as u32 / 2 + 1,
+        }
+    }
+}

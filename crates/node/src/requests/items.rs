@@ -1,0 +1,473 @@
+//! Reads ranges of items. As many owners of the partition key as a read asks send their live items,
+//! and their copies are merged item by item. An item that only some of them list may be deleted on
+//! the others, so it is read on its own.
+//!
+//! In a degraded range, stand-ins add all that they hold, with the deleted items.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{
+    Answer, AnswerKind, Degrade, Error, ErrorKind, Fence, GetRequest, Membership, Refusal,
+    ReplicaError, Scan, ScanAsk, View,
+};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{
+    ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
+};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use tokio::time::Instant;
+
+use crate::base::transport::Transport;
+use crate::base::{keyspaces, lost};
+use crate::local::problems::redaction::KeyName;
+use crate::repair::{anti_entropy, expiry};
+use crate::requests::data_path::DataPath;
+
+/// Once this is on, owners leave dead items out of ranges, and add partition keys to listings.
+pub(super) const LIVE_ITEMS: Feature = Feature::WriteOrder;
+
+/// A page that was read.
+pub(super) struct PageRead {
+    pub(super) page: ItemPage,
+    /// Whether fewer than R owners have answered for a part of it.
+    pub(super) is_degraded: bool,
+}
+
+/// Returns a page of the items that have a value. It is empty only at the end, or after half of the
+/// timeout.
+///
+/// # Errors
+/// As for a read.
+pub(super) async fn range<T: Transport>(
+    core: &DataPath<T>,
+    request: ItemsRequest,
+    settings: &KeyspaceSettings,
+    degrade: Degrade,
+) -> Result<PageRead, Error> {
+    page(core, request, settings, degrade, OnLoss::Fail).await
+}
+
+/// What a page does with a [lost](crate::base::lost) item.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnLoss {
+    Fail,
+    /// It has the item, with an empty state.
+    List,
+}
+
+/// As [`range`], with a choice for lost items.
+pub(super) async fn page<T: Transport>(
+    core: &DataPath<T>,
+    request: ItemsRequest,
+    settings: &KeyspaceSettings,
+    degrade: Degrade,
+    on_loss: OnLoss,
+) -> Result<PageRead, Error> {
+    let options = request.options;
+    let (began, token) = (Instant::now(), request.key.token());
+    let mut is_degraded = false;
+    let mut page = ItemPage {
+        items: Vec::new(),
+        rest: Some(request.range),
+    };
+    let (mut bytes, time_max) = (0, core.timeout(&options) / 2);
+    while let Some(range) = page.rest.take() {
+        let missing = request.limit.saturating_sub(page.items.len());
+        let reading = Reading {
+            core,
+            key: &request.key,
+            range: &range,
+            limit: missing.max(SCAN_ITEMS_MIN),
+        };
+        let scanned = core.coordinator.range(token, &options, degrade, &reading);
+        let mut scanned = scanned.await?;
+        is_degraded |= scanned.is_degraded();
+
+        let owners = owners_among(&scanned.answers);
+        let mut sent_by = |kind: AnswerKind| {
+            let answers = scanned.answers.iter().filter(|answer| answer.kind == kind);
+            answers
+                .filter_map(|answer| scanned.value.remove(&answer.node))
+                .collect()
+        };
+        let merged = Merged::of(
+            &range,
+            sent_by(AnswerKind::Replica),
+            sent_by(AnswerKind::Empty),
+        );
+        page.rest = merged.rest;
+
+        let mut unread = merged.items.len();
+        // Returns the key, its state unless it is lost, and the answers if it was read on its own.
+        let complete = |(sort, state): (Bytes, Option<State>)| async {
+            let key = request.key.with_sort(sort)?;
+            if state.is_some() {
+                return Ok((key, state, None));
+            }
+
+            let get = GetRequest {
+                key: key.clone(),
+                options,
+            };
+            let read = Box::pin(core.coordinator.read(get, degrade)).await;
+            match read.map_err(|error| lost::explain(&core.cluster.view(), error)) {
+                Ok(read) => Ok((key, Some(read.state), Some(read.answers))),
+                Err(error) if error.kind() == ErrorKind::Damaged && on_loss == OnLoss::List => {
+                    Ok((key, None, Some(Vec::new())))
+                }
+                Err(error) => Err(error),
+            }
+        };
+
+        let mut items = stream::iter(merged.items).map(complete).buffered(AT_ONCE);
+        while let Some((key, state, answers)) = items.try_next().await? {
+            let was_read = answers.is_some();
+            let lacks_owners = answers.is_some_and(|answers| owners_among(&answers) < owners);
+            is_degraded |= lacks_owners && degrade != Degrade::Never;
+
+            unread -= 1;
+            let sort = key.sort().cloned().unwrap_or_default();
+            let (is_lost, state) = (state.is_none(), state.unwrap_or_default());
+            let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
+            if is_lost || !visible_values(&state).is_empty() {
+                bytes += state_bytes(&state);
+                page.items.push((key, state));
+            }
+            let is_full = page.items.len() >= request.limit || bytes >= PAGE_BYTES_MAX;
+            // Each read of a single item takes time, and an owner that was away lists many.
+            if is_full || began.elapsed() >= time_max && was_read {
+                if unread > 0 {
+                    page.rest = Some(range.behind(&sort));
+                }
+                return Ok(PageRead { page, is_degraded });
+            }
+        }
+        let is_due = !page.items.is_empty() && began.elapsed() >= PAGE_TIME_MAX;
+        if is_due || began.elapsed() >= time_max {
+            break;
+        }
+    }
+    Ok(PageRead { page, is_degraded })
+}
+
+fn owners_among(answers: &[Answer]) -> usize {
+    let is_owner = |answer: &&Answer| answer.kind == AnswerKind::Replica;
+    answers.iter().filter(is_owner).count()
+}
+
+fn state_bytes(state: &State) -> usize {
+    let bodies = state.values().filter_map(|(_, value)| value.body.as_ref());
+    bodies.map(Bytes::len).sum()
+}
+
+/// Returns the items that this node has of a partition key, for a coordinator with this fence.
+///
+/// # Errors
+/// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
+pub(crate) fn scan<T: Transport>(
+    core: &DataPath<T>,
+    view: &View,
+    fence: Fence,
+    scan: &ItemScan,
+) -> Result<ItemStates, ReplicaError> {
+    let (ring, token) = (view.current.as_ref(), scan.key.token());
+    let partition = ring.partition_of(token);
+    // A sender with the same ring knows that this node is no owner, and takes it for a stand-in.
+    let has_same_ring = fence.number == view.fence.number;
+    if scan.repair && has_same_ring && !ring.owns(view.me, partition) {
+        view.check_recovered(partition)?;
+    } else if scan.repair {
+        anti_entropy::check_may_answer(core, view, ring.range_of(partition))?;
+    } else if view.answers(token) {
+        core.replica.check_complete(view, partition)?;
+    } else {
+        return Err(Refusal::NotOwner.into());
+    }
+    // Coordinators of earlier releases take an item that is left out for one that was never written.
+    let lists_all = scan.repair || !core.features.is_on(LIVE_ITEMS);
+    let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
+    let known: BTreeSet<StateHash> = scan.known.iter().copied().collect();
+    let limit = scan.limit.clamp(1, SCAN_ITEMS_MAX);
+    let (mut found, mut bytes) = (ItemStates::default(), 0);
+    let (mut dead, mut dead_bytes) = (0, 0);
+    let look = |record: ScannedRecord| {
+        if !lists_all && lives_until(&record.state) <= now_ms {
+            (dead, dead_bytes) = (dead + 1, dead_bytes + record.bytes);
+            if dead < DEAD_ITEMS_MAX && dead_bytes < DEAD_BYTES_MAX {
+                return ControlFlow::Continue(());
+            }
+            // This item tells the coordinator how far the walk has come.
+            found.more = true;
+        }
+        if found.items.len() >= limit || bytes >= SCAN_BYTES_MAX {
+            found.more = true;
+            return ControlFlow::Break(());
+        }
+        bytes += record.bytes;
+        let is_sent = record.bytes <= SCAN_BYTES_MAX && !known.contains(&record.hash);
+        found.items.push(ItemState {
+            sort: record.key.sort().cloned().unwrap_or_default(),
+            hash: record.hash,
+            state: is_sent.then_some(record.state),
+        });
+        match found.more {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    };
+    let (store, key, range) = (&core.store, &scan.key, &scan.range);
+    let damaged = if lists_all {
+        store.snapshot().walk_items(key, range, look)?
+    } else {
+        store.walk_live_items(key, range, now_ms, look)?
+    };
+    if damaged == 0 || scan.repair {
+        return Ok(found);
+    }
+    let lost = lost_items(core, scan);
+    if !lost::has_only_copies(view) || (lost.len() as u64) < damaged {
+        let message = format!("{damaged} items of {} are damaged here", KeyName(key));
+        return Err(ReplicaError::Failed(message));
+    }
+    // Listed without a state, so that the coordinator reads each, and learns that it is lost.
+    let order = |a: &Bytes, b: &Bytes| if range.reverse { b.cmp(a) } else { a.cmp(b) };
+    let last = found.items.last().filter(|_| found.more);
+    let last = last.map(|item| item.sort.clone());
+    let is_reached = |sort: &Bytes| last.as_ref().is_none_or(|last| order(sort, last).is_lt());
+    let (hash, lost) = (lost::hash(core.me), lost.into_iter().filter(is_reached));
+    found.items.extend(lost.map(|sort| ItemState {
+        sort,
+        hash,
+        state: None,
+    }));
+    found.items.sort_by(|a, b| order(&a.sort, &b.sort));
+    found.items.dedup_by(|a, b| a.sort == b.sort);
+    found.more |= found.items.len() > SCAN_ITEMS_MAX;
+    found.items.truncate(SCAN_ITEMS_MAX);
+    Ok(found)
+}
+
+/// Returns the sort keys of the items of a scan that the engine has lost.
+fn lost_items<T>(core: &DataPath<T>, scan: &ItemScan) -> Vec<Bytes> {
+    let keys = core.store.lost_records().into_iter().map(|lost| lost.key);
+    keys.filter(|key| key.keyspace() == scan.key.keyspace() && key.key() == scan.key.key())
+        .filter_map(|key| key.sort().cloned())
+        .filter(|sort| scan.range.contains(sort))
+        .collect()
+}
+
+/// The beginning of a range, which is read for a client.
+struct Reading<'a, T> {
+    core: &'a DataPath<T>,
+    key: &'a ObjectKey,
+    range: &'a ItemRange,
+    limit: usize,
+}
+
+impl<T: Transport> Scan for Reading<'_, T> {
+    type Answer = ItemStates;
+
+    const OWN_FIRST: bool = true;
+
+    fn is_empty(answer: &ItemStates) -> bool {
+        answer.items.is_empty()
+    }
+
+    fn ask<'a>(
+        &'a self,
+        view: &'a Arc<View>,
+        ScanAsk {
+            node, as_fallback, ..
+        }: ScanAsk,
+        own: Option<&ItemStates>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<ItemStates, ReplicaError>> {
+        let own = own.iter().flat_map(|own| &own.items);
+        let held = own.filter(|item| item.state.is_some());
+        let wanted = ItemScan {
+            key: self.key.clone(),
+            range: self.range.clone(),
+            limit: self.limit,
+            known: held.map(|item| item.hash).collect(),
+            repair: as_fallback,
+        };
+        Box::pin(async move {
+            if node == view.me {
+                let own = async { scan(self.core, view, view.fence, &wanted) };
+                return self.core.blocking.run(own).await;
+            }
+
+            let transport = &self.core.transport;
+            match transport
+                .fetch_items(node, view.fence, &wanted, timeout)
+                .await
+            {
+                // A stand-in of an earlier release refuses, whatever the view of this node is.
+                Err(ReplicaError::Refused(Refusal::NotOwner)) if as_fallback => Err(
+                    ReplicaError::Failed("cannot stand in for a range".to_owned()),
+                ),
+                answer => answer,
+            }
+        })
+    }
+}
+
+/// What several nodes have of a range, as far as all of them have answered.
+#[derive(Debug, PartialEq, Eq)]
+struct Merged {
+    /// In the order of the range. Without a state if the item must be read on its own.
+    items: Vec<(Bytes, Option<State>)>,
+    rest: Option<ItemRange>,
+}
+
+impl Merged {
+    fn of(range: &ItemRange, owners: Vec<ItemStates>, stand_ins: Vec<ItemStates>) -> Self {
+        // An answer with more items is complete up to its last one.
+        let unfinished = owners.iter().chain(&stand_ins).filter(|states| states.more);
+        let ends = unfinished.filter_map(|states| states.items.last());
+        let ends = ends.map(|item| item.sort.clone());
+        let end = if range.reverse {
+            ends.max()
+        } else {
+            ends.min()
+        };
+        let rest = end.map(|end| range.behind(&end));
+
+        let owner_count = owners.len();
+        let is_covered =
+            |item: &ItemState| rest.as_ref().is_none_or(|rest| !rest.contains(&item.sort));
+        let mut copies: BTreeMap<Bytes, Copies> = BTreeMap::new();
+        for (at, states) in owners.into_iter().chain(stand_ins).enumerate() {
+            for item in states.items.into_iter().filter(is_covered) {
+                let of_item = copies.entry(item.sort.clone()).or_default();
+                of_item.of_owners += usize::from(at < owner_count);
+                of_item.all.push(item);
+            }
+        }
+
+        let items = copies.into_iter();
+        let mut items: Vec<_> = items
+            .map(|(sort, copies)| (sort, joined(&copies, owner_count)))
+            .collect();
+        if range.reverse {
+            items.reverse();
+        }
+        Self { items, rest }
+    }
+}
+
+/// The copies of one item.
+#[derive(Default)]
+struct Copies {
+    all: Vec<ItemState>,
+    of_owners: usize,
+}
+
+/// Joins the copies of one item. Equal states are sent once. Returns `None` if a state is too large
+/// for a page, or if one of the `owners` may have deleted a value.
+fn joined(copies: &Copies, owners: usize) -> Option<State> {
+    let mut whole = State::new();
+    for copy in &copies.all {
+        let mut equal = copies.all.iter().filter(|other| other.hash == copy.hash);
+        dynamokv_storage::join_states(&mut whole, equal.find_map(|copy| copy.state.as_ref())?);
+    }
+    let is_sure = copies.of_owners == owners || lives_until(&whole) == 0;
+    (is_sure || planted::is(Bug::LoneItemTrusted)).then_some(whole)
+}
+
+/// Limits of what one owner reads at once.
+const SCAN_ITEMS_MAX: usize = 1_000;
+const SCAN_BYTES_MAX: usize = 1 << 20;
+/// Limits of the dead items that one owner passes at once, where it has not met them before.
+const DEAD_ITEMS_MAX: usize = 4_096;
+const DEAD_BYTES_MAX: usize = 32 << 20;
+/// Reads of single items in progress at the same time.
+const AT_ONCE: usize = 16;
+/// Some of the items may be deleted.
+const SCAN_ITEMS_MIN: usize = 16;
+/// A page ends behind the item that reaches it. Most gRPC clients accept messages of 4 MiB.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// After this time a page is sent as soon as it has an item.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_storage::Value;
+    use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// A state with one value for each node whose bit is set.
+    fn state(writers: u8) -> State {
+        let mut state = State::new();
+        for node in (0..8).filter(|node| writers & 1 << node != 0) {
+            let dot = Dot::new(ActorId::new(node, Epoch(1)), 1);
+            let value = Value::new(HybridTime(node), vec![node as u8]);
+            state.join(State::delta(dot, value, &CausalContext::new()));
+        }
+        state
+    }
+
+    proptest! {
+        /// Owners with different copies and limits. All pages together have the join of all copies
+        /// of the items that every owner lists, and no state of the others.
+        #[test]
+        fn pages_have_each_item_once_with_all_values(
+            copies in vec(btree_map(0_u8..16, 1_u8.., 0..12), 1..4),
+            limits in vec(1_usize..5, 1..40),
+            reverse in any::<bool>(),
+        ) {
+            let mut expected: BTreeMap<Bytes, u8> = BTreeMap::new();
+            for (sort, writers) in copies.iter().flatten() {
+                *expected.entry(vec![*sort].into()).or_default() |= writers;
+            }
+            let mut expected: Vec<_> = expected
+                .into_iter()
+                .map(|(sort, writers)| {
+                    let is_shared = copies.iter().all(|copy| copy.contains_key(&sort[0]));
+                    (sort, is_shared.then(|| state(writers)))
+                })
+                .collect();
+            if reverse {
+                expected.reverse();
+            }
+            let mut limits = limits.into_iter().cycle();
+            let (mut found, mut rest) = (Vec::new(), Some(ItemRange { reverse, ..ItemRange::default() }));
+            while let Some(range) = rest {
+                let mut known = BTreeSet::new();
+                let answers = copies.iter().map(|copy| {
+                    let mut items: Vec<ItemState> = copy
+                        .iter()
+                        .map(|(sort, writers)| (Bytes::from(vec![*sort]), u128::from(*writers)))
+                        .filter(|(sort, _)| range.contains(sort))
+                        .map(|(sort, writers)| ItemState {
+                            state: known.insert((sort.clone(), writers)).then(|| state(writers as u8)),
+                            hash: StateHash(writers),
+                            sort,
+                        })
+                        .collect();
+                    if reverse {
+                        items.reverse();
+                    }
+                    let limit = limits.next().unwrap_or(1);
+                    let more = items.len() > limit;
+                    items.truncate(limit);
+                    ItemStates { items, more }
+                });
+                let merged = Merged::of(&range, answers.collect(), Vec::new());
+                found.extend(merged.items);
+                rest = merged.rest;
+            }
+            prop_assert_eq!(found, expected);
+        }
+    }
+}

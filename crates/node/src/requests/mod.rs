@@ -1,0 +1,139 @@
+//! The one way from a client's request to the data.
+//!
+//! Every front end calls [`Gate`] as a [`Store`]. It applies these rules to each operation, in this
+//! order:
+//!
+//! | rule | refuses | place |
+//! |---|---|---|
+//! | role | a caller that may not use the key | [`Caller::authorize`] |
+//! | form | a malformed field, or one beyond a fixed limit | [`parse`] |
+//! | start | all, while the node is in quarantine, no member, or without a catalog | [`gate`] |
+//! | keyspace | what its state, its kind or the cluster's features do not allow | [`gate`] |
+//! | quorum | R or W above N | [`gate`] |
+//! | deadline | a timeout of zero or above the limit; a late attempt, if the last writer wins | [`gate`] |
+//! | ttl | a value that would outlive the limit of its keyspace | [`gate`] |
+//! | quota | requests, keys or bytes above those of the keyspace | [`gate`], [`room`] |
+//! | admission | a request beyond `in-flight-max` | the coordinator's permit |
+//! | metrics | nothing; counts each outcome | this file |
+//!
+//! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
+//! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
+//! and quota once their result is known. An [`inquiry`] has no key, and passes those up to the quota.
+//!
+//! [`parse`]: dynamokv_rpc::objects::parse
+
+mod amend;
+mod batch;
+pub(crate) mod data_path;
+mod delete_range;
+mod gate;
+mod inquiry;
+pub(crate) mod items;
+pub(crate) mod keys;
+mod probe;
+mod programs;
+pub(crate) mod records;
+pub(crate) mod refusals;
+mod room;
+mod sizes;
+mod time_left;
+
+use std::sync::Arc;
+
+use dynamokv_api::{
+    Caller, ErrorKind, Failure, Method, Operation, Outcome, Outcomes, Request, Store,
+};
+use dynamokv_coordinator::{Degrade, Error, Membership};
+use dynamokv_rpc::objects::{Call, Reply};
+use tokio::time::Instant;
+
+use crate::base::transport::Transport;
+use crate::local::metrics::{Label, Requests};
+use crate::requests::data_path::DataPath;
+
+/// Checks and serves the requests of clients.
+pub(crate) struct Gate<T> {
+    core: Arc<DataPath<T>>,
+    pub(crate) started: Instant,
+    pub(crate) requests: Requests,
+    refusals: Arc<refusals::Refusals>,
+    sizes: sizes::Sizes,
+}
+
+impl<T: Transport> Gate<T> {
+    pub(crate) fn new(core: Arc<DataPath<T>>, refusals: Arc<refusals::Refusals>) -> Self {
+        Self {
+            core,
+            started: Instant::now(),
+            requests: Requests::default(),
+            refusals,
+            sizes: sizes::Sizes::default(),
+        }
+    }
+
+    /// Counts the outcome of a request, and words a failure for its client.
+    fn conclude(&self, arrival: Arrival, mut outcome: Outcome) -> Outcome {
+        if let Err(failure) = &mut outcome {
+            // Each client learns the clock by such a refusal. The attempt that follows is counted.
+            if failure.clock_ms.is_some() {
+                return outcome;
+            }
+            self.name_nodes(failure);
+        }
+        self.requests.note(
+            arrival.label,
+            arrival.method,
+            &outcome,
+            arrival.at.elapsed(),
+        );
+        if let Err(failure) = &mut outcome
+            && arrival.is_repeat
+            && matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded)
+        {
+            // The reason stays: it tells a client to try another node.
+            let cause = failure.message.replace("not applied: ", "");
+            failure.message =
+                format!("unknown: an earlier attempt may be applied; this one failed: {cause}");
+            failure.kind = ErrorKind::Unknown;
+        }
+        outcome
+    }
+
+    fn name_nodes(&self, failure: &mut Failure) {
+        failure.message = self.core.cluster.with_names(&failure.message);
+    }
+
+    /// Serves a call of the program that holds the node, or one whose caller was authorized.
+    pub(crate) async fn run(&self, call: Call, degrade: Degrade) -> Result<Reply, Error> {
+        self.await_start().await?;
+        let admitted = self.admit(&self.core.cluster.view(), call)?;
+        admitted.run(degrade).await
+    }
+}
+
+impl<T: Transport> Store for Gate<T> {
+    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        batch::serve(self, caller, requests)
+    }
+}
+
+/// What metrics and failures tell of a request.
+#[derive(Clone, Copy)]
+struct Arrival {
+    method: Method,
+    label: Label,
+    at: Instant,
+    is_repeat: bool,
+}
+
+impl Arrival {
+    fn of(request: &Request, label: Label, at: Instant) -> Self {
+        let is_repeat = matches!(&request.operation, Operation::Write(write) if write.age.is_some() || write.settle);
+        Self {
+            method: request.method(),
+            label,
+            at,
+            is_repeat,
+        }
+    }
+}

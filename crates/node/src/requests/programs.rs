@@ -1,0 +1,223 @@
+//! Runs commands of Redis in the way of their keyspace.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program};
+use dynamokv_register::functions::Ttl;
+use dynamokv_rpc::objects::{Amendment, Ran, Run};
+use dynamokv_storage::{Keyspace, visible_values};
+use dynamokv_vclock::CausalContext;
+
+use super::time_left::TimeLeft;
+use super::{amend, gate, room};
+use crate::base::relayed::reported;
+use crate::base::transport::Transport;
+use crate::cluster::settings::first_use;
+use crate::registers::programs::{self, Runner};
+use crate::repair::expiry;
+use crate::requests::data_path::DataPath;
+
+/// Checks that a keyspace with these settings can run a program.
+pub(super) fn admit<T>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    name: &Keyspace,
+) -> Result<(), Error> {
+    let field = "Redis commands";
+    if !core.features.is_on(Feature::Receipts) {
+        Err(Error::ReceiptsOff { field })
+    } else if !core.features.is_on(Feature::WriteOrder) {
+        Err(Error::WriteOrderOff { field })
+    } else if keyspace.linearizable
+        || keyspace.last_writer
+        || first_use::is_due(&core.keyspaces, name)
+    {
+        Ok(())
+    } else {
+        let name = name.as_str();
+        let message = format!(
+            "keyspace {name} keeps siblings, or was not created; Redis clients need one of `dynamokv keyspace create NAME` with `--kind linearizable` or `--last-writer`"
+        );
+        let failure = Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message);
+        Err(reported(core.me, failure))
+    }
+}
+
+pub(super) async fn run<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: KeyspaceSettings,
+    run: Run,
+) -> Result<Ran, Error> {
+    let registers = &core.registers;
+    if keyspace.last_writer {
+        return Box::pin(by_last_writer(core, &keyspace, run)).await;
+    }
+    match run.write {
+        Some(attempt) if keyspace.linearizable => {
+            let options = TimeLeft::of(core, &run.options).limit(run.options)?;
+            programs::write(registers, (&run.key, run.program), attempt, options).await
+        }
+        Some(_) => Err(Box::pin(first_use::create(
+            core,
+            &core.features,
+            run.key.keyspace().as_str(),
+        ))
+        .await),
+        None => {
+            let options = keyspace.linearizable.then_some(&run.options);
+            if options.is_none() {
+                let time = TimeLeft::of(core, &run.options);
+                let ordinary = Box::pin(read(core, &keyspace, &run, &time, Degrade::Never)).await?;
+                ordinary.map_or(Ok(()), |_| {
+                    Err(first_use::has_keys(core.me, run.key.keyspace().as_str()))
+                })?;
+            }
+            let program = decode(core, &run).await?;
+            programs::read(registers, keyspace, (&run.key, program), options).await
+        }
+    }
+}
+
+async fn decode<T>(core: &DataPath<T>, run: &Run) -> Result<Arc<Program>, Error> {
+    let encoded = run.program.clone();
+    let decoded = programs::in_turn(&core.registers, &run.key, move |allowance, _| {
+        Outline::of(&encoded).check(allowance)?;
+        Ok(Program::decode(encoded.clone()))
+    });
+
+    let program = decoded.await?.ok_or(Error::FunctionUnknown)?;
+    match program.is_write() && run.write.is_none() {
+        true => Err(Error::Malformed {
+            field: "program",
+            rule: "a read has commands that write",
+        }),
+        false => Ok(Arc::new(program)),
+    }
+}
+
+/// Reads the key unless the commands need no value, and then writes their result.
+async fn by_last_writer<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    run: Run,
+) -> Result<Ran, Error> {
+    let time = TimeLeft::of(core, &run.options);
+    let program = decode(core, &run).await?;
+    let all = |is: fn(&Command) -> bool| program.is_write() && program.commands.iter().all(is);
+    // A value that this side of a partition cannot read must be deleted too.
+    let deletes = all(is_delete);
+    let degrade = if deletes {
+        Degrade::Always
+    } else if program.commands.iter().any(writes_what_it_reads) {
+        Degrade::Never
+    } else {
+        Degrade::IfInformed
+    };
+
+    let found = match all(Command::is_blind) {
+        true => None,
+        false => match read(core, keyspace, &run, &time, degrade).await {
+            Err(_) if deletes => None,
+            found => found?,
+        },
+    };
+    let (runner, by) = (Runner::new(&core.registers, *keyspace), core.me);
+    let end_ms = found.as_ref().and_then(|found| found.expires_ms);
+    let run_on = |found| {
+        runner.run(
+            &core.registers,
+            Arc::clone(&program),
+            &run.key,
+            (found, None),
+        )
+    };
+    let (answer, change) = run_on(found).await?;
+    let (amendment, value, content_type, expiry) = match change {
+        Change::Write {
+            body,
+            media_type,
+            expiry,
+        } => (Amendment::Replace, Some(body), media_type, Some(expiry)),
+        Change::Expire(expiry) => (Amendment::Touch, None, None, Some(expiry)),
+        _ if deletes || change == Change::Delete => (Amendment::Replace, None, None, None),
+        _ => return Ok(Ran { answer, by }),
+    };
+    let attempt = run.write.as_ref();
+    let repeated = attempt.is_some_and(|it| it.repeated);
+    let deadline_ms = attempt.and_then(|it| it.deadline_ms);
+    let mut terms = gate::terms(core, keyspace, repeated, deadline_ms);
+    let expiry = expiry.map(|expiry| match expiry {
+        Expiry::Keep => end_ms.map_or(Expiry::Never, Expiry::At),
+        stated => stated,
+    });
+    let ttl_ms = match expiry.map(|expiry| runner.ttl(expiry)).transpose()? {
+        Some(Ttl::Millis(ms)) => Some(ms),
+        Some(Ttl::Until(end_ms)) => {
+            terms.expires_ms = Some(end_ms);
+            Some(end_ms.saturating_sub(core.clock.now_ms()).max(1))
+        }
+        other => other.map(|_| 0),
+    };
+    let mut write = PutRequest {
+        key: run.key.clone(),
+        value,
+        content_type: content_type.map(Into::into),
+        context: CausalContext::new(),
+        return_values: false,
+        idempotency_key: attempt.and_then(|it| it.idempotency_key.clone()),
+        options: Options {
+            ttl: ttl_ms.map(Duration::from_millis),
+            ..time.limit(run.options)?
+        },
+    };
+    expiry::admit(&core.clock, &core.features, &mut write)?;
+    if write.value.is_some() && room::is_limited(keyspace) {
+        let read = |read| gate::read(core, keyspace, read, Degrade::Never);
+        room::check(core, keyspace, &mut write, true, read).await?;
+    }
+    let answer = match amend::object(core, keyspace, write, amendment, terms, None).await {
+        // The value has gone since the read.
+        Err(Error::NotFound) => run_on(None).await?.0,
+        written => written.map(|_| answer)?,
+    };
+    Ok(Ran { answer, by })
+}
+
+fn is_delete(command: &Command) -> bool {
+    matches!(command.spec().name, "del" | "unlink")
+}
+
+/// After a degraded read, such a command could replace a value by one made from an older value.
+/// `RENAME` and `COPY` write what their `DUMP` has read.
+fn writes_what_it_reads(command: &Command) -> bool {
+    let spec = command.spec();
+    spec.name == "dump" || spec.is_write && !command.is_blind() && !is_delete(command)
+}
+
+/// Leaves half of the time to a write.
+async fn read<T: Transport>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    run: &Run,
+    time: &TimeLeft<'_>,
+    degrade: Degrade,
+) -> Result<Option<Entry>, Error> {
+    let mut options = time.limit(run.options)?;
+    if run.write.is_some() {
+        (options.quorum, options.timeout) = (None, options.timeout.map(|left| left / 2));
+    }
+    let key = run.key.clone();
+    let found = gate::read_visible(core, keyspace, GetRequest { key, options }, degrade).await?;
+    Ok(visible_values(&found.state).pop().and_then(|value| {
+        let media_type = value.content_type.as_deref().map(str::to_owned);
+        Some(Entry::new(
+            value.body.clone()?,
+            media_type,
+            value.expires_ms,
+        ))
+    }))
+}

@@ -1,0 +1,201 @@
+//! Collects the copies that all live members have of some partitions, in three rounds.
+//!
+//! Data only moves towards its owners, and is deleted where it was when they have it. So the members
+//! that may hand something over are asked before the owners: a hint that is delivered meanwhile is
+//! seen in one of the two places. Then one owner of each partition sends its copies, and the others
+//! only those that differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
+use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_storage::ObjectKey;
+use dynamokv_storage::planted::{self, Bug};
+use futures_util::future::join_all;
+use prost::Message;
+
+use super::TIMEOUT;
+use super::scan::{self, Scan, Scanned};
+use crate::base::transport::Transport;
+use crate::cluster::catalog::Question;
+use crate::requests::data_path::DataPath;
+
+/// What the members have, as far as all of them have read.
+#[derive(Default)]
+pub(super) struct Gathered {
+    /// The different encoded states of each key; none if all its records are damaged.
+    pub(super) copies: BTreeMap<ObjectKey, Vec<Bytes>>,
+    /// The last key that all have read, if more follow.
+    pub(super) end: Option<ObjectKey>,
+    /// The members that are down or have failed.
+    pub(super) absent: BTreeMap<NodeId, AnswerKind>,
+    /// The size of one copy of what was scanned.
+    pub(super) bytes: u64,
+    pub(super) version_floor: u64,
+    hashes: BTreeSet<[u8; 16]>,
+    whole: BTreeSet<(PartitionId, NodeId)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    Holders,
+    FirstOwner,
+    OtherOwners,
+}
+
+/// Runs `scan` for the `partitions`. The members in `absent` are not asked.
+///
+/// # Errors
+/// [`Error::Unreadable`] if fewer than `needed` owners of a partition have a whole copy.
+pub(super) async fn gather<T: Transport>(
+    core: &DataPath<T>,
+    view: &View,
+    (mut scan, partitions): (Scan, RangeInclusive<u32>),
+    needed: usize,
+    absent: BTreeMap<NodeId, AnswerKind>,
+) -> Result<Gathered, Error> {
+    let mut gathered = Gathered {
+        absent,
+        ..Gathered::default()
+    };
+    let rings = || {
+        [Some(&view.current), view.next.as_ref()]
+            .into_iter()
+            .flatten()
+    };
+    let members = rings().flat_map(|ring| ring.members());
+    let members: BTreeSet<NodeId> = members.map(|member| member.id).collect();
+    for node in members.difference(&view.live) {
+        gathered.absent.insert(*node, AnswerKind::Down);
+    }
+    let mut scanned_owners = BTreeSet::new();
+    for round in [Round::Holders, Round::FirstOwner, Round::OtherOwners] {
+        let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
+        for id in gathered.reached(view, &partitions) {
+            let owners = rings().flat_map(|ring| ring.owners_of(id));
+            let mut nodes: Vec<NodeId> = match round {
+                Round::Holders if scan.is_linearizable => Vec::new(),
+                Round::Holders if planted::is(Bug::HintsNotScanned) => Vec::new(),
+                Round::Holders => {
+                    let stays = |node: &&NodeId| rings().all(|ring| ring.owns(**node, id));
+                    members
+                        .iter()
+                        .filter(|node| !stays(node))
+                        .copied()
+                        .collect()
+                }
+                Round::FirstOwner | Round::OtherOwners => owners.copied().collect(),
+            };
+            nodes.retain(|node| !gathered.absent.contains_key(node));
+            if round == Round::FirstOwner {
+                nodes.sort_by_key(|node| (*node != view.me, !view.shares_zone(*node)));
+                nodes.truncate(1);
+            }
+            for node in nodes {
+                if round == Round::Holders || scanned_owners.insert((id, node)) {
+                    asked.entry(node).or_default().push(id.0);
+                }
+            }
+        }
+        if round == Round::OtherOwners {
+            // Their copies are a little different, which must not end the page earlier.
+            scan.bytes_max *= 2;
+        }
+        scan.until = gathered.end.as_ref().map(ObjectKey::encode);
+        scan.known = gathered.hashes.iter().flatten().copied().collect();
+        let scans = asked.into_iter().map(|(node, partitions)| {
+            let scan = Scan {
+                partitions,
+                ..scan.clone()
+            };
+            async move { (node, ask(core, view, node, scan).await) }
+        });
+        for (node, answer) in join_all(scans).await {
+            if let Err(error) = answer.and_then(|scanned| gathered.add(node, round, scanned)) {
+                let failed = AnswerKind::Failed(error.to_string());
+                gathered.absent.insert(node, failed);
+            }
+        }
+    }
+    for id in gathered.reached(view, &partitions) {
+        gathered.check_quorum(view, id, needed)?;
+    }
+    if let Some(end) = &gathered.end {
+        gathered.copies.retain(|key, _| key <= end);
+    }
+    Ok(gathered)
+}
+
+async fn ask<T: Transport>(
+    core: &DataPath<T>,
+    view: &View,
+    node: NodeId,
+    scan: Scan,
+) -> Result<Scanned, ReplicaError> {
+    if node != view.me {
+        let question = Question::Records(scan.encode_to_vec().into());
+        return question.ask(core, node, TIMEOUT).await;
+    }
+    // The scan blocks this task, so the requests to the others are sent first.
+    tokio::task::yield_now().await;
+    let own = async { scan::own(core, view, &scan) };
+    core.blocking.run(own).await
+}
+
+impl Gathered {
+    /// Returns the partitions up to the end of the page.
+    fn reached(
+        &self,
+        view: &View,
+        partitions: &RangeInclusive<u32>,
+    ) -> impl Iterator<Item = PartitionId> + use<> {
+        let of = |end: &ObjectKey| view.current.partition_of(end.token()).0;
+        let last = self.end.as_ref().map_or(*partitions.end(), of);
+        (*partitions.start()..=last).map(PartitionId)
+    }
+
+    fn add(&mut self, node: NodeId, round: Round, scanned: Scanned) -> Result<(), ReplicaError> {
+        for copy in scanned.copies {
+            let key = ObjectKey::decode(&copy.key)?;
+            if self.hashes.insert(copy.hash()) {
+                self.copies.entry(key).or_default().push(copy.state);
+            }
+        }
+        for key in &scanned.lost {
+            self.copies.entry(ObjectKey::decode(key)?).or_default();
+        }
+        let end = scanned.end.as_ref().map(ObjectKey::decode).transpose()?;
+        self.end = self.end.take().into_iter().chain(end).min();
+        self.version_floor = self.version_floor.max(scanned.version_floor);
+        if round == Round::FirstOwner {
+            self.bytes += scanned.bytes;
+        }
+        if round != Round::Holders {
+            let whole = scanned.whole.into_iter().map(PartitionId);
+            self.whole.extend(whole.map(|id| (id, node)));
+        }
+        Ok(())
+    }
+
+    fn check_quorum(&self, view: &View, id: PartitionId, needed: usize) -> Result<(), Error> {
+        let owners = view.read_ring().owners_of(id);
+        let is_whole = |node: &&NodeId| self.whole.contains(&(id, **node));
+        if owners.iter().filter(is_whole).count() >= needed.min(owners.len()) {
+            return Ok(());
+        }
+        let answer = |node: &NodeId| {
+            let kind = match self.absent.get(node) {
+                _ if is_whole(&node) => AnswerKind::Replica,
+                Some(absent) => absent.clone(),
+                None => AnswerKind::Failed(INCOMPLETE.to_owned()),
+            };
+            Answer { node: *node, kind }
+        };
+        let answers = owners.iter().map(answer).collect();
+        Err(Error::Unreadable { needed, answers })
+    }
+}
+
+const INCOMPLETE: &str = "its copy is damaged, or is still being refilled";

@@ -1,0 +1,136 @@
+//! Gives ordinary keys exactly the values of their records: one batch of reads, then one of writes.
+
+use std::time::Duration;
+
+use dynamokv_api::{Failure, Request, Write};
+use dynamokv_coordinator::{Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, Terms};
+use dynamokv_rpc::objects::{TTL_MS_MAX, parse};
+use dynamokv_rpc::pb;
+use dynamokv_storage::{State, Value};
+use dynamokv_vclock::{CausalContext, HybridTime};
+use futures_util::StreamExt;
+
+use super::TIMEOUT;
+use super::read::values;
+use super::write::{Checked, Done, Outcomes, options};
+use crate::base::transport::Transport;
+use crate::base::{keyspaces, lost};
+use crate::registers::programs;
+use crate::requests::Gate;
+use crate::requests::gate::visible_after_read;
+
+impl<T: Transport> Gate<T> {
+    /// `ttl` is that of the values that name no expiry.
+    pub(super) async fn overwrite(&self, records: Vec<Checked>, ttl: Option<Duration>) -> Outcomes {
+        let core = self.core.as_ref();
+        core.prefetch(records.iter().map(|record| &record.key))
+            .await;
+        let reads = records.iter().map(|record| GetRequest {
+            key: record.key.clone(),
+            options: options(&record.settings, record.settings.read_quorum),
+        });
+        let reads: Vec<GetRequest> = reads.collect();
+        let found: Vec<_> = core.coordinator.get_all(reads.into_iter()).collect().await;
+        let (mut outcomes, mut writes, mut places) = (Outcomes::new(), Vec::new(), Vec::new());
+        for (at, reply) in found {
+            let planned = self.plan_writes(&records[at], reply, ttl).await;
+            let outcome = planned.map(|(done, planned)| {
+                places.extend(planned.iter().map(|_| outcomes.len()));
+                writes.extend(planned);
+                done
+            });
+            outcomes.push((records[at].index, outcome));
+        }
+        let mut written = core.coordinator.write_all(writes.into_iter());
+        while let Some((at, reply)) = written.next().await {
+            if let Err(error) = reply {
+                outcomes[places[at]].1 = Err(error.into());
+            }
+        }
+        outcomes
+    }
+
+    /// Returns the writes that leave the values of a record. All have the context of the read, so
+    /// they replace what is there, and not each other.
+    async fn plan_writes(
+        &self,
+        record: &Checked,
+        reply: Result<GetReply, Error>,
+        ttl: Option<Duration>,
+    ) -> Result<(Done, Vec<(PutRequest, Terms)>), Failure> {
+        let core = self.core.as_ref();
+        let (present, context) =
+            match reply.map_err(|error| lost::explain(&core.cluster.view(), error)) {
+                Err(error) if error.kind() == ErrorKind::Damaged => {
+                    (State::new(), lost::context(core.me))
+                }
+                reply => {
+                    let state = visible_after_read(core, &record.settings, reply?)?.state;
+                    let context = state.context().clone();
+                    (state, context)
+                }
+            };
+        let present = values(&present);
+        let lasts =
+            keyspaces::ttl_or_default(&record.settings, ttl).is_none_or(|ttl| ttl.is_zero());
+        let is_present = |wanted: &pb::RecordValue| {
+            let expires_ms = wanted.expires_ms.or(lasts.then_some(0));
+            let wanted = (&wanted.value, &wanted.content_type, expires_ms);
+            let mut present = present.iter();
+            present.any(|value| (&value.value, &value.content_type, value.expires_ms) == wanted)
+        };
+        if present.len() == record.values.len() && record.values.iter().all(is_present) {
+            return Ok((Done::Unchanged, Vec::new()));
+        }
+        let mut writes = Vec::new();
+        for value in &record.values {
+            writes.push(
+                self.admit_value(record, value, ttl, context.clone())
+                    .await?,
+            );
+        }
+        let done = if present.is_empty() {
+            Done::Written
+        } else {
+            Done::Replaced
+        };
+        Ok((done, writes))
+    }
+
+    /// Applies the rules for a put to one value of a record.
+    pub(super) async fn admit_value(
+        &self,
+        record: &Checked,
+        value: &pb::RecordValue,
+        ttl: Option<Duration>,
+        context: CausalContext,
+    ) -> Result<(PutRequest, Terms), Failure> {
+        let (core, key) = (self.core.as_ref(), &record.key);
+        let mut write = Write::put(value.value.clone());
+        write.content_type.clone_from(&value.content_type);
+        write.ttl = match value.expires_ms {
+            None => ttl,
+            Some(0) => Some(Duration::ZERO),
+            Some(end_ms) => {
+                let left_ms = end_ms.saturating_sub(core.clock.read().time.latest_ms);
+                // Redis clients may set a later end than a put can. The terms below keep it.
+                let left_ms = match left_ms <= 2 * programs::TTL_MS_MAX {
+                    true => left_ms.clamp(1, TTL_MS_MAX),
+                    false => left_ms,
+                };
+                Some(Duration::from_millis(left_ms))
+            }
+        };
+        let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), write);
+        (request.sort, request.timeout) = (key.sort().cloned(), Some(TIMEOUT));
+        let (call, _) = parse(request, core.config.value_bytes_max)?;
+        let admitted = self.admit(&core.cluster.view(), call)?;
+        let (put, mut terms) = admitted.into_write(context).await?;
+        core.store.check_value(&Value {
+            content_type: put.content_type.clone(),
+            ..Value::tombstone(HybridTime(0))
+        })?;
+        terms.expires_ms = value.expires_ms.filter(|end_ms| *end_ms > 0);
+        Ok((put, terms))
+    }
+}

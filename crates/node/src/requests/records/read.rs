@@ -1,0 +1,360 @@
+//! Returns pages of records to a client.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::{Caller, Failure, ListKeys, Request};
+use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, GetRequest, Options};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_ring::{NodeId, Token, TokenRange};
+use dynamokv_rpc::objects::resume_after;
+use dynamokv_rpc::pb;
+use dynamokv_storage::{
+    Keyspace, ObjectKey, State, decode_state, encode_state, join_states, visible_values,
+};
+use futures_util::stream::{self, StreamExt};
+use prost::Message;
+use tokio::time::Instant;
+
+use super::gather::gather;
+use super::scan::{Filter, Scan};
+use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
+use crate::base::keyspaces;
+use crate::base::transport::Transport;
+use crate::registers;
+use crate::repair::expiry;
+use crate::requests::Gate;
+use crate::requests::data_path::DataPath;
+
+const SHARDS_MAX: u32 = 1 << 16;
+const PAGE_BYTES: u32 = 1 << 20;
+const PAGE_BYTES_MAX: u32 = 4 << 20;
+/// After this time a page is sent, however little it has.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
+const WIDTH_MAX: u32 = 1_024;
+
+/// Where a read continues.
+#[derive(Clone, PartialEq, Message)]
+struct Cursor {
+    #[prost(bool, tag = "1")]
+    is_linearizable: bool,
+    #[prost(fixed64, tag = "2")]
+    token: u64,
+    /// An encoded key with this token, which has been read.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    after: Option<Bytes>,
+    /// Number of further partitions that are scanned together. It grows while they hold little.
+    #[prost(uint32, tag = "4")]
+    further: u32,
+}
+
+impl<T: Transport> Gate<T> {
+    /// Returns a page of records. Like the further pages of a listing, it counts towards no quota.
+    ///
+    /// # Errors
+    /// The caller lacks a role, a field is invalid, or too few owners answer.
+    pub(crate) async fn read_records(
+        &self,
+        caller: &dyn Caller,
+        mut request: pb::ReadRecordsRequest,
+    ) -> Result<pb::ReadRecordsResponse, Failure> {
+        if request.keyspaces.is_empty() {
+            authorize_all(caller)?;
+        }
+        for name in &request.keyspaces {
+            let prefix = request.prefix.clone();
+            caller.authorize(&Request::new(name, prefix, ListKeys::default()))?;
+        }
+        let tokens = shard(&request)?;
+        let mut cursor = Cursor::decode(request.cursor.clone()).map_err(|_| {
+            Failure::malformed("cursor: malformed; pass back `next` of the last page")
+        })?;
+        cursor.token = cursor.token.clamp(tokens.first.0, tokens.last.0);
+        self.await_start().await?;
+        if !self.core.keyspaces.is_known() {
+            return Err(Error::NoCatalog.into());
+        }
+        request.keyspaces.sort();
+        let named = request.keyspaces.iter().map(|name| Keyspace::new(name));
+        let reading = Reading {
+            core: &self.core,
+            named: named.collect::<Result<_, _>>()?,
+            filter: Filter {
+                keyspaces: request.keyspaces,
+                prefix: request.prefix,
+            },
+            tokens,
+            quorum: request.r.map(|r| r as usize),
+            with_states: request.states,
+            bytes_max: match request.bytes_max {
+                0 => PAGE_BYTES.into(),
+                bytes => bytes.min(PAGE_BYTES_MAX).into(),
+            },
+            absent: BTreeMap::new(),
+            given: None,
+            page: pb::ReadRecordsResponse::default(),
+        };
+        reading.page(cursor).await.map_err(|error| {
+            let mut failure = error.into();
+            self.name_nodes(&mut failure);
+            failure
+        })
+    }
+}
+
+/// Returns the tokens of the shard of a request.
+fn shard(request: &pb::ReadRecordsRequest) -> Result<TokenRange, Failure> {
+    let (shard, shards) = (request.shard, request.shards.max(1));
+    if shards > SHARDS_MAX || shard >= shards {
+        return Err(Failure::malformed(format!(
+            "shard: {shard} of {shards}, but must be below `shards`, which is at most {SHARDS_MAX}"
+        )));
+    }
+    let start = |shard: u32| (u128::from(shard) << 64) / u128::from(shards);
+    Ok(TokenRange {
+        first: Token(start(shard) as u64),
+        last: Token((start(shard + 1) - 1) as u64),
+    })
+}
+
+struct Reading<'a, T> {
+    core: &'a DataPath<T>,
+    named: Vec<Keyspace>,
+    filter: Filter,
+    tokens: TokenRange,
+    quorum: Option<usize>,
+    with_states: bool,
+    bytes_max: u64,
+    absent: BTreeMap<NodeId, AnswerKind>,
+    /// The last key of the page.
+    given: Option<ObjectKey>,
+    page: pb::ReadRecordsResponse,
+}
+
+impl<T: Transport> Reading<'_, T> {
+    async fn page(mut self, mut at: Cursor) -> Result<pb::ReadRecordsResponse, Error> {
+        let (began, mut start) = (Instant::now(), at.clone());
+        let next = loop {
+            let Some(next) = self.step(&at).await? else {
+                break None;
+            };
+            if next.is_linearizable != start.is_linearizable {
+                (start, self.given) = (next.clone(), None);
+            }
+            at = next;
+            let is_full = self.page.scanned_bytes >= self.bytes_max / 2;
+            if (is_full || began.elapsed() >= PAGE_TIME_MAX)
+                && let Some(shown) = self.shown(&start, &at)?
+            {
+                break Some(shown);
+            }
+        };
+        if let Some(next) = next {
+            (self.page.next_token, self.page.next) = (next.token, next.encode_to_vec().into());
+        }
+        let absent = self.absent.into_iter();
+        let absent = absent.map(|(node, kind)| pb::Answer::from(&Answer { node, kind }));
+        self.page.absent = absent.collect();
+        Ok(self.page)
+    }
+
+    /// Adds what one round of scans finds. Returns where the read continues; `None` at its end.
+    async fn step(&mut self, at: &Cursor) -> Result<Option<Cursor>, Error> {
+        if !self.has_kind(at.is_linearizable) {
+            return Ok(self.next_kind(at));
+        }
+        let (coordinator, mut options) = (&self.core.coordinator, Options::default());
+        let (_, _permit) = coordinator.reserve(Some(TIMEOUT))?;
+        // A membership change waits for the guard.
+        let (guard, view) = coordinator.begin();
+        options.quorum = self.quorum;
+        coordinator.check_read_quorum(&view, &options)?;
+        let usual = match at.is_linearizable {
+            true => view.read_ring().replicas_wanted() / 2 + 1,
+            false => self.core.read_quorum(&view).get(),
+        };
+        let first = view.current.partition_of(Token(at.token));
+        let last = view.current.partition_of(self.tokens.last).0;
+        let last = last.min(first.0 + at.further.min(WIDTH_MAX));
+        let scan = Scan {
+            filter: self.filter.clone(),
+            is_linearizable: at.is_linearizable,
+            first_token: at.token,
+            last_token: self.tokens.last.0,
+            after: at.after.clone(),
+            bytes_max: self.bytes_max,
+            ..Scan::default()
+        };
+        let (needed, absent) = (
+            self.quorum.unwrap_or(usual),
+            std::mem::take(&mut self.absent),
+        );
+        let gathered = gather(self.core, &view, (scan, first.0..=last), needed, absent).await?;
+        drop(guard);
+        self.absent = gathered.absent;
+        self.page.scanned_bytes += gathered.bytes;
+        self.page.version_floor = self.page.version_floor.max(gathered.version_floor);
+
+        let present = gathered.copies.into_iter().filter_map(|(key, states)| {
+            let (age, settings) = self.core.keyspaces.find(key.keyspace());
+            let is_present = age.is_eq() && settings.linearizable == at.is_linearizable;
+            is_present.then_some((key, settings, states))
+        });
+        let present: Vec<_> = present.collect();
+        let end = if at.is_linearizable {
+            let keys = present.into_iter().map(|(key, ..)| key);
+            self.add_registers(keys.collect()).await?.or(gathered.end)
+        } else {
+            for (key, settings, states) in present {
+                self.add_object(key, &settings, states)?;
+            }
+            gathered.end
+        };
+        let last = view.current.range_of(dynamokv_ring::PartitionId(last)).last;
+        Ok(match end {
+            Some(end) => Some(Cursor {
+                is_linearizable: at.is_linearizable,
+                token: end.token().0,
+                after: Some(end.encode()),
+                further: at.further / 2,
+            }),
+            None if last >= self.tokens.last => self.next_kind(at),
+            None => Some(Cursor {
+                is_linearizable: at.is_linearizable,
+                token: last.0 + 1,
+                after: None,
+                further: match gathered.bytes < self.bytes_max / 4 {
+                    true => at.further.min(WIDTH_MAX) * 2 + 1,
+                    false => at.further,
+                },
+            }),
+        })
+    }
+
+    /// Returns whether a wanted keyspace may be of this kind.
+    fn has_kind(&self, is_linearizable: bool) -> bool {
+        let keyspaces = &self.core.keyspaces;
+        if self.named.is_empty() {
+            return !is_linearizable || keyspaces.has_linearizable();
+        }
+        let mut named = self.named.iter().map(|named| keyspaces.present(named));
+        named.any(|keyspace| keyspaces.get(&keyspace).linearizable == is_linearizable)
+    }
+
+    fn next_kind(&self, at: &Cursor) -> Option<Cursor> {
+        (!at.is_linearizable && self.has_kind(true)).then(|| Cursor {
+            is_linearizable: true,
+            token: self.tokens.first.0,
+            ..Cursor::default()
+        })
+    }
+
+    /// Returns a cursor for `at` that reveals no key which the caller may not read; `None` if the
+    /// page must scan further for that.
+    fn shown(&self, start: &Cursor, at: &Cursor) -> Result<Option<Cursor>, Error> {
+        let end = at.after.as_ref().map(ObjectKey::decode).transpose()?;
+        let foreign = end.filter(|end| !self.filter.accepts(end));
+        let Some((end, named)) = foreign.zip(self.named.first()) else {
+            return Ok(Some(at.clone()));
+        };
+        let after = resume_after(named, Token(start.token), self.given.as_ref(), &end);
+        Ok(after.map(|after| Cursor {
+            token: after.token().0,
+            after: Some(after.encode()),
+            ..at.clone()
+        }))
+    }
+
+    fn add_object(
+        &mut self,
+        key: ObjectKey,
+        settings: &KeyspaceSettings,
+        states: Vec<Bytes>,
+    ) -> Result<(), Error> {
+        let mut record = named(&key);
+        self.given = Some(key);
+        let joined = || {
+            let mut whole = State::new();
+            for state in &states {
+                join_states(&mut whole, &decode_state(state)?);
+            }
+            Ok::<_, Error>(whole)
+        };
+        match states.as_slice() {
+            [] => {
+                self.page.lost.push(record);
+                return Ok(());
+            }
+            [only] if self.with_states => record.state = only.clone(),
+            _ if self.with_states => record.state = encode_state(&joined()?).into(),
+            _ => {
+                let state = keyspaces::resolve(settings, joined()?);
+                record.values = values(&expiry::visible(&self.core.clock, state)?);
+            }
+        }
+        self.page.records.push(record);
+        Ok(())
+    }
+
+    /// Reads registers until the page is full. Returns the last key if others are left.
+    async fn add_registers(&mut self, keys: Vec<ObjectKey>) -> Result<Option<ObjectKey>, Error> {
+        let (core, mut options) = (self.core, Options::default());
+        options.timeout = Some(TIMEOUT);
+        let read = |key: ObjectKey| async move {
+            let request = GetRequest {
+                key: key.clone(),
+                options,
+            };
+            (
+                key,
+                registers::requests::get(&core.registers, request).await,
+            )
+        };
+        let mut reads = stream::iter(keys).map(read).buffered(REGISTERS_AT_ONCE);
+        let mut bytes = 0;
+        while let Some((key, reply)) = reads.next().await {
+            let mut record = named(&key);
+            match reply {
+                Err(error) if error.kind() == ErrorKind::Damaged => self.page.lost.push(record),
+                reply => {
+                    let state = reply?.state;
+                    record.version = state.values().next().map_or(0, |(dot, _)| dot.counter);
+                    record.values = values(&state);
+                    self.page.version_floor = self.page.version_floor.max(record.version);
+                    if let [value] = record.values.as_slice() {
+                        bytes += value.value.len() as u64;
+                        self.page.scanned_bytes += value.value.len() as u64;
+                        self.page.records.push(record);
+                    }
+                }
+            }
+            self.given = Some(key);
+            if bytes >= self.bytes_max {
+                return Ok(self.given.clone());
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn named(key: &ObjectKey) -> pb::Record {
+    pb::Record {
+        keyspace: key.keyspace().as_str().to_owned(),
+        key: key.key().clone(),
+        sort: key.sort().cloned().unwrap_or_default(),
+        ..pb::Record::default()
+    }
+}
+
+/// Returns the values of a state that are no tombstones.
+pub(super) fn values(state: &State) -> Vec<pb::RecordValue> {
+    let values = visible_values(state).into_iter();
+    let values = values.map(|value| pb::RecordValue {
+        value: value.body.clone().unwrap_or_default(),
+        content_type: value.content_type.as_deref().map(str::to_owned),
+        expires_ms: Some(value.expires_ms.unwrap_or(0)),
+        time_ms: value.time.millis(),
+    });
+    values.collect()
+}

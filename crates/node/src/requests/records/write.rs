@@ -1,0 +1,301 @@
+//! Checks the records of a client, and writes each in the way of its keyspace.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_api::{Caller, Failure, Reason, Request, Write};
+use dynamokv_coordinator::{Error, Membership, Options, PutRequest, QuorumMode};
+use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_register::Register;
+use dynamokv_register::functions::Restore;
+use dynamokv_rpc::pb;
+use dynamokv_storage::{Delta, ObjectKey, State, lives_until};
+use futures_util::stream::{self, StreamExt};
+
+use super::read::values;
+use super::{REGISTERS_AT_ONCE, TIMEOUT};
+use crate::base::keyspaces;
+use crate::base::transport::Transport;
+use crate::cluster::settings::first_use;
+use crate::registers::restore::{self, VERSION_MAX};
+use crate::repair::expiry;
+use crate::requests::Gate;
+
+const RECORDS_MAX: usize = 1_024;
+
+/// How records meet what their keys have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// New writes of values, with this ttl for those that name no expiry.
+    Import(Option<Duration>),
+    /// New writes of the values of a backup.
+    Overwrite,
+    /// A join of the states of a backup.
+    Merge,
+    /// Likewise, without the states that have no live value.
+    Fill,
+}
+
+/// What has become of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Done {
+    Written,
+    Replaced,
+    Unchanged,
+    Expired,
+}
+
+/// The outcomes of records, each with its index.
+pub(super) type Outcomes = Vec<(usize, Result<Done, Failure>)>;
+
+/// A record whose keyspace can take it.
+pub(super) struct Checked {
+    pub(super) index: usize,
+    /// In the present incarnation.
+    pub(super) key: ObjectKey,
+    pub(super) settings: KeyspaceSettings,
+    /// Those that have not expired; none for a join.
+    pub(super) values: Vec<pb::RecordValue>,
+    /// The state to join.
+    state: Option<Delta>,
+    version: u64,
+}
+
+impl<T: Transport> Gate<T> {
+    /// Writes records. Each succeeds or fails on its own.
+    ///
+    /// # Errors
+    /// The caller lacks a role, there are too many records, or this node does not serve now.
+    pub(crate) async fn write_records(
+        &self,
+        caller: &dyn Caller,
+        records: Vec<pb::Record>,
+        mode: Mode,
+    ) -> Result<pb::WriteRecordsResponse, Failure> {
+        if records.len() > RECORDS_MAX {
+            let message = format!("records: {}; the limit is {RECORDS_MAX}", records.len());
+            return Err(Failure::beyond(Reason::Count, RECORDS_MAX as u64, message));
+        }
+        for record in &records {
+            let key = record.key.clone();
+            caller.authorize(&Request::new(&record.keyspace, key, Write::default()))?;
+        }
+        self.await_start().await?;
+        if !self.core.cluster.view().has_member(self.core.me) {
+            return Err(Error::NotMember.into());
+        }
+        let (mut outcomes, mut written) = (Outcomes::new(), BTreeSet::new());
+        let (mut registers, mut joins, mut overwrites) = (Vec::new(), Vec::new(), Vec::new());
+        // Backwards, since the last record of a key holds.
+        for (index, record) in records.into_iter().enumerate().rev() {
+            match self.check_record(index, record, mode) {
+                Err(failure) => outcomes.push((index, Err(failure))),
+                Ok(record) if record.state.is_some() => joins.push(record),
+                Ok(record) if record.values.is_empty() => outcomes.push((index, Ok(Done::Expired))),
+                Ok(record) if !written.insert(record.key.clone()) => {
+                    outcomes.push((index, Ok(Done::Replaced)));
+                }
+                Ok(record) if record.settings.linearizable => registers.push(record),
+                Ok(record) => overwrites.push(record),
+            }
+        }
+        let ttl = match mode {
+            Mode::Import(ttl) => ttl,
+            _ => None,
+        };
+        outcomes.extend(self.join(joins).await);
+        outcomes.extend(self.overwrite(overwrites, ttl).await);
+        let registers = stream::iter(registers).map(|record| async move {
+            (record.index, self.write_register(record, mode, ttl).await)
+        });
+        let registers = registers.buffer_unordered(REGISTERS_AT_ONCE);
+        outcomes.extend(registers.collect::<Vec<_>>().await);
+        Ok(self.summary(outcomes))
+    }
+
+    fn check_record(
+        &self,
+        index: usize,
+        record: pb::Record,
+        mode: Mode,
+    ) -> Result<Checked, Failure> {
+        let (core, version) = (self.core.as_ref(), record.version);
+        let has_state = !record.state.is_empty();
+        if matches!(mode, Mode::Import(_)) && (has_state || version > 0) {
+            return Err(Failure::malformed(
+                "state, version: only a restore has them",
+            ));
+        } else if version > VERSION_MAX {
+            return Err(Failure::malformed(format!(
+                "version: {version}; the limit is {VERSION_MAX}"
+            )));
+        }
+        let name = Some(record.keyspace.as_str()).filter(|name| !name.is_empty());
+        let mut key = ObjectKey::new(name.unwrap_or("default"), record.key)?;
+        if !record.sort.is_empty() {
+            key = key.with_sort(record.sort)?;
+        }
+        let (settings, later) = core.keyspaces.admit(key.keyspace())?;
+        if matches!(mode, Mode::Import(_))
+            && key.keyspace().as_str() == dynamokv_redis::DEFAULT_KEYSPACE
+            && first_use::is_due(&core.keyspaces, key.keyspace())
+        {
+            return Err(Failure::malformed(
+                "keyspace: Redis clients could not use these keys; first run `dynamokv keyspace create redis --kind linearizable`",
+            ));
+        }
+        let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
+        let joins = matches!(mode, Mode::Merge | Mode::Fill);
+        if settings.linearizable && !core.features.is_on(Feature::Receipts) {
+            return Err(Error::ReceiptsOff { field: "records" }.into());
+        } else if joins && has_state == settings.linearizable {
+            return Err(Failure::malformed(
+                "keyspace: it is of another kind than the record",
+            ));
+        }
+        let mut checked = Checked {
+            index,
+            key: match later {
+                Some(incarnation) => key.moved_to(incarnation),
+                None => key,
+            },
+            settings,
+            values: record.values,
+            state: None,
+            version,
+        };
+        match state {
+            Some(state) if joins => {
+                self.check_state(&checked, &state)?;
+                let is_dead = match lives_until(&state) {
+                    u64::MAX => false,
+                    end_ms => end_ms <= expiry::hidden_until_ms(&core.clock)?,
+                };
+                checked.values.clear();
+                checked.state = Some(state).filter(|_| mode == Mode::Merge || !is_dead);
+                return Ok(checked);
+            }
+            Some(state) => {
+                checked.values = values(&keyspaces::resolve(&settings, State::clone(&state)));
+            }
+            None => {}
+        }
+        let end_ms = |value: &pb::RecordValue| value.expires_ms.filter(|end_ms| *end_ms > 0);
+        if checked.values.iter().any(|value| end_ms(value).is_some()) {
+            let now_ms = expiry::hidden_until_ms(&core.clock)?;
+            let is_live = |value: &pb::RecordValue| end_ms(value).is_none_or(|end| end > now_ms);
+            checked.values.retain(is_live);
+        }
+        let count = checked.values.len();
+        if count > 1 && (settings.linearizable || settings.last_writer) {
+            let message = format!("values: {count}, but a key of this keyspace has only one");
+            return Err(Failure::beyond(Reason::Count, 1, message));
+        }
+        Ok(checked)
+    }
+
+    /// A join passes no other rule, so it must bring nothing that the cluster cannot keep.
+    fn check_state(&self, record: &Checked, state: &State) -> Result<(), Error> {
+        let is_off = |feature| !self.core.features.is_on(feature);
+        if record.key.sort().is_some() && is_off(Feature::Items) {
+            return Err(Error::ItemsOff);
+        } else if state.context().is_marked() && is_off(Feature::WriteOrder) {
+            return Err(Error::WriteOrderOff { field: "state" });
+        } else if dynamokv_storage::next_expiry(state).is_some() && is_off(Feature::Expiry) {
+            return Err(Error::ExpiryOff);
+        }
+        let Some(limit_s) = record.settings.ttl_max_s.map(|limit_s| limit_s.get()) else {
+            return Ok(());
+        };
+        let left_ms = lives_until(state).saturating_sub(self.core.clock.read().time.latest_ms);
+        match left_ms > limit_s.saturating_mul(1_000) {
+            true => Err(Error::TtlTooLong { limit_s }),
+            false => Ok(()),
+        }
+    }
+
+    async fn join(&self, records: Vec<Checked>) -> Outcomes {
+        let (core, mut indexes, mut joins) = (&self.core, Vec::new(), Vec::new());
+        for record in records {
+            let options = options(&record.settings, record.settings.write_quorum);
+            indexes.push(record.index);
+            joins.extend(record.state.map(|state| (record.key, state, options)));
+        }
+        core.prefetch(joins.iter().map(|(key, ..)| key)).await;
+        let outcome = |(at, joined): (usize, Result<(), Error>)| {
+            (
+                indexes[at],
+                joined.map(|()| Done::Written).map_err(Into::into),
+            )
+        };
+        let joined = core.coordinator.join_all(joins.into_iter());
+        joined.map(outcome).collect().await
+    }
+
+    async fn write_register(
+        &self,
+        record: Checked,
+        mode: Mode,
+        ttl: Option<Duration>,
+    ) -> Result<Done, Failure> {
+        let value = record.values.first().cloned().unwrap_or_default();
+        let (put, _) = self
+            .admit_value(&record, &value, ttl, Default::default())
+            .await?;
+        let PutRequest { options, .. } = put;
+        let now_ms = self.core.clock.read().time.latest_ms;
+        let of_ttl = |ttl: Duration| now_ms.saturating_add(ttl.as_millis() as u64);
+        let of_ttl = options.ttl.filter(|ttl| !ttl.is_zero()).map(of_ttl);
+        let mut function = Restore::default();
+        function.keeps_present = matches!(mode, Mode::Merge | Mode::Fill);
+        function.old = Register {
+            version: record.version,
+            body: Some(value.value),
+            content_type: value.content_type,
+            time_ms: if record.version > 0 { value.time_ms } else { 0 },
+            expires_ms: value.expires_ms.filter(|end_ms| *end_ms > 0).or(of_ttl),
+            ..Register::default()
+        };
+        let answer = restore::restore(&self.core.registers, &record.key, function, TIMEOUT).await?;
+        Ok(match answer {
+            _ if answer == Restore::UNCHANGED => Done::Unchanged,
+            _ if answer == Restore::REPLACED => Done::Replaced,
+            _ => Done::Written,
+        })
+    }
+
+    fn summary(&self, mut outcomes: Outcomes) -> pb::WriteRecordsResponse {
+        let mut summary = pb::WriteRecordsResponse::default();
+        outcomes.sort_by_key(|(index, _)| *index);
+        for (index, outcome) in outcomes {
+            match outcome {
+                Ok(Done::Written) => {}
+                Ok(Done::Replaced) => summary.replaced += 1,
+                Ok(Done::Unchanged) => summary.unchanged += 1,
+                Ok(Done::Expired) => summary.expired += 1,
+                Err(mut failure) => {
+                    self.name_nodes(&mut failure);
+                    let (index, failure) = (index as u32, Some(failure.into()));
+                    summary.failures.push(pb::RecordFailure { index, failure });
+                }
+            }
+        }
+        summary
+    }
+}
+
+/// Returns the options of a read or write with the quorum of its keyspace.
+pub(super) fn options(
+    settings: &KeyspaceSettings,
+    quorum: Option<std::num::NonZeroU32>,
+) -> Options {
+    Options {
+        quorum: quorum.map(|quorum| quorum.get() as usize),
+        mode: match settings.strict {
+            true => QuorumMode::Strict,
+            false => QuorumMode::Sloppy,
+        },
+        timeout: Some(TIMEOUT),
+        ttl: None,
+    }
+}

@@ -1,0 +1,55 @@
+//! Checks a write against the quotas of keys and bytes.
+
+use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutRequest};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_storage::{Usage, Value};
+
+use super::time_left::TimeLeft;
+use crate::requests::data_path::DataPath;
+
+/// Returns whether a keyspace has a quota of keys or bytes.
+pub(super) fn is_limited(keyspace: &KeyspaceSettings) -> bool {
+    keyspace.keys_max.or(keyspace.bytes_max).is_some()
+}
+
+/// Only if the write would not fit as a new key, the key is `read` to see what the write replaces.
+///
+/// # Errors
+/// [`Error::QuotaReached`], those of the read, or [`Error::TooLate`] if it took the write's time.
+pub(super) async fn check<T, F>(
+    core: &DataPath<T>,
+    keyspace: &KeyspaceSettings,
+    write: &mut PutRequest,
+    replaces_all: bool,
+    read: impl FnOnce(GetRequest) -> F,
+) -> Result<(), Error>
+where
+    F: Future<Output = Result<GetReply, Error>>,
+{
+    let (key, quotas) = (write.key.clone(), &core.features.quotas);
+    let fits = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
+    if fits(Usage::of_values(&key, &write.value)).is_ok() {
+        return Ok(());
+    }
+
+    let time = TimeLeft::of(core, &write.options);
+    let request = GetRequest {
+        key: key.clone(),
+        options: time.limit(Options::default())?,
+    };
+    let state = read(request).await?.state;
+    write.options = time.limit(write.options)?;
+
+    // The first attempt of a repeated write takes no further room.
+    let is_replaced = |dot, value: &Value| {
+        replaces_all
+            || keyspace.linearizable
+            || write.context.covers(dot)
+            || (write.idempotency_key.is_some() && value.body == write.value)
+    };
+    let kept = state
+        .values()
+        .filter(|(dot, value)| !is_replaced(*dot, value));
+    let bodies = kept.filter_map(|(_, value)| value.body.as_ref());
+    fits(Usage::of_values(&key, bodies.chain(&write.value)) - Usage::of(&key, &state))
+}

@@ -1,0 +1,46 @@
+//! The time of a request that reads before it writes.
+
+use std::time::Duration;
+
+use dynamokv_coordinator::{Error, Options, PauseDetector, RunPeriod};
+use tokio::time::Instant;
+
+use crate::requests::data_path::DataPath;
+
+/// One timeout for several steps.
+pub(super) struct TimeLeft<'a> {
+    pauses: &'a PauseDetector,
+    period: RunPeriod,
+    began: Instant,
+    timeout: Duration,
+}
+
+impl<'a> TimeLeft<'a> {
+    pub(super) fn of<T>(core: &'a DataPath<T>, options: &Options) -> Self {
+        Self {
+            pauses: &core.pauses,
+            period: core.pauses.period(),
+            began: Instant::now(),
+            timeout: core.timeout(options).saturating_sub(core.pauses.lag()),
+        }
+    }
+
+    pub(super) fn is_half_over(&self) -> bool {
+        self.began.elapsed() >= self.timeout / 2
+    }
+
+    /// Returns the options with the timeout of the next step.
+    ///
+    /// # Errors
+    /// [`Error::TooLate`] if none is left: no write may begin after its client has given up.
+    pub(super) fn limit(&self, options: Options) -> Result<Options, Error> {
+        let left = self.timeout.saturating_sub(self.began.elapsed());
+        if left.is_zero() || !self.pauses.is_current(self.period) {
+            return Err(Error::TooLate);
+        }
+        Ok(Options {
+            timeout: Some(left),
+            ..options
+        })
+    }
+}

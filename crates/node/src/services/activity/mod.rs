@@ -1,0 +1,107 @@
+//! What this node has seen lately, for the console, `dynamokv top` and `dynamokv events`.
+//!
+//! Requests only count, in [`metrics`](crate::local::metrics). Once a second [`run`] compares the node with
+//! its last look: [`changes`] turns the differences into events, which the [`journal`] keeps, and
+//! [`history`] turns the counts into rates. The journal also gets the [`orders`] of other nodes. The
+//! [`survey`] counts the data while somebody looks.
+
+mod changes;
+mod history;
+mod journal;
+pub(crate) mod orders;
+pub(crate) mod survey;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::pb;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use self::changes::Look;
+use self::history::History;
+use self::journal::Journal;
+use self::survey::Survey;
+use crate::base::Base;
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::local::metrics::Requests;
+
+const EVERY: Duration = Duration::from_secs(1);
+/// Work that grows with the data is followed by so many times its duration without it.
+const REST_FACTOR: u32 = 300;
+
+#[derive(Default)]
+pub(crate) struct Activity {
+    pub(crate) journal: Journal,
+    pub(crate) history: Mutex<History>,
+    pub(crate) survey: Survey,
+    /// By their targets, as last counted.
+    pub(crate) hints: Mutex<BTreeMap<NodeId, u64>>,
+    /// Outlives a worker that has failed, so that no event is repeated.
+    look: Mutex<Option<Look>>,
+}
+
+/// Runs for as long as the node does.
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    activity: &Activity,
+    (requests, hints): (&Requests, &Hints),
+    worker: &Worker,
+) -> Ended {
+    let (mut changes, mut count_at) = (base.cluster.changes(), Instant::now());
+    let mut heard = orders::Heard::default();
+    loop {
+        let (now, now_ms) = (Instant::now(), base.clock.now_ms());
+        if now >= count_at {
+            // If the disk cannot be read, the problems say so.
+            let held = |target| Some((target, hints.held(target).ok()?.hints));
+            let counted = hints.targets().into_iter().filter_map(held).collect();
+            *activity.hints.lock() = counted;
+            count_at = now + now.elapsed() * REST_FACTOR;
+        }
+        let kept = activity.hints.lock().values().sum();
+        activity.history.lock().tick(requests, kept, (now, now_ms));
+        for event in events(base, activity, now_ms) {
+            activity.journal.add(event);
+        }
+        if let Err(error) = activity.journal.save(&base.store).await {
+            worker.note(error);
+        }
+        for order in base.cluster.gossip().with(|gossip| heard.news(gossip)) {
+            activity.journal.add_unless_known(order);
+        }
+        let woken = async {
+            tokio::select! {
+                biased;
+                () = changes.changed() => {}
+                () = activity.journal.added() => {}
+            }
+        };
+        worker.rest_until(woken, EVERY).await;
+    }
+}
+
+fn events<T: Transport>(base: &Base<T>, activity: &Activity, now_ms: u64) -> Vec<pb::ClusterEvent> {
+    let view = base.cluster.view();
+    let look = Look {
+        me: base.me,
+        now_ms,
+        members: view.current.members().iter().map(|of| of.id).collect(),
+        live: view.live.iter().copied().collect(),
+        problems: base.problems.all(),
+    };
+    let mut last = activity.look.lock();
+    let mut events = match &*last {
+        Some(last) => look.since(last),
+        None => look.at_start(base.store.opened_clean() || base.store.generation() <= 1),
+    };
+    *last = Some(look);
+    for event in &mut events {
+        event.text = base.cluster.with_names(&event.text);
+    }
+    events
+}

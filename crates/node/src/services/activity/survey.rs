@@ -1,0 +1,92 @@
+//! Counts the data of each keyspace, and finds the largest keys, while somebody looks at them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_storage::{Keyspace, ObjectKey, Usage};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::REST_FACTOR;
+use crate::base::Base;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::cluster::quotas::Quotas;
+use crate::cluster::quotas::counting::Reader;
+
+/// A pass goes on for so long after the last look.
+const WANTED_FOR: Duration = Duration::from_secs(60);
+const REST_MIN: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// The last pass, or as much of the first as is done.
+    counted: Mutex<Counted>,
+    looked: Mutex<Option<Instant>>,
+    wanted: Notify,
+}
+
+/// The data of a part of the ring.
+#[derive(Clone, Default)]
+pub(crate) struct Counted {
+    pub(crate) keyspaces: BTreeMap<Keyspace, Usage>,
+    pub(crate) share: f64,
+    pub(crate) began: Option<Instant>,
+}
+
+impl Survey {
+    /// Returns what is known, and has it counted anew.
+    pub(crate) fn look(&self) -> Counted {
+        *self.looked.lock() = Some(Instant::now());
+        self.wanted.notify_one();
+        self.counted.lock().clone()
+    }
+
+    async fn until_wanted(&self, worker: &Worker) {
+        while self
+            .looked
+            .lock()
+            .is_none_or(|at| at.elapsed() > WANTED_FOR)
+        {
+            let _idle = worker.resting();
+            self.wanted.notified().await;
+        }
+    }
+}
+
+/// Runs for as long as the node does.
+pub(crate) async fn run<T: Transport>(
+    base: &Base<T>,
+    survey: &Survey,
+    quotas: &Quotas,
+    worker: &Worker,
+) -> Ended {
+    loop {
+        survey.until_wanted(worker).await;
+        let ring = base.cluster.view().current.clone();
+        let owned = ring.partition_ids().filter(|id| ring.owns(base.me, *id));
+        let owned: Vec<_> = owned.collect();
+        let is_first = survey.counted.lock().share == 0.0;
+        let (mut reader, mut counted) = (Reader::new(base, worker), Counted::default());
+        counted.began = Some(Instant::now());
+        for (done, partition) in (1..).zip(&owned) {
+            survey.until_wanted(worker).await;
+            let visit = |key: &ObjectKey, usage: Usage| {
+                quotas.largest.note(key, usage.bytes, usage.bytes);
+            };
+            for (keyspace, usage) in reader.count(ring.range_of(*partition), visit).await? {
+                *counted.keyspaces.entry(keyspace).or_default() += usage;
+            }
+            counted.share += 1.0 / f64::from(ring.partitions());
+            worker.progress(done, owned.len(), "partitions");
+            if is_first && usize::is_power_of_two(done) {
+                survey.counted.lock().clone_from(&counted);
+            }
+        }
+        *survey.counted.lock() = counted;
+        quotas.largest.sweep();
+        worker.rest(REST_MIN.max(reader.busy() * REST_FACTOR)).await;
+    }
+}

@@ -1,0 +1,405 @@
+//! Answers operators, and carries out the changes that they request.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use dynamokv_coordinator::{Membership, ReplicaState};
+use dynamokv_gossip::{KEY_REMOVE, Status, TEXT_BYTES_MAX};
+use dynamokv_handoff::Held;
+use dynamokv_ring::{NodeId, Zone};
+use dynamokv_rpc::{AdminError, AdminService, local_copy, pb};
+use dynamokv_security::{Access, Role};
+use dynamokv_storage::ObjectKey;
+use dynamokv_storage::planted::{self, Bug};
+
+use super::admin_format::{
+    count, locate, members, object_key, open_change, pending_requests, problem, ring_shares,
+    transfers, unmet,
+};
+use super::{
+    Service, admin_settings, admin_tokens, exchanges, keyspace_count, keyspace_size, preview,
+    snapshot,
+};
+use crate::base::saved_state::{self, WeightAndZone};
+use crate::base::transport::Transport;
+use crate::local::config::DurabilityMode;
+use crate::local::problems::Problem;
+use crate::membership::advice;
+use crate::registers;
+use crate::services::health;
+use crate::services::health::{certificate, losses};
+
+impl<T: Transport> AdminService for Service<T> {
+    async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
+        let core = &self.core;
+        let view = core.cluster.view();
+        let mut problems = health::report(&self.health);
+        losses::name_keys(&mut problems, &core.store, &Access::current());
+        // If the disk cannot be read, the problems say so.
+        let held = self.held().unwrap_or_default();
+        let hints = held.values().map(|held| held.hints).sum();
+        let durability = match self.core.config.durability {
+            DurabilityMode::Sync => "sync",
+            DurabilityMode::Interval => "interval",
+            DurabilityMode::Os => "os",
+        };
+        let certificate = certificate::in_use(&self.health).map(|in_use| pb::CertificateStatus {
+            identity: in_use.identity,
+            expires_in_s: in_use.expires_in.as_secs(),
+        });
+        Ok(core.cluster.gossip().with(|gossip| {
+            let local = gossip.local();
+            let status = gossip.status_of(core.me).unwrap_or(local.profile.status);
+            pb::StatusResponse {
+                node: core.me.to_string(),
+                name: local.profile.name.clone(),
+                address: self.address.clone(),
+                cluster_name: self.core.config.cluster.clone(),
+                cluster_id: gossip
+                    .facts()
+                    .map(|facts| format!("{:016x}", facts.cluster_id))
+                    .unwrap_or_default(),
+                status: pb::NodeStatus::from(status).into(),
+                generation: local.generation,
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                engine: core.store.engine().name().to_owned(),
+                durability: durability.to_owned(),
+                uptime_ms: u64::try_from(self.gate.started.elapsed().as_millis())
+                    .unwrap_or(u64::MAX),
+                opened_clean: core.store.opened_clean(),
+                ready: problems.iter().all(|problem| !problem.is_not_ready()),
+                replicas: count(view.current.replicas_wanted()),
+                read_quorum: count(core.read_quorum(&view).get()),
+                write_quorum: count(core.write_quorum().get()),
+                nodes_known: count(gossip.members().count() + unmet(gossip).count()),
+                nodes_live: count(gossip.live_count()),
+                hints,
+                warnings: problems.iter().map(Problem::sentence).collect(),
+                problems: problems.iter().map(problem).collect(),
+                certificate: certificate.clone(),
+            }
+        }))
+    }
+
+    async fn members(&self, _: pb::MembersRequest) -> Result<pb::MembersResponse, AdminError> {
+        let view = self.core.cluster.view();
+        let mut members = self
+            .core
+            .cluster
+            .gossip()
+            .with(|gossip| members(gossip, &view));
+        let me = self.core.me.to_string();
+        if let Some(own) = members.iter_mut().find(|member| member.node == me) {
+            own.details
+                .extend(admin_settings::progress(&self.core, &self.drops));
+        }
+        Ok(pb::MembersResponse { members })
+    }
+
+    async fn ring(&self, request: pb::RingRequest) -> Result<pb::RingResponse, AdminError> {
+        let view = self.core.cluster.view();
+        let ring = view.current.as_ref();
+        let location = request
+            .locate
+            .map(|locator| locate(locator, &view))
+            .transpose()?;
+        let (open, mut pending) = self.core.cluster.gossip().with(|gossip| {
+            let streaming = self.streaming.borrow();
+            (
+                open_change(gossip, &view, streaming.as_ref()),
+                pending_requests(gossip),
+            )
+        });
+        for wish in &mut pending {
+            wish.waits_for = self.core.cluster.with_names(&wish.waits_for);
+        }
+        Ok(pb::RingResponse {
+            partitions: ring.partitions(),
+            replicas: count(ring.replicas_wanted()),
+            change: view.fence.number,
+            fingerprint: format!("{:016x}", ring.fingerprint()),
+            shares: ring_shares(ring),
+            open,
+            location,
+            pending,
+        })
+    }
+
+    async fn hints(&self, _: pb::HintsRequest) -> Result<pb::HintsResponse, AdminError> {
+        let (hints, mut held) = (&self.hints, self.held()?);
+        let (deliveries, now_ms) = (hints.deliveries(), hints.now_ms());
+        for target in deliveries.keys() {
+            held.entry(*target).or_default();
+        }
+        let targets = held.into_iter().filter_map(|(target, held)| {
+            let delivered = deliveries.get(&target).filter(|of| of.objects > 0);
+            let shown = !held.is_empty() || delivered.is_some();
+            shown.then(|| pb::HintCount {
+                target: target.to_string(),
+                count: held.hints,
+                dirty_ranges: count(held.slices),
+                oldest_ms: held.oldest_ms.map(|ms| now_ms.saturating_sub(ms)),
+                delivered: delivered.map_or(0, |of| of.objects),
+                last_delivery_ms: delivered.map(|of| now_ms.saturating_sub(of.last_ms)),
+            })
+        });
+        Ok(pb::HintsResponse {
+            targets: targets.collect(),
+        })
+    }
+
+    async fn exchanges(
+        &self,
+        _: pb::ExchangesRequest,
+    ) -> Result<pb::ExchangesResponse, AdminError> {
+        Ok(exchanges::report(&self.anti_entropy))
+    }
+
+    async fn read_local(
+        &self,
+        request: pb::ReadLocalRequest,
+    ) -> Result<pb::ReadLocalResponse, AdminError> {
+        let named = object_key(&request.keyspace, request.key)?;
+        Ok(local_copy(&named, &self.own_copy(named.clone())?))
+    }
+
+    async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
+        let core = &self.core;
+        let gossip = core.cluster.gossip();
+        let refused = |reason: &str| AdminError::Precondition(reason.to_owned());
+        gossip.with(|gossip| {
+            if gossip
+                .facts()
+                .is_none_or(|facts| facts.current.members.len() < 2)
+            {
+                return Err(refused(
+                    "this node is the only member: no other node could take its data",
+                ));
+            }
+            match gossip.local().profile.status {
+                Status::Up | Status::Leaving => Ok(()),
+                status => Err(refused(&format!(
+                    "this node is {status}, and only a member can leave"
+                ))),
+            }
+        })?;
+        // Durable before the answer, so that a restart continues with it.
+        let saved = saved_state::save_leaving(&core.store).await;
+        saved.map_err(|error| AdminError::Failed(error.to_string()))?;
+        let said = gossip.with(|gossip| gossip.set_status(Status::Leaving));
+        said.map_err(|error| AdminError::Precondition(error.to_string()))?;
+        core.cluster.refresh();
+        gossip.gossip_now();
+        Ok(pb::LeaveResponse {})
+    }
+
+    async fn snapshot(
+        &self,
+        request: pb::SnapshotRequest,
+    ) -> Result<pb::SnapshotResponse, AdminError> {
+        let folder = self.core.config.snapshot_dir.as_deref();
+        let path = snapshot::write(self.core.store.engine(), folder, &request.name).await?;
+        Ok(pb::SnapshotResponse {
+            path: path.display().to_string(),
+        })
+    }
+
+    async fn set_place(
+        &self,
+        request: pb::SetPlaceRequest,
+    ) -> Result<pb::SetPlaceResponse, AdminError> {
+        let core = &self.core;
+        let gossip = core.cluster.gossip();
+        let known = gossip.with(|gossip| {
+            let profile = &gossip.local().profile;
+            WeightAndZone {
+                weight: profile.weight,
+                zone: profile.zone.clone(),
+            }
+        });
+        let ordered = WeightAndZone {
+            weight: request.weight.map_or(Ok(known.weight), weight)?,
+            zone: request.zone.map_or(Ok(known.zone), zone)?,
+        };
+        // Durable before the answer, so that a restart continues with it.
+        let configured = WeightAndZone::configured(&self.core.config);
+        let saved = saved_state::save_weight_and_zone(&core.store, &ordered, &configured);
+        let failed = |error: dynamokv_storage::Error| AdminError::Failed(error.to_string());
+        saved.await.map_err(failed)?;
+        let WeightAndZone { weight, zone } = ordered;
+        let said = gossip.with(|gossip| gossip.set_place(weight, zone));
+        said.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+        core.cluster.refresh();
+        gossip.gossip_now();
+        Ok(pb::SetPlaceResponse {})
+    }
+
+    async fn preview_change(
+        &self,
+        request: pb::PreviewChangeRequest,
+    ) -> Result<pb::PreviewChangeResponse, AdminError> {
+        preview::preview(&self.core, &request)
+    }
+
+    async fn transfers(
+        &self,
+        _: pb::TransfersRequest,
+    ) -> Result<pb::TransfersResponse, AdminError> {
+        let config = self.core.config.transfer();
+        Ok(transfers(self.streaming.borrow().as_ref(), &config))
+    }
+
+    async fn settings(
+        &self,
+        request: pb::SettingsRequest,
+    ) -> Result<pb::SettingsResponse, AdminError> {
+        let shown = async { admin_settings::show(&self.core, |_| !request.without_keyspaces) };
+        Ok(self.core.blocking.run(shown).await)
+    }
+
+    async fn change_settings(
+        &self,
+        request: pb::ChangeSettingsRequest,
+    ) -> Result<pb::SettingsResponse, AdminError> {
+        self.core
+            .blocking
+            .run(admin_settings::change(&self.core, &self.drops, request))
+            .await
+    }
+
+    async fn keyspace_size(
+        &self,
+        request: pb::KeyspaceSizeRequest,
+    ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
+        let size = keyspace_size::estimate(&self.core, &request.keyspace);
+        self.core.blocking.run(size).await
+    }
+
+    async fn count_keyspaces(
+        &self,
+        request: pb::CountKeyspacesRequest,
+    ) -> Result<pb::CountKeyspacesResponse, AdminError> {
+        let caller = Access::current();
+        if caller
+            .identity()
+            .is_none_or(|of| of.has_for_all(Role::Read))
+        {
+            return keyspace_count::count(&self.core, request.cursor).await;
+        }
+
+        let cursor = self.cursors.lock().resolve(&request.cursor)?;
+        let mut part = keyspace_count::count(&self.core, cursor).await?;
+        part.next = self.cursors.lock().keep(part.next);
+        Ok(part)
+    }
+
+    async fn create_token(
+        &self,
+        request: pb::CreateTokenRequest,
+    ) -> Result<pb::CreateTokenResponse, AdminError> {
+        admin_tokens::create(&self.core, request).await
+    }
+
+    async fn tokens(&self, request: pb::TokensRequest) -> Result<pb::TokensResponse, AdminError> {
+        Ok(self
+            .core
+            .blocking
+            .run(async { admin_tokens::list(&self.core, request) })
+            .await)
+    }
+
+    async fn revoke_token(
+        &self,
+        request: pb::RevokeTokenRequest,
+    ) -> Result<pb::RevokeTokenResponse, AdminError> {
+        admin_tokens::revoke(&self.core, &request.id).await
+    }
+
+    async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
+        let node = node_id("node", &request.node)?;
+        let gossip = self.core.cluster.gossip();
+        // A disk that takes no writes is noticed first, since a removal cannot be withdrawn.
+        let earlier = gossip.with(|gossip| {
+            let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
+            removals.to_owned()
+        });
+        let saved = saved_state::save_removals(&self.core.store, &earlier).await;
+        saved.map_err(|error| AdminError::Failed(error.to_string()))?;
+        let asked = gossip.with(|gossip| {
+            match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {
+                true => gossip.request_removal_without_majority(node),
+                false => gossip.request_removal(node),
+            }?;
+            if planted::is(Bug::RemovalsCheckedApart) {
+                gossip.request_removal_without_majority(node)?;
+            }
+            let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
+            Ok(removals.to_owned())
+        });
+        let asked = asked.map_err(|error| {
+            AdminError::Precondition(self.core.cluster.with_names(&advice::on_refusal(&error)))
+        })?;
+        // Durable before the answer, so that a restart continues with it.
+        let saved = saved_state::save_removals(&self.core.store, &asked).await;
+        saved.map_err(|error| AdminError::Failed(error.to_string()))?;
+        self.core.cluster.refresh();
+        gossip.gossip_now();
+        Ok(pb::RemoveResponse {})
+    }
+}
+
+impl<T: Transport> Service<T> {
+    /// Reads this node's copy of a key in the present incarnation of its keyspace.
+    pub(super) fn own_copy(&self, key: ObjectKey) -> Result<ReplicaState, AdminError> {
+        let core = &self.core;
+        let present = core.keyspaces.present(key.keyspace());
+        let key = key.moved_to(present);
+        let copy = if core.keyspaces.get(key.keyspace()).linearizable {
+            registers::local::own_copy(&core.registers, &key).map_err(|error| error.to_string())
+        } else {
+            core.replica
+                .own_copy(&key)
+                .map_err(|error| error.to_string())
+        };
+        copy.map_err(AdminError::Failed)
+    }
+
+    fn held(&self) -> Result<BTreeMap<NodeId, Held>, AdminError> {
+        let hints = &self.hints;
+        let targets = hints.targets().into_iter();
+        targets
+            .map(|target| {
+                let held = hints.held(target);
+                let held = held.map_err(|error| AdminError::Failed(error.to_string()))?;
+                Ok((target, held))
+            })
+            .collect()
+    }
+}
+
+/// Parses the node id in a field.
+pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, AdminError> {
+    text.parse().map_err(|error: dynamokv_ring::Error| {
+        AdminError::InvalidArgument(format!("{field}: {error}"))
+    })
+}
+
+pub(super) fn weight(given: u32) -> Result<NonZeroU32, AdminError> {
+    let zero = || AdminError::InvalidArgument("weight: is 0, but must be at least 1".to_owned());
+    NonZeroU32::new(given).ok_or_else(zero)
+}
+
+pub(super) fn zone(given: String) -> Result<Zone, AdminError> {
+    let wrong = |reason: String| AdminError::InvalidArgument(format!("zone: {reason}"));
+    if given.len() > TEXT_BYTES_MAX {
+        let reason = format!(
+            "has {} bytes, but may have at most {TEXT_BYTES_MAX}",
+            given.len()
+        );
+        return Err(wrong(reason));
+    }
+    if given.chars().any(char::is_control) {
+        return Err(wrong("contains a control character".to_owned()));
+    }
+    Ok(Zone::from(given))
+}

@@ -1,0 +1,297 @@
+//! Builds the responses to operators from the node's state.
+
+use std::collections::BTreeMap;
+
+use dynamokv_coordinator::View;
+use dynamokv_gossip::{
+    Change, ChangeProgress, ClusterFacts, Gossip, KEY_STOPPING, NodeState, PendingRequest, Stage,
+    Status,
+};
+use dynamokv_handoff::{Progress, Stream, TransferConfig};
+use dynamokv_ring::{Member, NodeId, Placement};
+use dynamokv_rpc::{AdminError, pb};
+use dynamokv_storage::{DEFAULT_KEYSPACE, Keyspace, ObjectKey};
+
+use crate::cluster::settings::names::TOKEN;
+use crate::local::problems::Problem;
+use crate::membership::advice;
+use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::services::activity::orders;
+use crate::services::health::KEY_PROBLEMS;
+
+/// Returns the open membership change as this node sees it.
+pub(super) fn open_change(
+    gossip: &Gossip,
+    view: &View,
+    streaming: Option<&StreamInStatus>,
+) -> Option<pb::OpenChange> {
+    let next = view.next.as_ref()?;
+    let facts = gossip.facts()?;
+    let open = facts.open.as_ref()?;
+    let progress = streaming
+        .filter(|streaming| streaming.change == open.id())
+        .map(|streaming| streaming.progress)
+        .unwrap_or_default();
+    let walk = ChangeProgress::new(view.me, gossip.local().stage_mark());
+    let stage = walk.stage(facts);
+    let blockers = walk.blocked_by(facts, &gossip.change_view());
+    Some(pb::OpenChange {
+        number: open.target.number,
+        proposer: open.proposer.to_string(),
+        stage: stage.map_or_else(|| "none".to_owned(), |stage| stage.to_string()),
+        fingerprint: format!("{:016x}", next.fingerprint()),
+        joining: names(coming(facts, open)),
+        leaving: names(leaving(facts, open)),
+        removing: names(open.removing.iter().copied()),
+        blocked_by: names(blockers),
+        partitions_gained: count(progress.partitions),
+        partitions_streamed: count(progress.complete),
+        altered: names(altered(facts, open)),
+        duty: Stage::after(stage).map_or("", Stage::duty).to_owned(),
+    })
+}
+
+/// Returns the membership requests that wait for a change.
+pub(super) fn pending_requests(gossip: &Gossip) -> Vec<pb::PendingWish> {
+    let show = |pending: PendingRequest| pb::PendingWish {
+        node: pending.node.to_string(),
+        wish: pending.wish.to_string(),
+        waits_for: pending
+            .waits_for
+            .map_or_else(|| "a live member".to_owned(), advice::on_wait),
+    };
+    gossip.pending().into_iter().map(show).collect()
+}
+
+/// Returns the state of the last transfer to this node.
+pub(super) fn transfers(
+    streaming: Option<&StreamInStatus>,
+    config: &TransferConfig,
+) -> pb::TransfersResponse {
+    let limit = config.bytes_per_second.get();
+    let bytes_per_second_max = if limit == u64::MAX { 0 } else { limit };
+    let Some(StreamInStatus {
+        change,
+        began,
+        ended,
+        progress,
+        streams,
+    }) = streaming
+    else {
+        return pb::TransfersResponse {
+            bytes_per_second_max,
+            ..Default::default()
+        };
+    };
+    let Progress {
+        partitions,
+        complete,
+        items,
+        bytes,
+        failures,
+        bytes_per_second,
+        ..
+    } = *progress;
+    let elapsed = ended.map_or_else(|| began.elapsed(), |ended| ended.duration_since(*began));
+    let show = |stream: &Stream| pb::TransferStream {
+        partition: stream.partition.0,
+        source: stream.source.to_string(),
+        under_way: stream.under_way,
+        items: stream.items,
+        bytes: stream.bytes,
+        failures: stream.failures,
+    };
+    pb::TransfersResponse {
+        change: change.to_string(),
+        running: ended.is_none(),
+        partitions: count(partitions),
+        partitions_complete: count(complete),
+        items,
+        bytes,
+        bytes_per_second: if ended.is_none() { bytes_per_second } else { 0 },
+        bytes_per_second_max,
+        elapsed_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
+        failures,
+        streams: streams.iter().map(show).collect(),
+    }
+}
+
+fn coming(facts: &ClusterFacts, open: &Change) -> Vec<NodeId> {
+    open.target
+        .ids()
+        .filter(|id| !facts.current.contains(*id))
+        .collect()
+}
+
+fn altered(facts: &ClusterFacts, open: &Change) -> Vec<NodeId> {
+    let altered = |id: &NodeId| {
+        let before = facts.current.member(*id);
+        before.is_some() && before != open.target.member(*id)
+    };
+    open.target.ids().filter(altered).collect()
+}
+
+fn leaving(facts: &ClusterFacts, open: &Change) -> Vec<NodeId> {
+    let stays = |id: &NodeId| open.target.contains(*id) || open.removing.contains(id);
+    facts.current.ids().filter(|id| !stays(id)).collect()
+}
+
+pub(super) fn names(ids: impl IntoIterator<Item = NodeId>) -> Vec<String> {
+    ids.into_iter().map(|id| id.to_string()).collect()
+}
+
+pub(super) fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+pub(super) fn problem(problem: &Problem) -> pb::Problem {
+    pb::Problem {
+        kind: problem.kind.name().to_owned(),
+        subject: problem.subject.clone(),
+        what: problem.to_string(),
+        help: problem.help(),
+        lasts_ms: u64::try_from(problem.lasts.as_millis()).unwrap_or(u64::MAX),
+        not_ready: problem.is_not_ready(),
+    }
+}
+
+/// Returns the nodes that gossip knows, and the members that it has not met since this node
+/// started, by ascending id.
+pub(super) fn members(gossip: &Gossip, view: &View) -> Vec<pb::Member> {
+    let met = gossip
+        .members()
+        .map(|state| (state.id, member_info(state, gossip, view)));
+    let unmet = unmet(gossip).map(|member| (member.id, unmet_member_info(member, gossip, view)));
+    let members: BTreeMap<NodeId, pb::Member> = met.chain(unmet).collect();
+    members.into_values().collect()
+}
+
+/// Returns the members of both rings that gossip has not met since this node started.
+pub(super) fn unmet(gossip: &Gossip) -> impl Iterator<Item = &Member> {
+    let facts = gossip.facts().into_iter();
+    let rings = facts.flat_map(|facts| {
+        let coming = facts.open.iter().flat_map(|open| &open.target.members);
+        let coming = coming.filter(move |member| !facts.current.contains(member.id));
+        facts.current.members.iter().chain(coming)
+    });
+    rings.filter(move |member| gossip.member(member.id).is_none())
+}
+
+/// Describes a member from the state saved before this start, and from the ring.
+fn unmet_member_info(member: &Member, gossip: &Gossip, view: &View) -> pb::Member {
+    let known = gossip.remembered().find(|known| known.id == member.id);
+    let removing = gossip.removals().contains(&member.id)
+        || gossip
+            .open_change()
+            .is_some_and(|open| open.removing.contains(&member.id));
+    let status = if removing {
+        Status::Removing
+    } else {
+        Status::Up
+    };
+    pb::Member {
+        node: member.id.to_string(),
+        name: known.map_or_else(|| member.id.to_string(), |known| known.name.clone()),
+        address: known.map_or_else(String::new, |known| known.address.clone()),
+        zone: member.zone.as_str().to_owned(),
+        weight: member.weight.get(),
+        status: pb::NodeStatus::from(status).into(),
+        generation: known.map_or(0, |known| known.generation),
+        heartbeat: known.map_or(0, |known| known.heartbeat),
+        in_ring: view.current.contains(member.id),
+        in_next_ring: view
+            .next
+            .as_ref()
+            .is_some_and(|ring| ring.contains(member.id)),
+        ..Default::default()
+    }
+}
+
+fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
+    let status = gossip.status_of(state.id).unwrap_or(state.profile.status);
+    pb::Member {
+        node: state.id.to_string(),
+        name: state.profile.name.clone(),
+        address: state.profile.address.clone(),
+        zone: state.profile.zone.as_str().to_owned(),
+        weight: state.profile.weight.get(),
+        status: pb::NodeStatus::from(status).into(),
+        live: gossip.is_live(state.id),
+        generation: state.generation,
+        heartbeat: gossip.heartbeats(state.id).unwrap_or_default(),
+        in_ring: view.current.contains(state.id),
+        in_next_ring: view
+            .next
+            .as_ref()
+            .is_some_and(|ring| ring.contains(state.id)),
+        details: state
+            .kv
+            .iter()
+            // Before the catalog, tokens travel in gossip. Only operators may list them.
+            .filter(|(key, _)| !key.starts_with(TOKEN) && *key != orders::KEY)
+            .map(|(key, entry)| {
+                let key = if key == KEY_STOPPING { "stopping" } else { key };
+                (key.to_owned(), entry.value.clone())
+            })
+            .collect(),
+        problems: state
+            .value(KEY_PROBLEMS)
+            .map(|kinds| kinds.split(',').map(str::to_owned).collect())
+            .unwrap_or_default(),
+    }
+}
+
+pub(super) fn ring_shares(ring: &dyn Placement) -> Vec<pb::RingShare> {
+    let mut held: BTreeMap<NodeId, (u32, u32)> = ring
+        .members()
+        .iter()
+        .map(|member| (member.id, (0, 0)))
+        .collect();
+    for partition in ring.partition_ids() {
+        for (place, owner) in ring.owners_of(partition).iter().enumerate() {
+            let (partitions, first) = held.entry(*owner).or_default();
+            *partitions += 1;
+            *first += u32::from(place == 0);
+        }
+    }
+    let copies: u32 = held.values().map(|(partitions, _)| partitions).sum();
+    held.into_iter()
+        .map(|(node, (partitions, first))| pb::RingShare {
+            node: node.to_string(),
+            partitions,
+            first,
+            share: f64::from(partitions) / f64::from(copies.max(1)),
+        })
+        .collect()
+}
+
+pub(super) fn locate(locator: pb::KeyLocator, view: &View) -> Result<pb::KeyLocation, AdminError> {
+    let key = object_key(&locator.keyspace, locator.key)?;
+    let token = key.token();
+    let owners = view.current.owners(token);
+    Ok(pb::KeyLocation {
+        token: token.to_string(),
+        partition: view.current.partition_of(token).0,
+        owners: names(owners.iter().copied()),
+        next_owners: names(
+            view.next
+                .iter()
+                .flat_map(|next| next.owners(token).iter().copied()),
+        ),
+        fallbacks: names(view.fallbacks(token, &[owners])),
+    })
+}
+
+pub(super) fn object_key(keyspace: &str, key: bytes::Bytes) -> Result<ObjectKey, AdminError> {
+    let key = ObjectKey::within(keyspace_named(keyspace)?, key);
+    key.map_err(|error| AdminError::InvalidArgument(error.to_string()))
+}
+
+pub(super) fn keyspace_named(name: &str) -> Result<Keyspace, AdminError> {
+    let name = if name.is_empty() {
+        DEFAULT_KEYSPACE
+    } else {
+        name
+    };
+    Keyspace::new(name).map_err(|error| AdminError::InvalidArgument(error.to_string()))
+}

@@ -1,0 +1,47 @@
+//! Reports to operators how replicas compare.
+
+use std::time::Duration;
+
+use dynamokv_antientropy::Prefix;
+use dynamokv_rpc::pb;
+use tokio::time::Instant;
+
+use super::admin_format::count;
+use crate::base::transport::Transport;
+use crate::repair::anti_entropy::{AntiEntropy, led_pairs};
+
+/// Returns the results of the exchanges that this node leads, for partitions that both nodes still
+/// own.
+pub(super) fn report<T: Transport>(part: &AntiEntropy<T>) -> pb::ExchangesResponse {
+    let (rows, now) = (led_pairs(part), Instant::now());
+    let (counted, buckets) = part.trees.ready_share();
+    let total = part.comparisons.total();
+    let exchanges = rows.iter().map(|(pair, row)| pb::PartitionExchange {
+        partition: pair.partition.0,
+        peer: pair.peer.to_string(),
+        compared_ms_ago: row
+            .compared
+            .map(|at| millis(now.saturating_duration_since(at))),
+        differs_for_ms: row.age(now).map(millis),
+    });
+    pb::ExchangesResponse {
+        buckets_counted: count(counted),
+        buckets: count(buckets),
+        keys: part.trees.keys(Prefix::ROOT),
+        tree_bytes: part.trees.leaves().1 as u64,
+        exchanges: exchanges.collect(),
+        oldest_difference_ms: rows
+            .values()
+            .filter_map(|row| row.age(now))
+            .max()
+            .map(millis),
+        objects_pulled: total.objects_pulled,
+        bytes_pulled: total.bytes_pulled,
+        objects_pushed: total.objects_pushed,
+        bytes_pushed: total.bytes_pushed,
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,127 @@
+//! Services of a node: for clients (`topology`, and the gate of [`request`](crate::requests)), for
+//! other nodes (`peer`), for operators (`admin` and what it uses), for backups (`records`), and for
+//! the console (`monitor`). Their gRPC side is in `dynamokv_rpc`.
+//!
+//! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
+//! are then refused.
+
+mod admin;
+mod admin_format;
+mod admin_settings;
+mod admin_tokens;
+pub(crate) mod cursors;
+mod exchanges;
+mod keyspace_count;
+mod keyspace_size;
+mod monitor;
+mod peer;
+mod preview;
+mod records;
+mod snapshot;
+mod topology;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use arc_swap::ArcSwap;
+use dynamokv_api::{Caller, Outcomes, Request, Store};
+use dynamokv_coordinator::Error;
+use dynamokv_rpc::{Health, KvFrontEnd, Listener, RunningServer, ServerBuilder};
+use dynamokv_security::Guard;
+use futures_util::future::OptionFuture;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::workers::Worker;
+use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::repair::anti_entropy::AntiEntropy;
+use crate::repair::tombstone_gc::TombstoneGc;
+use crate::requests::Gate;
+use crate::requests::data_path::DataPath;
+use crate::services::activity::Activity;
+use crate::services::health::{self, HealthChecks, file_descriptors};
+
+/// The services of one node.
+pub struct Service<T> {
+    pub(crate) core: Arc<DataPath<T>>,
+    pub(crate) gate: Arc<Gate<T>>,
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) anti_entropy: Arc<AntiEntropy<T>>,
+    pub(crate) tombstone_gc: TombstoneGc<T>,
+    pub(crate) health: HealthChecks<T>,
+    pub(crate) activity: Activity,
+    pub(crate) drops: admin_settings::RecentDrops,
+    pub(crate) cursors: Mutex<cursors::Cursors>,
+    /// Held while the restart ticket of another node is read and changed.
+    pub(crate) tickets: Mutex<()>,
+    /// Number of keys whose expired values this node has deleted.
+    pub(crate) expired: AtomicU64,
+    pub(crate) workers: Mutex<Vec<Arc<Worker>>>,
+    pub(crate) address: String,
+    pub(crate) streaming: watch::Receiver<Option<StreamInStatus>>,
+    pub(crate) topology: ArcSwap<topology::CachedTopology>,
+}
+
+impl<T: Transport> Service<T> {
+    /// Returns the gRPC service `Kv` of this node, for a server or a network of the caller.
+    pub fn front_end(self: &Arc<Self>) -> KvFrontEnd {
+        let service = Arc::clone(self);
+        let topology = move || {
+            service
+                .current_topology()
+                .ok_or_else(|| Error::NotMember.into())
+        };
+        KvFrontEnd::new(self.gate.clone(), topology)
+    }
+
+    /// Serves all services on one listener. The health service reports the node healthy while it
+    /// serves reads and writes.
+    pub(crate) fn serve(self: Arc<Self>, listener: impl Listener, guard: Guard) -> RunningServer {
+        let guard = Arc::new(guard.with_tokens(Arc::clone(&self.core.features.tokens.valid)));
+        let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
+        let workers = self.workers.lock().clone();
+        let builder = ServerBuilder::new(self.core.config.server());
+        let builder = builder
+            .close_after_pauses(Arc::clone(&self.core.pauses))
+            .guard(guard)
+            .http_address(self.core.config.http_listen.clone())
+            .store(self.front_end())
+            .peer(Arc::clone(&self))
+            .admin(Arc::clone(&self))
+            .records(Arc::clone(&self))
+            .monitor(Arc::clone(&self))
+            .workers(move || workers.iter().map(|worker| worker.report()).collect());
+        let readiness = follow_health(self, builder.health());
+        RunningServer::spawn(builder, listener, readiness)
+    }
+}
+
+impl<T: Transport> Store for Service<T> {
+    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+        self.gate.call(caller, requests)
+    }
+}
+
+async fn follow_health<T: Transport>(service: Arc<Service<T>>, health: Health) {
+    let checks = &service.health;
+    let memory = checks.memory.get();
+    let value_bytes_max = checks.config.value_bytes_max;
+    tokio::join!(
+        follow_readiness(checks, &health),
+        OptionFuture::from(memory.map(|memory| memory.watch(&checks.problems, value_bytes_max))),
+        file_descriptors::watch(&checks.problems)
+    );
+}
+
+async fn follow_readiness<T: Transport>(checks: &HealthChecks<T>, health: &Health) {
+    let mut changes = checks.cluster.changes();
+    loop {
+        health.set_ready(health::not_ready(checks).is_empty());
+        tokio::select! {
+            () = changes.changed() => {}
+            () = tokio::time::sleep(health::CHECK_EVERY) => {}
+        }
+    }
+}

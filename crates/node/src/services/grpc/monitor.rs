@@ -1,0 +1,135 @@
+//! Tells what this node has seen lately.
+
+use std::collections::BTreeMap;
+
+use dynamokv_rpc::{AdminError, MonitorService, pb, values};
+use tokio::time::Instant;
+
+use super::Service;
+use super::admin_format::{object_key, problem, transfers};
+use crate::base::transport::Transport;
+use crate::cluster::settings::backups;
+use crate::services::activity::orders;
+use crate::services::health;
+
+/// Enough to tell values apart at a glance.
+const VALUE_START_BYTES: usize = 256;
+
+impl<T: Transport> MonitorService for Service<T> {
+    fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
+        let (core, activity) = (&self.core, &self.activity);
+        let mut transfers = transfers(self.streaming.borrow().as_ref(), &core.config.transfer());
+        transfers.streams.clear();
+        let (backup, backup_began_ms) = backups::last(&core.features).unwrap_or_default();
+        let hints = activity.hints.lock().clone().into_iter();
+        let samples = activity
+            .history
+            .lock()
+            .samples_after(request.samples_after_ms);
+        pb::ReadActivityResponse {
+            node: core.me.to_string(),
+            cluster_name: core.config.cluster.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: self.gate.started.elapsed().as_millis() as u64,
+            now_ms: core.clock.now_ms(),
+            problems: health::report(&self.health).iter().map(problem).collect(),
+            hints: hints
+                .map(|(target, count)| (target.to_string(), count))
+                .collect(),
+            samples,
+            events: activity.journal.after(request.events_after),
+            transfers: Some(transfers).filter(|transfers| transfers.running),
+            backup,
+            backup_began_ms,
+        }
+    }
+
+    fn read_usage(&self) -> pb::ReadUsageResponse {
+        let counted = self.activity.survey.look();
+        let rates = self
+            .activity
+            .history
+            .lock()
+            .rates(&self.gate.requests, Instant::now());
+        let of_rate = |(name, traffic): (String, _)| {
+            let usage = pb::KeyspaceUsage {
+                traffic: Some(traffic),
+                ..pb::KeyspaceUsage::default()
+            };
+            (name, usage)
+        };
+        let mut keyspaces: BTreeMap<_, _> = rates.into_iter().map(of_rate).collect();
+        for (keyspace, usage) in counted.keyspaces {
+            if usage.keys > 0 && !self.core.keyspaces.has_ended(&keyspace) {
+                let shown = keyspaces.entry(keyspace.as_str().to_owned()).or_default();
+                (shown.keys, shown.bytes) = (usage.keys.unsigned_abs(), usage.bytes.unsigned_abs());
+            }
+        }
+        let named = |(name, usage)| pb::KeyspaceUsage { name, ..usage };
+        pb::ReadUsageResponse {
+            keyspaces: keyspaces.into_iter().map(named).collect(),
+            counted_share: counted.share,
+            counted_ms_ago: counted
+                .began
+                .map_or(0, |at| at.elapsed().as_millis() as u64),
+            hottest: self.hottest(),
+            largest: self.largest(),
+        }
+    }
+
+    async fn read_copy(
+        &self,
+        request: pb::ReadCopyRequest,
+    ) -> Result<pb::ReadCopyResponse, AdminError> {
+        let mut key = object_key(&request.keyspace, request.key)?;
+        if !request.sort.is_empty() {
+            let item = key.with_sort(request.sort);
+            key = item.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+        }
+        let copy = self.core.blocking.run(async { self.own_copy(key) }).await?;
+        let mut seen = Vec::new();
+        copy.state.context().encode(&mut seen);
+        let start = |value: pb::Value| pb::ValueStart {
+            start: value
+                .value
+                .slice(..value.value.len().min(VALUE_START_BYTES)),
+            bytes: value.value.len() as u64,
+            time_ms: value.time_ms,
+        };
+        Ok(pb::ReadCopyResponse {
+            values: values(&copy.state).into_iter().map(start).collect(),
+            seen: seen.into(),
+        })
+    }
+
+    fn order_ended(&self, by: &str, text: String) {
+        let cluster = &self.core.cluster;
+        let text = cluster.with_names(&text.replace("this node", &self.core.me.to_string()));
+        let order = orders::event(self.core.clock.now_ms(), by, &text);
+        cluster
+            .gossip()
+            .with(|gossip| orders::publish(gossip, &order));
+        self.activity.journal.add(order);
+    }
+}
+
+impl<T: Transport> Service<T> {
+    /// Returns the keys with the most requests, the hottest first.
+    pub(crate) fn hottest(&self) -> Vec<pb::RankedKey> {
+        let seconds = self.activity.history.lock().recent_seconds(Instant::now());
+        self.gate.requests.hottest.per(seconds)
+    }
+
+    /// Returns the largest keys, the largest first.
+    pub(crate) fn largest(&self) -> Vec<pb::RankedKey> {
+        let all = self.core.features.quotas.largest.all().into_iter();
+        let present = all.filter(|(key, _)| !self.core.keyspaces.has_ended(key.keyspace()));
+        let ranked = present.map(|(key, bytes)| pb::RankedKey {
+            keyspace: key.keyspace().as_str().to_owned(),
+            key: key.key().clone(),
+            sort: key.sort().cloned().unwrap_or_default(),
+            amount: bytes as f64,
+        });
+        ranked.collect()
+    }
+}

@@ -1,0 +1,338 @@
+//! Answers other nodes.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dynamokv_antientropy::{ExchangeRequest, ExchangeResponse};
+use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_coordinator::{
+    Error, Fence, Forwarded, Membership, PutReply, Refusal, ReplicaAnswer, ReplicaError,
+    ReplicaRead, ReplicaWrite, Terms, View,
+};
+use dynamokv_gossip::{Feature, Message};
+use dynamokv_handoff::{CollectRequest, Entry, HintRequest, Page, PageLimits, RangeRequest};
+use dynamokv_ring::{NodeId, PartitionId, WriteRings};
+use dynamokv_rpc::{Envelope, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode};
+use dynamokv_storage::ObjectKey;
+use dynamokv_storage::planted::{self, Bug};
+use futures_util::future::join_all;
+use prost::Message as _;
+
+use super::{Service, keyspace_count};
+use crate::base::transport::Transport;
+use crate::base::{keyspaces, relayed};
+use crate::cluster::catalog::Question;
+use crate::membership::rebalance::stream_out::{self, Wanted};
+use crate::recovery::restart_ticket;
+use crate::registers;
+use crate::repair::{anti_entropy, expiry, tombstone_gc};
+use crate::requests::{items, keys, records};
+
+/// Limits of one page, whatever the request asks for.
+const PAGE_ITEMS_MAX: usize = 4_096;
+const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// Adds reason and limit to the error of a forwarded write, so that the client gets them through
+/// any node. A refusal is for the node that has forwarded.
+fn reported(node: NodeId, error: Error) -> Error {
+    if matches!(error, Error::Refused(_)) {
+        return error;
+    }
+    relayed::reported(node, error)
+}
+
+fn key_of(write: &ReplicaWrite) -> &ObjectKey {
+    &write.key
+}
+
+impl<T: Transport> PeerService for Service<T> {
+    async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
+        self.core.prefetch([&write.key]).await;
+        self.admit_once_started().await?;
+        self.check_ordinary(&write.key)?;
+        self.core.replica.write(write).await
+    }
+
+    async fn internal_put_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
+        self.core.prefetch(writes.iter().map(key_of)).await;
+        if let Err(error) = self.admit_once_started().await {
+            return vec![Err(error); writes.len()];
+        }
+        // One by one, so that a write that is refused fails alone.
+        let memory = self.health.memory.get();
+        if memory.is_some_and(|memory| memory.refuses_new_keys())
+            || writes
+                .iter()
+                .any(|write| self.check_ordinary(&write.key).is_err())
+        {
+            return join_all(writes.into_iter().map(|write| self.internal_put(write))).await;
+        }
+        self.core.replica.write_all(writes).await
+    }
+
+    async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
+        self.core.prefetch([&read.key]).await;
+        self.admit_once_started().await?;
+        self.read(&read)
+    }
+
+    fn internal_get_now(&self, read: &ReplicaRead) -> Option<Result<ReplicaAnswer, ReplicaError>> {
+        let waits = self.core.blocking.prefetches() > 0 || self.core.cluster.is_quarantined();
+        (!waits).then(|| self.read(read))
+    }
+
+    async fn ask_acceptor(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        self.admit_once_started().await?;
+        registers::answer::encoded(&self.core.registers, fence, request).await
+    }
+
+    async fn ask_catalog(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        let (core, features) = (&self.core, &self.core.features);
+        if fence.cluster != core.cluster.fence().cluster {
+            return Err(Refusal::OtherCluster.into());
+        }
+        let catalog = &features.catalog;
+        let answer = async {
+            Ok(match Question::decode(request)? {
+                // The default of a response tells that this node does not know of the switch yet.
+                Question::Merge(_) | Question::Fetch(_) if !catalog.is_on() => Vec::new(),
+                Question::Merge(record) => catalog
+                    .answer_merge(core, fence, *record)
+                    .await?
+                    .encode_to_vec(),
+                Question::Fetch(fetch) => catalog.answer_fetch(core, fence, &fetch).encode_to_vec(),
+                Question::Creations(()) => features.creations.lock().0.encode_to_vec(),
+                Question::Usage(()) => features.quotas.reports.lock().encode_to_vec(),
+                Question::Count(cursor) => keyspace_count::count_own(core, cursor)
+                    .await?
+                    .encode_to_vec(),
+                Question::Records(scan) => {
+                    let scan = records::scan::Scan::decode(scan);
+                    let scan = scan.map_err(|error| ReplicaError::Failed(error.to_string()))?;
+                    records::scan::own(core, self.admit(&fence)?.as_ref(), &scan)?.encode_to_vec()
+                }
+                Question::Health(()) => {
+                    let impairment = core.self_test.health(core).await.err();
+                    impairment.unwrap_or_default().encode_to_vec()
+                }
+                Question::Floor(floor) => {
+                    registers::restore::raise_floor(&core.registers, floor).await?;
+                    Vec::new()
+                }
+            })
+        };
+        core.blocking.run(answer).await.map(Bytes::from)
+    }
+
+    async fn forward_put(&self, forwarded: Forwarded) -> Result<PutReply, Error> {
+        self.forward_write(forwarded, Terms::default()).await
+    }
+
+    async fn forward_write(
+        &self,
+        mut forwarded: Forwarded,
+        terms: Terms,
+    ) -> Result<PutReply, Error> {
+        self.gate.await_start().await?;
+        self.check_ordinary(&forwarded.put.key)
+            .map_err(|error| Error::Reported {
+                node: self.core.me,
+                kind: ErrorKind::NotApplied,
+                message: format!("not applied: {error}; retry later"),
+                reason: Reason::Refused.name().into(),
+                limit: None,
+            })?;
+        let settings = self.core.keyspaces.get(forwarded.put.key.keyspace());
+        keyspaces::check_ttl(&settings, &forwarded.put)?;
+        expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
+        let written = self
+            .core
+            .coordinator
+            .write_forwarded(forwarded, terms)
+            .await;
+        written.map_err(|error| match error {
+            Error::DeadlinePassed { .. } => error,
+            error => reported(self.core.me, error),
+        })
+    }
+
+    async fn send_hints(
+        &self,
+        fence: Fence,
+        entries: Vec<Entry>,
+    ) -> Result<Vec<bool>, ReplicaError> {
+        let view = self.admit(&fence)?;
+        let owned = |entry: &Entry| view.stores(self.core.me, entry.key.token());
+        let taken = entries.iter().filter(|entry| owned(entry));
+        if let Some(newest) = self.core.blocking.run(self.core.join_all(taken)).await? {
+            self.core.store.wait_fsync(newest).await?;
+        }
+        Ok(entries.iter().map(owned).collect())
+    }
+
+    async fn collect_tombstones(
+        &self,
+        fence: Fence,
+        request: CollectRequest,
+    ) -> Result<Vec<bool>, ReplicaError> {
+        self.admit(&fence)?;
+        let answer = tombstone_gc::answer(&self.tombstone_gc, fence, request);
+        self.core.blocking.run(answer).await
+    }
+
+    async fn fetch_hints(&self, fence: Fence, request: HintRequest) -> Result<Page, ReplicaError> {
+        self.admit(&fence)?;
+        let items =
+            NonZeroUsize::new(request.limit.min(PAGE_ITEMS_MAX)).unwrap_or(NonZeroUsize::MIN);
+        let bytes = NonZeroUsize::MIN.saturating_add(PAGE_BYTES_MAX);
+        let limits = PageLimits {
+            items,
+            bytes,
+            held_before_ms: None,
+        };
+        let (hints, after) = (&self.hints, request.after.as_ref());
+        let page = async { hints.page(request.target, after, &limits) };
+        Ok(self.core.blocking.run(page).await?.page)
+    }
+
+    /// Only a current owner sends a partition, and only while writes go to both rings. Everything
+    /// written before is in its copy then, and the new owner gets later writes directly.
+    async fn fetch_range(&self, fence: Fence, request: RangeRequest) -> Result<Page, ReplicaError> {
+        let view = self.admit(&fence)?;
+        let gives = |partition: &PartitionId| -> Result<(), ReplicaError> {
+            if view.writes != WriteRings::Both || !view.current.owns(self.core.me, *partition) {
+                return Err(Refusal::NotOwner.into());
+            }
+            // The new owner must not take an incomplete copy for a complete one.
+            self.core.replica.check_complete(&view, *partition)
+        };
+        let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
+        let (core, ring) = (&self.core, view.current.as_ref());
+        let wanted = Wanted {
+            partitions: &partitions,
+            after: request.after.as_ref(),
+            items: PAGE_ITEMS_MAX,
+            bytes: request.bytes_max.min(PAGE_BYTES_MAX),
+        };
+        let page = async {
+            match request.asker {
+                Some(heir) => stream_out::read_for(core, &self.hints, heir, ring, wanted).await,
+                None => Ok(stream_out::read(core, ring, &wanted)?),
+            }
+        };
+        core.blocking.run(page).await
+    }
+
+    async fn fetch_keys(&self, fence: Fence, scan: KeyScan) -> Result<KeyStates, ReplicaError> {
+        let view = self.admit(&fence)?;
+        let page = async { keys::scan(&self.core, &view, &scan) };
+        self.core.blocking.run(page).await
+    }
+
+    async fn fetch_items(&self, fence: Fence, scan: ItemScan) -> Result<ItemStates, ReplicaError> {
+        let view = self.admit(&fence)?;
+        self.check_ordinary(&scan.key)?;
+        let page = async { items::scan(&self.core, &view, fence, &scan) };
+        self.core.blocking.run(page).await
+    }
+
+    async fn exchange_trees(
+        &self,
+        fence: Fence,
+        question: ExchangeRequest<Entry>,
+    ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
+        let view = self.admit(&fence)?;
+        let answer = anti_entropy::answer(&self.anti_entropy, &view, question);
+        self.core.blocking.run(answer).await
+    }
+
+    fn check_envelope(&self, envelope: Option<&Envelope>) -> Result<(), WrongNode> {
+        let is_meant = match envelope {
+            Some(envelope) => envelope.to.is_none_or(|to| to == self.core.me),
+            // Commit 79a60c5 sends no envelope.
+            None => !self.core.features.is_on(Feature::NamedMessages),
+        };
+        let is_meant = is_meant || planted::is(Bug::AddresseeIgnored);
+        if is_meant {
+            return Ok(());
+        }
+        let generation = self
+            .core
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.local().generation);
+        Err(WrongNode {
+            node: self.core.me,
+            generation,
+        })
+    }
+
+    fn overhear_gossip(&self, message: &Message) {
+        let gossip = self.core.cluster.gossip();
+        gossip.with(|gossip| gossip.overhear(message));
+    }
+
+    async fn restart_ticket(
+        &self,
+        node: NodeId,
+        ticket: u64,
+        redeem: bool,
+    ) -> Result<bool, ReplicaError> {
+        let done = restart_ticket::answer(&self.core, &self.tickets, node, ticket, redeem).await;
+        let done = done.map_err(|error| ReplicaError::Failed(error.to_string()))?;
+        if redeem && !done && !self.core.cluster.view().forgotten.is_empty() {
+            let why = "this node's disk has lost data, perhaps the ticket too";
+            return Err(ReplicaError::Failed(why.to_owned()));
+        }
+        Ok(done)
+    }
+
+    async fn push_gossip(
+        &self,
+        message: Message,
+    ) -> Result<Option<Message>, dynamokv_gossip::Error> {
+        self.core.cluster.gossip().receive(message)
+    }
+}
+
+impl<T: Transport> Service<T> {
+    /// Waits while this node starts. Refuses the request if the quarantine takes longer.
+    async fn admit_once_started(&self) -> Result<(), ReplicaError> {
+        if self.gate.await_start().await.is_ok() {
+            Ok(())
+        } else {
+            Err(ReplicaError::Failed(QUARANTINED.to_owned()))
+        }
+    }
+
+    fn read(&self, read: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
+        if !read.as_fallback || self.core.keyspaces.has_ended(read.key.keyspace()) {
+            self.check_ordinary(&read.key)?;
+        }
+        self.core.replica.read(read)
+    }
+
+    /// Refuses a coordinator that does not know yet that the keyspace is linearizable, or has another
+    /// incarnation.
+    fn check_ordinary(&self, key: &ObjectKey) -> Result<(), ReplicaError> {
+        let reason = match self.core.keyspaces.find(key.keyspace()) {
+            (age, _) if age.is_lt() => keyspaces::OTHER_INCARNATION,
+            (_, settings) if settings.linearizable => "the keyspace is linearizable",
+            _ => return Ok(()),
+        };
+        Err(ReplicaError::Failed(reason.to_owned()))
+    }
+
+    fn admit(&self, fence: &Fence) -> Result<Arc<View>, ReplicaError> {
+        if self.core.cluster.is_quarantined() {
+            return Err(ReplicaError::Failed(QUARANTINED.to_owned()));
+        }
+        let view = self.core.cluster.view();
+        view.fence.admit(fence, view.required)?;
+        Ok(view)
+    }
+}
+
+/// Why a node that has just started refuses requests.
+const QUARANTINED: &str = "this node has started, and the other members have not accepted that yet";

@@ -1,0 +1,350 @@
+//! Predicts the effect of a membership change before it is made.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_gossip::{ClusterFacts, RingMembers};
+use dynamokv_ring::{Forecast, Member, NodeId, PartitionRing, Placement, Token, TokenRange, Zone};
+use dynamokv_rpc::{AdminError, pb};
+use dynamokv_storage::ObjectStore;
+
+use super::admin::{node_id, weight, zone};
+use super::admin_format::{count, names};
+use crate::base::Base;
+use crate::base::transport::Transport;
+use crate::local::config::Quorums;
+
+/// Previews the requested change, or the next planned one if the request is empty, after the open
+/// change.
+pub(super) fn preview<T: Transport>(
+    base: &Base<T>,
+    request: &pb::PreviewChangeRequest,
+) -> Result<pb::PreviewChangeResponse, AdminError> {
+    let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
+    let (facts, live) = base
+        .cluster
+        .gossip()
+        .with(|gossip| {
+            let facts = gossip.facts().cloned()?;
+            let live = facts.current.ids().filter(|id| gossip.is_live(*id));
+            Some((facts.clone(), live.collect::<BTreeSet<NodeId>>()))
+        })
+        .ok_or_else(wait)?;
+    let (before, target) = if *request == pb::PreviewChangeRequest::default() {
+        let coming = base.cluster.gossip().with(|gossip| gossip.next_members());
+        match (coming, &facts.open) {
+            (Some(target), Some(open)) => (open.target.clone(), target),
+            (Some(target), None) => (facts.current.clone(), target),
+            (None, Some(open)) => (facts.current.clone(), open.target.clone()),
+            (None, None) => (facts.current.clone(), facts.current.clone()),
+        }
+    } else {
+        let before = goal(&facts);
+        let ordered = base
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.settings().replicas());
+        (before.clone(), planned(before, request, ordered)?)
+    };
+    let failed = |error: dynamokv_gossip::Error| AdminError::Failed(error.to_string());
+    let current = facts.ring_of(&before).map_err(failed)?;
+    let next = facts.ring_of(&target).map_err(failed)?;
+    let forecast =
+        Forecast::of(&current, &next).map_err(|error| AdminError::Failed(error.to_string()))?;
+    let view = base.cluster.view();
+    let density = Density::sample(&base.store, view.current.as_ref(), base.me)
+        .map_err(|error| AdminError::Failed(error.to_string()))?;
+    let quorums = base.config.quorums();
+    let write_quorum = quorums.write_of(target.replicas).get();
+    let mut warnings = warnings(&before, &target, &forecast, write_quorum, &live);
+    warnings.extend(postponed(&target, request));
+    if target.replicas != before.replicas {
+        warnings.extend(other_copies(&target, quorums));
+    }
+    warnings.extend(minority(base, &facts.current, request)?);
+    for warning in &mut warnings {
+        *warning = base.cluster.with_names(warning);
+    }
+    Ok(answer(&current, &next, &forecast, &density, warnings))
+}
+
+/// Returns the members after the open change.
+fn goal(facts: &ClusterFacts) -> &RingMembers {
+    let open = facts.open.as_ref();
+    open.map_or(&facts.current, |open| &open.target)
+}
+
+/// Returns the members after the requested change.
+fn planned(
+    before: &RingMembers,
+    request: &pb::PreviewChangeRequest,
+    ordered: Option<usize>,
+) -> Result<RingMembers, AdminError> {
+    let mut members: BTreeMap<NodeId, Member> = before
+        .members
+        .iter()
+        .map(|member| (member.id, member.clone()))
+        .collect();
+    let wrong = |reason: String| Err(AdminError::InvalidArgument(reason));
+    let replaced = request.joining.iter().map(|node| &node.replaces);
+    let replaced = replaced.filter(|id| !id.is_empty());
+    let going = [
+        ("leaving", request.leaving.iter().collect::<Vec<_>>()),
+        ("removing", request.removing.iter().collect()),
+        ("joining.replaces", replaced.collect()),
+    ];
+    for (field, ids) in going {
+        for text in ids {
+            if members.remove(&node_id(field, text)?).is_none() {
+                return wrong(format!("{field}: {text} is no member, or is named twice"));
+            }
+        }
+    }
+    for node in &request.altered {
+        let id = node_id("altered.node", &node.node)?;
+        match members.get_mut(&id) {
+            Some(member) => *member = placed(member.clone(), node)?,
+            None => {
+                return wrong(format!(
+                    "altered.node: {id} is not a member, or does not stay one"
+                ));
+            }
+        }
+    }
+    for (unused, node) in (UNUSED_ID..).zip(&request.joining) {
+        let id = match node.node.as_str() {
+            "" => NodeId(unused),
+            text => node_id("joining.node", text)?,
+        };
+        let fresh = Member::new(id).with_zone("default");
+        if members.insert(id, placed(fresh, node)?).is_some() || before.contains(id) {
+            return wrong(format!("joining.node: {id} is a member already"));
+        }
+    }
+    if members.is_empty() {
+        return wrong("leaving: no member would be left".to_owned());
+    }
+    let asked = request.replicas.map(|asked| asked as usize);
+    let replicas = asked.or(ordered).unwrap_or(before.replicas);
+    let least = before.replicas.min(2);
+    if !(least..=REPLICAS_MAX).contains(&replicas) {
+        return wrong(format!(
+            "replicas: {replicas}, but must be {least} to {REPLICAS_MAX}"
+        ));
+    }
+    let is_due = replicas <= members.len();
+    Ok(RingMembers {
+        number: before.number.saturating_add(1),
+        replicas: if is_due { replicas } else { before.replicas },
+        members: members.into_values().collect(),
+    })
+}
+
+fn placed(member: Member, node: &pb::PlannedNode) -> Result<Member, AdminError> {
+    let asked: NonZeroU32 = node.weight.map_or(Ok(member.weight), weight)?;
+    let stands: Zone = node
+        .zone
+        .clone()
+        .map_or_else(|| Ok(member.zone.clone()), zone)?;
+    Ok(member.with_weight(asked).with_zone(stands))
+}
+
+fn warnings(
+    before: &RingMembers,
+    target: &RingMembers,
+    forecast: &Forecast,
+    write_quorum: usize,
+    live: &BTreeSet<NodeId>,
+) -> Vec<String> {
+    let (members, wanted) = (target.members.len(), target.replicas);
+    let mut warnings = Vec::new();
+    if members < write_quorum {
+        warnings.push(format!(
+            "{members} members cannot accept a write: W is {write_quorum}"
+        ));
+    } else if members < wanted {
+        warnings.push(format!(
+            "{members} members cannot keep {wanted} copies of each key"
+        ));
+    }
+    // With a single zone, several copies in it are expected.
+    let zones: BTreeSet<&Zone> = target.members.iter().map(|member| &member.zone).collect();
+    for (zone, partitions) in forecast.crowded.iter().filter(|_| zones.len() > 1) {
+        let crowded = partitions.len();
+        warnings.push(format!(
+            "zone {zone:?} would have several copies of {crowded} partitions",
+            zone = zone.as_str()
+        ));
+    }
+    let awaited = |id: &NodeId| target.contains(*id) && !live.contains(id);
+    for id in before.ids().filter(awaited) {
+        warnings.push(format!("{id} is down and would block the change"));
+    }
+    warnings
+}
+
+/// Warns of what R and W mean for another number of copies.
+fn other_copies(target: &RingMembers, quorums: Quorums) -> Vec<String> {
+    let (copies, members) = (target.replicas, target.members.len());
+    let (read, write) = (
+        quorums.read_of(copies).get(),
+        quorums.write_of(copies).get(),
+    );
+    let mut warnings = Vec::new();
+    if read + write <= copies {
+        warnings.push(format!(
+            "R is {read} and W is {write}: with {copies} copies, reads may miss acknowledged writes; \
+             remove `read-quorum` and `write-quorum` from the settings of all nodes"
+        ));
+    }
+    if members == write {
+        warnings.push(format!(
+            "W is {write}, and there are {members} members: nothing can be written while one is down"
+        ));
+    }
+    warnings
+}
+
+/// Warns if more copies are requested than there will be members.
+fn postponed(target: &RingMembers, request: &pb::PreviewChangeRequest) -> Option<String> {
+    let asked = request
+        .replicas
+        .filter(|asked| *asked as usize > target.replicas)?;
+    let members = target.members.len();
+    Some(format!(
+        "{asked} copies need {asked} members (now: {members}); until then, N stays {}",
+        target.replicas
+    ))
+}
+
+/// Warns if the requested removals, together with earlier ones, leave no majority of the members.
+fn minority<T: Transport>(
+    base: &Base<T>,
+    current: &RingMembers,
+    request: &pb::PreviewChangeRequest,
+) -> Result<Option<String>, AdminError> {
+    let replaced = request.joining.iter().map(|node| &node.replaces);
+    let going = request.removing.iter().chain(replaced);
+    let going: BTreeSet<NodeId> = going
+        .filter(|id| !id.is_empty())
+        .map(|id| node_id("removing", id))
+        .collect::<Result<_, _>>()?;
+    let removed = &base.cluster.gossip().with(|gossip| gossip.removals()) | &going;
+    if going.is_empty() || current.keeps_majority_without(&removed) {
+        return Ok(None);
+    }
+    let remaining = current.ids().filter(|id| !removed.contains(id)).count();
+    Ok(Some(format!(
+        "only {remaining} of {} members would remain, and more than half must: `dynamokv \
+         remove --without-majority` removes them all the same, and data that only they had \
+         is lost",
+        current.members.len()
+    )))
+}
+
+fn answer(
+    current: &PartitionRing,
+    next: &PartitionRing,
+    forecast: &Forecast,
+    density: &Density,
+    warnings: Vec<String>,
+) -> pb::PreviewChangeResponse {
+    let partitions = current.partitions();
+    let (gained, lost) = (forecast.gained(), forecast.lost());
+    let concerned: BTreeSet<NodeId> = gained.keys().chain(lost.keys()).copied().collect();
+    let of = |counts: &BTreeMap<NodeId, usize>, id| counts.get(&id).copied().unwrap_or_default();
+    let node = |id: NodeId| {
+        let owned = current.partition_ids().filter(|at| current.owns(id, *at));
+        pb::PlannedShare {
+            node: names([id]).pop().unwrap_or_default(),
+            partitions: count(owned.count()),
+            gains: count(of(&gained, id)),
+            losses: count(of(&lost, id)),
+            bytes_in: density.bytes(of(&gained, id), partitions),
+        }
+    };
+    let zone = |(zone, partitions): (&Zone, &BTreeSet<_>)| pb::CrowdedZone {
+        zone: zone.as_str().to_owned(),
+        partitions: count(partitions.len()),
+    };
+    pb::PreviewChangeResponse {
+        fingerprint: format!("{:016x}", next.fingerprint()),
+        moves: count(forecast.moves.len()),
+        moves_least: count(forecast.least),
+        bytes: density.bytes(forecast.moves.len(), partitions),
+        keys: density.keys(forecast.moves.len(), partitions),
+        nodes: concerned.into_iter().map(node).collect(),
+        excess: forecast.excess,
+        partitions_short: count(forecast.short),
+        crowded: forecast.crowded.iter().map(zone).collect(),
+        warnings,
+    }
+}
+
+/// The average number of keys and bytes per token, from samples. Keys are spread evenly over the
+/// tokens.
+#[derive(Debug, Default)]
+struct Density {
+    keys: u64,
+    bytes: u64,
+    /// The sampled fraction of all tokens.
+    tokens: f64,
+}
+
+impl Density {
+    /// Samples the first keys of some partitions of `me`. The number of records and bytes is
+    /// limited.
+    fn sample(
+        store: &ObjectStore,
+        ring: &dyn Placement,
+        me: NodeId,
+    ) -> Result<Self, dynamokv_storage::Error> {
+        let owned: Vec<_> = ring
+            .partition_ids()
+            .filter(|at| ring.owns(me, *at))
+            .collect();
+        let mut density = Self::default();
+        for partition in owned
+            .iter()
+            .step_by(owned.len().div_ceil(SAMPLES_MAX).max(1))
+        {
+            let range = ring.range_of(*partition);
+            let page = store.scan(range, None, SAMPLE_ITEMS, SAMPLE_BYTES)?;
+            // Only the part of the partition before the end of the page was read.
+            let last = page.next.map_or(range.last, |next| next.token());
+            let looked = TokenRange {
+                first: range.first,
+                last: Token(last.0.min(range.last.0)),
+            };
+            let found = store.range_statistics(looked)?;
+            density.keys += found.keys;
+            density.bytes += found.bytes;
+            density.tokens += (looked.last.0 - looked.first.0) as f64 / u64::MAX as f64;
+        }
+        Ok(density)
+    }
+
+    fn bytes(&self, copies: usize, partitions: u32) -> u64 {
+        self.scaled(self.bytes, copies, partitions)
+    }
+
+    fn keys(&self, copies: usize, partitions: u32) -> u64 {
+        self.scaled(self.keys, copies, partitions)
+    }
+
+    fn scaled(&self, found: u64, copies: usize, partitions: u32) -> u64 {
+        if self.tokens == 0.0 {
+            return 0;
+        }
+        (found as f64 / self.tokens * copies as f64 / f64::from(partitions)).round() as u64
+    }
+}
+
+/// The same limit as that of a ring.
+const REPLICAS_MAX: usize = 16;
+const SAMPLES_MAX: usize = 16;
+const SAMPLE_ITEMS: usize = 256;
+const SAMPLE_BYTES: usize = 1 << 20;
+/// Ids for new nodes that have none yet. Node ids are random, so these are not in use.
+const UNUSED_ID: u64 = u64::MAX - (1 << 20);

@@ -1,0 +1,162 @@
+//! Answers export, import, backup and restore.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_api::{Caller, ErrorKind, Failure, Reason};
+use dynamokv_coordinator::Membership;
+use dynamokv_rpc::{AdminError, RecordService, pb};
+use dynamokv_storage::Keyspace;
+use futures_util::future::join_all;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::Service;
+use crate::base::transport::Transport;
+use crate::cluster::catalog::{Question, fetch};
+use crate::cluster::settings::orders::has_most_owners;
+use crate::cluster::settings::{ORDER_WAIT, backups, token_orders};
+use crate::registers::restore::{self, VERSION_MAX};
+use crate::requests::records::{self, Mode};
+
+const PAGE_TOKENS: usize = 1_024;
+
+impl<T: Transport> RecordService for Service<T> {
+    async fn read_records(
+        &self,
+        caller: &dyn Caller,
+        request: pb::ReadRecordsRequest,
+    ) -> Result<pb::ReadRecordsResponse, Failure> {
+        self.gate.read_records(caller, request).await
+    }
+
+    async fn write_records(
+        &self,
+        caller: &dyn Caller,
+        request: pb::WriteRecordsRequest,
+    ) -> Result<pb::WriteRecordsResponse, Failure> {
+        let mode = Mode::Import(request.ttl_ms.map(Duration::from_millis));
+        self.gate.write_records(caller, request.records, mode).await
+    }
+
+    async fn restore_records(
+        &self,
+        caller: &dyn Caller,
+        request: pb::RestoreRecordsRequest,
+    ) -> Result<pb::WriteRecordsResponse, Failure> {
+        let mode = match request.mode() {
+            pb::RestoreMode::Fill => Mode::Fill,
+            pb::RestoreMode::Merge => Mode::Merge,
+            pb::RestoreMode::Overwrite => Mode::Overwrite,
+            pb::RestoreMode::Unspecified => {
+                return Err(Failure::malformed("mode: unknown or not set"));
+            }
+        };
+        self.gate.write_records(caller, request.records, mode).await
+    }
+
+    async fn finish_backup(
+        &self,
+        caller: &dyn Caller,
+        request: pb::FinishBackupRequest,
+    ) -> Result<pb::FinishBackupResponse, Failure> {
+        records::authorize_all(caller)?;
+        let finished = backups::finish(
+            &self.core,
+            &self.core.features,
+            request.name,
+            request.age_ms,
+        );
+        finished.await.map_err(|error| {
+            let kind = match error {
+                AdminError::InvalidArgument(_) => ErrorKind::Invalid,
+                AdminError::Precondition(_) => ErrorKind::Precondition,
+                _ => ErrorKind::Unknown,
+            };
+            Failure::new(kind, Reason::Other, error.to_string())
+        })?;
+        Ok(pb::FinishBackupResponse {})
+    }
+
+    async fn read_tokens(
+        &self,
+        request: pb::ReadTokensRequest,
+    ) -> Result<pb::ReadTokensResponse, AdminError> {
+        let (core, features) = (&self.core, &self.core.features);
+        // A revocation that this node has missed would be missing in the backup.
+        if features.catalog.is_on() && !fetch::catch_up(core, &features.catalog).await {
+            let reason = "this node reaches too few members to know all revocations";
+            return Err(AdminError::Unavailable(reason.to_owned()));
+        }
+        let tokens = token_orders::list(core, features, request.first, PAGE_TOKENS + 1);
+        Ok(pb::ReadTokensResponse {
+            next: tokens.get(PAGE_TOKENS).map(|token| token.id),
+            tokens: tokens
+                .iter()
+                .take(PAGE_TOKENS)
+                .map(ToString::to_string)
+                .collect(),
+        })
+    }
+
+    async fn restore_tokens(
+        &self,
+        request: pb::RestoreTokensRequest,
+    ) -> Result<pb::RestoreTokensResponse, AdminError> {
+        let invalid = |reason| AdminError::InvalidArgument(format!("tokens: {reason}"));
+        if request.tokens.len() > PAGE_TOKENS {
+            return Err(invalid(format!(
+                "{}; the limit is {PAGE_TOKENS}",
+                request.tokens.len()
+            )));
+        }
+        for line in &request.tokens {
+            let token = line.parse().map_err(|error| invalid(format!("{error}")))?;
+            token_orders::restore(&self.core, &self.core.features, &token).await?;
+        }
+        Ok(pb::RestoreTokensResponse {})
+    }
+
+    async fn raise_versions(
+        &self,
+        pb::RaiseVersionsRequest { floor }: pb::RaiseVersionsRequest,
+    ) -> Result<pb::RaiseVersionsResponse, AdminError> {
+        if floor > VERSION_MAX {
+            let reason = format!("floor: {floor}; the limit is {VERSION_MAX}");
+            return Err(AdminError::InvalidArgument(reason));
+        }
+        let (core, view) = (&self.core, self.core.cluster.view());
+        let raise = |&node| async move {
+            let is_raised = match node == core.me {
+                true => restore::raise_floor(&core.registers, floor).await.is_ok(),
+                false => Question::Floor(floor)
+                    .ask::<_, ()>(core, node, ORDER_WAIT)
+                    .await
+                    .is_ok(),
+            };
+            is_raised.then_some(node)
+        };
+        let raised = join_all(view.live.iter().map(raise)).await;
+        let raised: BTreeSet<_> = raised.into_iter().flatten().collect();
+        if !has_most_owners(&view, &raised) {
+            let reason = "most owners of a partition do not answer; start the nodes that are down";
+            return Err(AdminError::Unavailable(reason.to_owned()));
+        }
+        Ok(pb::RaiseVersionsResponse {})
+    }
+
+    async fn checkpoint(
+        &self,
+        request: pb::CheckpointRequest,
+    ) -> Result<pb::CheckpointResponse, AdminError> {
+        let (core, features) = (&self.core, &self.core.features);
+        let mut restore = request.restore;
+        for name in &request.keyspaces {
+            let named = Keyspace::new(name);
+            let named = named.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+            let present = core.keyspaces.present(&named);
+            restore = xxh3_64_with_seed(present.stored_name().as_bytes(), restore);
+        }
+        let text = backups::checkpoint(core, features, restore, request.text).await?;
+        Ok(pb::CheckpointResponse { text })
+    }
+}

@@ -1,0 +1,76 @@
+//! Describes to clients which nodes own which keys.
+
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_gossip::{Gossip, GossipHandle, Status};
+use dynamokv_ring::Member;
+use dynamokv_rpc::{Topology, pb};
+
+use super::Service;
+use super::admin_format::count;
+use crate::base::transport::Transport;
+
+/// The topology of the view with this `phase`.
+#[derive(Default)]
+pub(crate) struct CachedTopology {
+    phase: u64,
+    topology: Option<Arc<Topology>>,
+}
+
+impl<T: Transport> Service<T> {
+    /// Returns `None` while this node is no member. Rebuilt only when the view has changed.
+    pub(crate) fn current_topology(&self) -> Option<Arc<Topology>> {
+        let view = self.core.cluster.view();
+        let made = self.topology.load();
+        if made.phase == view.phase {
+            return made.topology.clone();
+        }
+        let fresh = Arc::new(describe(&view, self.core.cluster.gossip()));
+        self.topology.store(Arc::clone(&fresh));
+        fresh.topology.clone()
+    }
+}
+
+/// Describes the ring that reads use. Its owners take writes in every stage of a membership change
+/// too.
+fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
+    let ring = view.read_ring();
+    let topology = view.has_member(view.me).then(|| {
+        let change = match &view.next {
+            Some(next) if next.fingerprint() == ring.fingerprint() => view.fence.seen,
+            _ => view.fence.number,
+        };
+        let nodes = gossip.with(|gossip| {
+            let show = |member: &Member| node(member, gossip);
+            ring.members().iter().map(show).collect()
+        });
+        Arc::new(Topology::new(pb::Topology {
+            cluster_id: view.fence.cluster,
+            change,
+            partitions: ring.partitions(),
+            replicas: count(ring.replicas_wanted()),
+            fingerprint: ring.fingerprint(),
+            nodes,
+            front: false,
+        }))
+    });
+    CachedTopology {
+        phase: view.phase,
+        topology,
+    }
+}
+
+fn node(member: &Member, gossip: &Gossip) -> pb::TopologyNode {
+    let known = gossip.member(member.id);
+    // A member of the ring that gossip has not met yet was `Up` when it was last seen.
+    let status = gossip.status_of(member.id).unwrap_or(Status::Up);
+    pb::TopologyNode {
+        id: member.id.0,
+        name: known.map_or_else(String::new, |state| state.profile.name.clone()),
+        address: known.map_or_else(String::new, |state| state.profile.address.clone()),
+        zone: member.zone.as_str().to_owned(),
+        weight: member.weight.get(),
+        status: pb::NodeStatus::from(status).into(),
+    }
+}

@@ -1,0 +1,62 @@
+//! Checks the certificate of this node, and whether its ports are open to everyone.
+
+use std::time::Duration;
+
+use super::HealthChecks;
+use crate::base::transport::Transport;
+
+/// The certificate that new connections use.
+pub(crate) struct InUse {
+    /// Its name and roles; empty if it states none.
+    pub(crate) identity: String,
+    pub(crate) expires_in: Duration,
+}
+
+/// Returns the certificate in use; `None` without TLS.
+pub(crate) fn in_use<T>(health: &HealthChecks<T>) -> Option<InUse> {
+    let credentials = health.guard.get()?.credentials.as_ref()?;
+    let identity = credentials.identity();
+    Some(InUse {
+        identity: identity.map_or_else(String::new, |identity| identity.to_string()),
+        expires_in: credentials.expires_in()?,
+    })
+}
+
+/// Returns what an operator must do about the certificate.
+pub(super) fn problem<T>(health: &HealthChecks<T>) -> Option<String> {
+    health.guard.get()?.credentials.as_ref()?.problem()
+}
+
+/// Returns whether no caller can make a connection with TLS.
+pub(super) fn has_expired<T>(health: &HealthChecks<T>) -> bool {
+    health.guard.get().is_some_and(|guard| guard.has_expired())
+}
+
+/// Returns whether callers refuse the certificate as that of a server.
+pub(super) fn lacks_server_auth<T>(health: &HealthChecks<T>) -> bool {
+    health
+        .guard
+        .get()
+        .is_some_and(|guard| guard.lacks_server_auth())
+}
+
+/// Returns the ports that other machines reach, and that do not ask who calls.
+pub(super) fn open_ports<T: Transport>(health: &HealthChecks<T>) -> Vec<(&'static str, String)> {
+    let config = &health.config;
+    let Some(guard) = health.guard.get().filter(|_| !config.insecure) else {
+        return Vec::new();
+    };
+    let ports = [
+        ("listen", Some(&config.listen), true),
+        ("http-listen", config.http_listen.as_ref(), false),
+        ("admin-listen", config.admin_listen.as_ref(), false),
+        ("console-listen", config.console_listen.as_ref(), false),
+        ("redis-listen", config.redis_listen.as_ref(), false),
+    ];
+    ports
+        .into_iter()
+        .filter_map(|(key, address, serves_nodes)| Some((key, address?, serves_nodes)))
+        .filter(|(_, address, serves_nodes)| guard.leaves_open(address, *serves_nodes))
+        .map(|(key, address, _)| (key, address.clone()))
+        .collect()
+}

@@ -1,0 +1,461 @@
+//! Health of this node: what does not work, and whether it serves reads and writes.
+//!
+//! [`run`] checks once a second, and each request for the status checks as well. Whatever fails is
+//! entered into the [`Problems`](crate::local::problems::Problems) of the node, by the checks here
+//! and by the background tasks. Log, gossip, `/readyz`, the status and the metrics report them from
+//! there. Items that fail again and again are in [`retries`](crate::local::problems::retries).
+
+pub(crate) mod certificate;
+pub(crate) mod file_descriptors;
+pub(crate) mod losses;
+mod redis;
+pub(crate) mod store_probe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_gossip::{
+    ChangeProgress, Contact, Gossip, MembershipRequest, NodeState, PendingRequest, WaitReason,
+};
+use dynamokv_ring::NodeId;
+use dynamokv_security::Guard;
+use dynamokv_storage::Error;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use self::store_probe::StoreProbe;
+use crate::NodeConfig;
+use crate::base::hints::Hints;
+use crate::base::transport::Transport;
+use crate::base::workers::{Ended, Worker};
+use crate::base::{Base, deref_to_base, lost};
+use crate::cluster::probes::reach;
+use crate::cluster::settings::Features;
+use crate::cluster::settings::orders::KEYSPACES_MAX;
+use crate::cluster::settings::tokens::TOKENS_MAX;
+use crate::local::memory::MemoryLimit;
+use crate::local::problems::{Effect, Kind, Problem};
+use crate::membership::advice;
+use crate::membership::bootstrap::Bootstrap;
+use crate::recovery::quarantine::Quarantine;
+use crate::registers::{Registers, catch_up};
+use crate::repair::tombstone_gc::Delays;
+use crate::requests::refusals::Refusals;
+
+/// Interval between checks.
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Gossip key for the problems of a node: names of kinds, separated by commas.
+pub(crate) const KEY_PROBLEMS: &str = "problems";
+/// Gossip intervals within which a node that was refused for its id asks again, if it still runs.
+const CONFLICT_WINDOW: u32 = 40;
+/// Gossip intervals for which the growth of a counter is reported.
+const GROWTH_WINDOW: u32 = 60;
+
+/// The parts whose state is checked, and what the checks keep.
+pub(crate) struct HealthChecks<T> {
+    pub(crate) base: Arc<Base<T>>,
+    pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) quarantine: Arc<Quarantine<T>>,
+    pub(crate) features: Arc<Features>,
+    pub(crate) registers: Arc<Registers<T>>,
+    pub(crate) hints: Arc<Hints>,
+    pub(crate) delays: Arc<Delays>,
+    pub(crate) refusals: Arc<Refusals>,
+    /// The rules of this node's ports; unset before they open.
+    pub(crate) guard: OnceLock<Arc<Guard>>,
+    /// Unset if the node does not watch the memory of its process.
+    pub(crate) memory: OnceLock<Arc<MemoryLimit>>,
+    pub(crate) probe: StoreProbe,
+    pub(crate) growth: RecentGrowth,
+    /// Whether [`Kind::Lost`] was reported since the start.
+    pub(crate) has_lost_keys: AtomicBool,
+    /// Whether this node has counted in the reads of all its partitions since its start.
+    pub(crate) has_counted: AtomicBool,
+}
+deref_to_base!(HealthChecks);
+
+/// Checks for as long as the node runs. Logs problems and gossips their kinds.
+pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>, worker: &Worker) -> Ended {
+    loop {
+        check(health);
+        health.problems.log();
+        catch_up::gossip_standing(&health.registers);
+        let own = own_kinds(&health.problems.all());
+        // The value is short, so this cannot fail.
+        let _ = health
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.set_kv(KEY_PROBLEMS, own));
+        worker.rest(CHECK_EVERY).await;
+    }
+}
+
+fn own_kinds(problems: &[Problem]) -> String {
+    let kinds = problems.iter().map(|problem| problem.kind);
+    let own = kinds.filter(|kind| kind.effect() != Effect::Observed);
+    let mut names: Vec<&str> = own.map(Kind::name).collect();
+    names.dedup();
+    names.join(",")
+}
+
+/// Returns the reasons why this node does not serve reads and writes; none if it does.
+pub(crate) fn not_ready<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
+    check(health);
+    health.problems.not_ready()
+}
+
+/// Returns the problems to show to operators, the worst first: those that make the node not ready
+/// at once, and the others after their grace time.
+pub(crate) fn report<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
+    let mut report = not_ready(health);
+    let all = health.problems.all().into_iter();
+    report.extend(all.filter(|problem| !problem.is_not_ready()));
+    report
+}
+
+/// Makes all checks that need no I/O. O(members).
+pub(crate) fn check<T: Transport>(health: &HealthChecks<T>) {
+    let view = health.cluster.view();
+    membership(health, &view);
+    store(health);
+    losses::check(health, &view);
+    counts(health, &view);
+    room(health);
+    redis::check(health);
+    let problems = &health.problems;
+    if let Some(memory) = health.memory.get() {
+        memory.report(problems);
+    }
+    problems.replace(Kind::Certificate, own(certificate::problem(health)));
+    let expired = certificate::has_expired(health).then_some("");
+    problems.replace(Kind::CertificateExpired, own(expired));
+    let cannot_serve = certificate::lacks_server_auth(health).then_some("");
+    problems.replace(Kind::CertificateUsage, own(cannot_serve));
+    problems.replace(Kind::OpenPort, certificate::open_ports(health));
+    others(health, &view);
+}
+
+/// A problem of this node itself.
+fn own<R>(reason: Option<R>) -> Option<(&'static str, R)> {
+    reason.map(|reason| ("", reason))
+}
+
+/// Checks the node's place in the cluster.
+fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
+    let problems = &health.problems;
+    let (member, conflict) = (view.has_member(health.me), health.quarantine.is_conflict());
+    let starting = member && health.cluster.is_quarantined() && !conflict;
+    let knows_one = view.fence.cluster != 0;
+    let waits_for = || {
+        health
+            .cluster
+            .gossip()
+            .with(|gossip| health.bootstrap.waits_for(gossip))
+    };
+    problems.replace(Kind::NoCluster, own((!knows_one).then(waits_for)));
+    problems.replace(Kind::Joining, own((knows_one && !member).then_some("")));
+    problems.replace(Kind::Start, own(starting.then_some("")));
+    let has_no_copy = member && !health.keyspaces.is_known();
+    problems.replace(Kind::Catalog, own(has_no_copy.then_some("")));
+    problems.replace(Kind::IdInUse, own(conflict.then_some("")));
+
+    let isolation = reach::check_quorums(health, view).err();
+    problems.replace(Kind::Quorum, own(isolation.filter(|_| member && !starting)));
+
+    problems.replace(Kind::Clock, own(health.clock.disagreement()));
+    let doubt = health.clock.doubt();
+    let doubt = doubt.filter(|_| health.store.has_expiring_values());
+    problems.replace(Kind::Expiry, own(doubt));
+
+    let forgotten = view.forgotten.iter();
+    let left = forgotten.filter(|id| view.current.owns(view.me, **id));
+    let mut left: BTreeSet<_> = left.copied().collect();
+    // Every node catches up when the first linearizable keyspace is created, and after a start.
+    if health.keyspaces.serves_linearizable() && !starting {
+        left.extend(catch_up::unusable(&health.registers, view));
+    }
+    // Without another copy, reads fail. Later refills do not count: each new linearizable keyspace
+    // would make the node not ready.
+    if member && !starting && !has_no_copy && left.is_empty() {
+        health.has_counted.store(true, Ordering::Relaxed);
+    }
+    let is_needed =
+        view.current.replicas_wanted() == 1 && !health.has_counted.load(Ordering::Relaxed);
+    let is_awaited = is_needed && !left.is_empty();
+    problems.replace(Kind::OnlyCopy, own(is_awaited.then_some("")));
+    let left = Some(left.len()).filter(|left| *left > 0);
+    let left = left.map(|left| format!("{left} are left"));
+    problems.replace(Kind::Refill, own(left));
+
+    let (members, wanted) = (view.current.members().len(), view.current.replicas_wanted());
+    let few = (member && members < wanted)
+        .then(|| format!("{members} members cannot keep {wanted} copies of each key"));
+    problems.replace(Kind::Copies, own(few));
+    let single = member && wanted == 1 && members > 1;
+    problems.replace(Kind::SingleCopy, own(single.then_some("")));
+    let unheeded = if knows_one {
+        unheeded(&health.config, view)
+    } else {
+        Vec::new()
+    };
+    problems.replace(Kind::Settings, unheeded);
+}
+
+/// Returns settings that differ from the cluster's. One with the default value may not have been
+/// set at all.
+fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
+    let (usual, ring) = (NodeConfig::default(), &view.current);
+    let (partitions, replicas) = (ring.partitions() as usize, ring.replicas_wanted());
+    let fixed = [
+        (
+            "partitions",
+            config.partitions as usize,
+            usual.partitions as usize,
+            partitions,
+        ),
+        ("replicas", config.replicas, usual.replicas, replicas),
+    ];
+    let fixed = fixed.into_iter();
+    let fixed = fixed.filter(|(_, given, usual, has)| given != usual && given != has);
+    let fixed =
+        fixed.map(|(key, given, _, has)| (key, format!("is {given}, but the cluster has {has}")));
+    let quorums = [
+        ("read-quorum", config.read_quorum),
+        ("write-quorum", config.write_quorum),
+    ];
+    let quorums = quorums.into_iter().filter(|(_, given)| *given > replicas);
+    let quorums = quorums.map(|(key, given)| {
+        (
+            key,
+            format!("is {given}, but the cluster has {replicas} replicas"),
+        )
+    });
+    fixed.chain(quorums).collect()
+}
+
+/// Checks whether the catalog is nine tenths full.
+fn room<T: Transport>(health: &HealthChecks<T>) {
+    let (keyspaces, tokens) = (KEYSPACES_MAX / 10 * 9, TOKENS_MAX / 10 * 9);
+    let table = health.keyspaces.table();
+    let now_s = health.clock.machine_ms() / 1_000;
+    let scarce = [
+        (
+            "keyspaces",
+            keyspaces,
+            KEYSPACES_MAX,
+            table.by_name.len() >= keyspaces && table.created().count() >= keyspaces,
+        ),
+        (
+            "tokens",
+            tokens,
+            TOKENS_MAX,
+            health.features.tokens.are_at_least(tokens, now_s),
+        ),
+    ];
+    let scarce = scarce.into_iter().filter(|(.., is_scarce)| *is_scarce);
+    let scarce =
+        scarce.map(|(what, count, limit, _)| (what, format!("at least {count} of {limit}")));
+    health.problems.replace(Kind::CatalogRoom, scarce);
+}
+
+/// Checks whether the store can be written and read.
+fn store<T: Transport>(health: &HealthChecks<T>) {
+    let (store, probe, problems) = (&health.store, &health.probe, &health.problems);
+    let stalled = probe.stalled();
+    let mut failure = stalled.map(|took| format!("a write has taken {} s", took.as_secs()));
+    let mut full = store.is_full().then(String::new);
+    let no_room = store.engine().check_room().err();
+    match no_room.or_else(|| probe.write_failure(store)) {
+        Some(Error::DiskFull { reason, .. } | Error::Unsynced { reason }) => {
+            full = Some(reason.to_string());
+        }
+        // A failed sync has its own kind. A closed store belongs to a node that is stopping.
+        None | Some(Error::Poisoned { .. } | Error::Closed) => {}
+        Some(other) => failure = Some(other.to_string()),
+    }
+    problems.replace(Kind::DiskFull, own(full));
+    problems.replace(Kind::DiskFailed, own(store.poison()));
+    problems.replace(Kind::Writes, own(failure));
+    problems.replace(Kind::Reads, own(probe.read_failure()));
+}
+
+/// Checks counters of the store that have grown recently.
+fn counts<T: Transport>(health: &HealthChecks<T>, view: &View) {
+    let counters = health.store.counters();
+    let interval = health
+        .cluster
+        .gossip()
+        .with(|gossip| gossip.config().interval);
+    let has_grown = |kind, count| {
+        health
+            .growth
+            .has_grown(kind, count, interval * GROWTH_WINDOW)
+    };
+
+    let damaged = counters.damaged_records;
+    let damage = has_grown(Kind::Damage, damaged).then(|| format!("{damaged} times"));
+    // Lost keys have their own kind, which ends with the remedy.
+    let is_told = health.has_lost_keys.load(Ordering::Relaxed) && lost::has_only_copies(view);
+    let damage = damage.filter(|_| !is_told);
+    health.problems.replace(Kind::Damage, own(damage));
+
+    let soft = health.store.options().sibling_limit_soft as u64;
+    let (most, refused) = (counters.siblings_max, counters.siblings_refused);
+    let beyond = if most >= soft { most } else { 0 };
+    let siblings = has_grown(Kind::Siblings, beyond + refused).then(|| {
+        format!("a key has had {most}, `siblings-soft` is {soft}; {refused} writes were refused")
+    });
+    health.problems.replace(Kind::Siblings, own(siblings));
+}
+
+/// Checks the other nodes, and what waits for them.
+fn others<T: Transport>(health: &HealthChecks<T>, view: &View) {
+    let gossip = health.cluster.gossip();
+    let (seeds, unreached, down, id_conflicts, blockers, pending) = gossip.with(|gossip| {
+        (
+            silent_seeds(gossip, &health.config.seeds),
+            unreached(gossip),
+            down(gossip, view),
+            id_conflicts(gossip, view),
+            blockers(gossip),
+            pending(gossip),
+        )
+    });
+
+    // Without clients, only gossip shows that this node cannot call another.
+    for (node, _) in &unreached {
+        health.cluster.suspect(*node);
+    }
+
+    let problems = &health.problems;
+    problems.replace(Kind::Seeds, seeds);
+    problems.replace(Kind::Unreached, unreached);
+    problems.replace(Kind::Down, down.into_iter().map(|id| (id, "")));
+    problems.replace(Kind::IdConflict, id_conflicts);
+    problems.replace(Kind::Change, blockers);
+    problems.replace(Kind::Pending, pending);
+    problems.replace(Kind::Deletes, health.delays.get());
+
+    let hints = &health.hints;
+    let ranges = hints.targets().into_iter().filter_map(|target| {
+        let ranges = hints.slices(target);
+        (ranges > 0).then(|| (target, format!("{ranges} ranges")))
+    });
+    problems.replace(Kind::HintRanges, ranges);
+}
+
+/// Returns the seeds that do not answer, if this node has not met any other.
+fn silent_seeds(gossip: &Gossip, seeds: &[String]) -> Vec<(String, String)> {
+    if gossip.live_count() > 1 {
+        return Vec::new();
+    }
+    let silent = |seed: &String| Some((seed.clone(), failure_at(gossip, seed)?));
+    seeds.iter().filter_map(silent).collect()
+}
+
+/// Returns nodes whose heartbeats arrive but which do not answer at their address.
+fn unreached(gossip: &Gossip) -> Vec<(NodeId, String)> {
+    let silent = |state: &NodeState| {
+        let address = &state.profile.address;
+        let reason = failure_at(gossip, address).filter(|_| reach::is_heard(gossip, state.id))?;
+        Some((state.id, format!("{address}: {reason}")))
+    };
+    gossip.members().filter_map(silent).collect()
+}
+
+fn failure_at(gossip: &Gossip, address: &str) -> Option<String> {
+    match gossip.contact_at(address)? {
+        Contact::Failed { reason } => Some(reason.clone()),
+        _ => None,
+    }
+}
+
+fn down(gossip: &Gossip, view: &View) -> Vec<NodeId> {
+    let members = view.current.members().iter().map(|member| member.id);
+    members
+        .filter(|id| *id != view.me && !gossip.is_live(*id))
+        .collect()
+}
+
+/// Returns nodes whose id is claimed by another node, and members that are down while another node
+/// has their address.
+fn id_conflicts(gossip: &Gossip, view: &View) -> BTreeMap<NodeId, String> {
+    let address_of = |id| gossip.address_of(id).unwrap_or("an unknown address");
+    let claims = gossip.conflicts(gossip.config().interval * CONFLICT_WINDOW);
+    let claims = claims.map(|(id, other)| {
+        let known = address_of(id);
+        (id, format!("one is at {known}, one at {other}"))
+    });
+    let (live, silent): (Vec<_>, Vec<_>) =
+        gossip.members().partition(|state| gossip.is_live(state.id));
+    let at: BTreeMap<&str, NodeId> = live
+        .iter()
+        .map(|state| (state.profile.address.as_str(), state.id))
+        .collect();
+    let displaced = silent.iter().filter_map(|state| {
+        let address = state.profile.address.as_str();
+        let other = at.get(address).filter(|_| view.has_member(state.id))?;
+        Some((state.id, format!("{other} is at its address {address}")))
+    });
+    claims.chain(displaced).collect()
+}
+
+/// Returns the nodes that block the open change: those that are down or report problems.
+fn blockers(gossip: &Gossip) -> Vec<(NodeId, String)> {
+    let Some(facts) = gossip.facts() else {
+        return Vec::new();
+    };
+    let progress = ChangeProgress::new(gossip.id(), gossip.local().stage_mark());
+    let blockers = progress.blocked_by(facts, &gossip.change_view());
+    let reason = |id| {
+        if gossip.is_live(id) {
+            let problems = gossip.kv(id, KEY_PROBLEMS)?;
+            Some((id, format!("there: {problems}")))
+        } else {
+            Some((id, "it is down".to_owned()))
+        }
+    };
+    blockers.into_iter().filter_map(reason).collect()
+}
+
+/// Returns the membership requests that wait for an operator. Nodes that are down only count if
+/// others want to remove them.
+fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
+    let is_wanted =
+        |wish: &PendingRequest| wish.wish == MembershipRequest::Remove || gossip.is_live(wish.node);
+    let waits_in_vain = |wish: PendingRequest| match wish.waits_for? {
+        wait @ (WaitReason::StillLive(_)
+        | WaitReason::Unknown(_)
+        | WaitReason::Others
+        | WaitReason::Majority { .. }) => Some((
+            wish.node,
+            format!("{}: {}", wish.wish, advice::on_wait(wait)),
+        )),
+        _ => None,
+    };
+    gossip
+        .pending()
+        .into_iter()
+        .filter(is_wanted)
+        .filter_map(waits_in_vain)
+        .collect()
+}
+
+/// Counters that have grown recently.
+#[derive(Debug, Default)]
+pub(crate) struct RecentGrowth(Mutex<BTreeMap<Kind, (u64, Option<Instant>)>>);
+
+impl RecentGrowth {
+    /// Returns whether the counter has grown within this time.
+    fn has_grown(&self, kind: Kind, count: u64, within: Duration) -> bool {
+        let mut known = self.0.lock();
+        let (last, grown) = known.entry(kind).or_default();
+        if count > *last {
+            (*last, *grown) = (count, Some(Instant::now()));
+        }
+        grown.is_some_and(|at| at.elapsed() < within)
+    }
+}

@@ -1,0 +1,39 @@
+//! Reports the commands that the Redis ports of the cluster have refused.
+
+use std::collections::BTreeMap;
+
+use dynamokv_redis::inquiry::{FIRST_WRITE, NEED_NON_ATOMIC, explain};
+
+use super::HealthChecks;
+use crate::cluster::settings::first_use;
+use crate::local::problems::Kind;
+use crate::requests::refusals::Refusals;
+
+/// Gossip key for the refusals that a node knows. A gateway tells any node, so each reports all.
+const KEY_REFUSALS: &str = "redis-refusals";
+
+pub(super) fn check<T>(health: &HealthChecks<T>) {
+    let own = health.refusals.encode();
+    let mut all = health.cluster.gossip().with(|gossip| {
+        // The value is short, so this cannot fail.
+        let _ = gossip.set_kv(KEY_REFUSALS, own.as_str());
+        let live = gossip.members().filter(|member| gossip.is_live(member.id));
+        let values = live.filter_map(|member| gossip.kv(member.id, KEY_REFUSALS));
+        values.map(str::to_owned).collect::<Vec<_>>()
+    });
+    all.push(own);
+
+    let keyspaces = &health.keyspaces;
+    let mut found = BTreeMap::new();
+    for (keyspace, command) in all.iter().flat_map(|text| Refusals::decode(text)) {
+        let is_allowed_now = NEED_NON_ATOMIC.contains(&command)
+            && keyspaces.get(&keyspaces.present(&keyspace)).non_atomic
+            || command == FIRST_WRITE && keyspaces.is_created(keyspace.as_str());
+        if !is_allowed_now {
+            let name = keyspace.as_str();
+            let reason = explain(command, name, first_use::is_due(keyspaces, &keyspace));
+            found.insert(format!("{} in {name}", command.to_uppercase()), reason);
+        }
+    }
+    health.problems.replace(Kind::RedisRefused, found);
+}
