@@ -12,6 +12,7 @@ use dynamokv_rpc::objects::{Call, Listing, Reply};
 use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, Topology};
 use tokio::time::Instant;
 
+use crate::services::grpc::Services;
 use crate::{Error, Node, Parts, Service, StopSignal, Transport};
 
 impl Node {
@@ -45,7 +46,7 @@ pub async fn asked_to_stop() -> Result<(), Error> {
 /// Passes the gate as a trusted caller, and returns the reply of the same name as the call.
 macro_rules! call {
     ($service:ident, $name:ident($($argument:expr),*)) => {
-        match $service.counted(Call::$name($($argument),*)).await? {
+        match $service.services.counted(Call::$name($($argument),*)).await? {
             Reply::$name(reply) => Ok(reply),
             _ => unreachable!("a reply has the name of its call"),
         }
@@ -88,11 +89,11 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
     }
 
     fn topology(&self) -> Option<Arc<Topology>> {
-        self.current_topology()
+        self.services.current_topology()
     }
 }
 
-impl<T: Transport> Service<T> {
+impl Services {
     async fn counted(&self, call: Call) -> Result<Reply, RequestError> {
         let (method, began) = (call.method(), Instant::now());
         let label = self

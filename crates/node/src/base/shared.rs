@@ -12,22 +12,22 @@ use dynamokv_storage::{ObjectKey, ObjectStore, WriteSeq};
 use crate::NodeConfig;
 use crate::base::hints::Hints;
 use crate::base::keyspaces::Keyspaces;
-use crate::base::transport::Transport;
+use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
 use crate::local::blocking::Blocking;
 use crate::local::clock::Clock;
 use crate::local::problems::Problems;
 
-pub(crate) struct Base<T> {
+pub(crate) struct Base {
     pub(crate) me: NodeId,
     pub(crate) config: NodeConfig,
     pub(crate) store: Arc<ObjectStore>,
     pub(crate) cluster: Arc<ViewPublisher>,
     pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) clock: Clock,
-    pub(crate) transport: Arc<T>,
+    pub(crate) transport: Arc<DynTransport>,
     /// Also knows the operations in progress, for which a membership change waits.
-    pub(crate) coordinator: Coordinator<ViewPublisher, T, Hints>,
+    pub(crate) coordinator: Coordinator<ViewPublisher, DynTransport, Hints>,
     pub(crate) blocking: Blocking,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
@@ -36,8 +36,8 @@ pub(crate) struct Base<T> {
 /// Lets a part with a field `base` stand wherever a [`Base`] is needed.
 macro_rules! deref_to_base {
     ($part:ident) => {
-        impl<T> std::ops::Deref for $part<T> {
-            type Target = $crate::base::Base<T>;
+        impl std::ops::Deref for $part {
+            type Target = $crate::base::Base;
 
             fn deref(&self) -> &Self::Target {
                 &self.base
@@ -50,7 +50,7 @@ pub(crate) use deref_to_base;
 /// Entries merged before the task yields; about 0.5 ms of work.
 const JOINED_AT_ONCE: usize = 32;
 
-impl<T: Transport> Base<T> {
+impl Base {
     /// See [`Blocking::prefetch`].
     pub(crate) async fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) {
         self.blocking.prefetch(&self.store, keys).await;

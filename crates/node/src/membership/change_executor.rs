@@ -19,7 +19,6 @@ use tokio::sync::watch;
 use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::{self, SavedMembership};
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::settings::{self, Features};
 use crate::membership::audit;
@@ -33,11 +32,11 @@ use crate::registers::{self, Registers};
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Executes all membership changes of one node.
-pub(crate) struct ChangeExecutor<T> {
-    base: Arc<Base<T>>,
+pub(crate) struct ChangeExecutor {
+    base: Arc<Base>,
     bootstrap: Arc<Bootstrap>,
     features: Arc<Features>,
-    registers: Arc<Registers<T>>,
+    registers: Arc<Registers>,
     progress: ChangeProgress,
     streaming: watch::Sender<Option<StreamInStatus>>,
     /// What is durable already, so that only differences are written.
@@ -45,12 +44,12 @@ pub(crate) struct ChangeExecutor<T> {
     worker: Arc<Worker>,
 }
 
-impl<T: Transport> ChangeExecutor<T> {
+impl ChangeExecutor {
     pub(crate) fn new(
-        base: Arc<Base<T>>,
+        base: Arc<Base>,
         bootstrap: Arc<Bootstrap>,
         features: Arc<Features>,
-        registers: Arc<Registers<T>>,
+        registers: Arc<Registers>,
         (saved, streaming): (SavedMembership, watch::Sender<Option<StreamInStatus>>),
         worker: Arc<Worker>,
     ) -> Self {

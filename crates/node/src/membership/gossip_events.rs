@@ -8,7 +8,6 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::bootstrap::Bootstrap;
 use crate::Error;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, saved_state};
 use crate::recovery::quarantine::{self, Quarantine};
@@ -17,9 +16,9 @@ use crate::recovery::rejoin;
 /// Runs for as long as the node does. Returns the reason why the node must stop.
 ///
 /// `events` must be subscribed to before the first message can arrive.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
-    quarantine: &Quarantine<T>,
+pub(crate) async fn run(
+    base: &Base,
+    quarantine: &Quarantine,
     bootstrap: &Bootstrap,
     mut events: Receiver<Event>,
     worker: &Worker,
@@ -43,9 +42,9 @@ pub(crate) async fn run<T: Transport>(
     }
 }
 
-fn handle_event<T: Transport>(
-    base: &Base<T>,
-    quarantine: &Quarantine<T>,
+fn handle_event(
+    base: &Base,
+    quarantine: &Quarantine,
     bootstrap: &Bootstrap,
     event: &Event,
 ) -> Result<(), Error> {
@@ -107,11 +106,7 @@ fn handle_event<T: Transport>(
 
 /// Stops a node that has created a second cluster of the same name. That happens if the first
 /// member loses its disk and is started with `bootstrap` again.
-fn second_cluster<T: Transport>(
-    base: &Base<T>,
-    bootstrap: &Bootstrap,
-    address: &str,
-) -> Result<(), Error> {
+fn second_cluster(base: &Base, bootstrap: &Bootstrap, address: &str) -> Result<(), Error> {
     let is_alone = base.cluster.view().current.members().len() == 1;
     if !is_alone || !bootstrap.is_young() {
         tracing::error!(%address, "another cluster with the same name contacted this node");
@@ -125,7 +120,7 @@ fn second_cluster<T: Transport>(
 
 /// The others remember a node that has left for a limited time. That limits how long ago the
 /// removal can have been.
-fn removed<T: Transport>(base: &Base<T>) -> Error {
+fn removed(base: &Base) -> Error {
     let remembered = base
         .cluster
         .gossip()

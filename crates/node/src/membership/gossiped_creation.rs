@@ -8,15 +8,14 @@ use dynamokv_storage::Keyspace;
 use super::keyspace_creation::in_use;
 use crate::Error;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::settings::{Features, gossiped};
 use crate::registers::{Registers, catch_up};
 
 /// `searched` has the state in which the store was last searched.
-pub(super) async fn step<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn step(
+    base: &Base,
     features: &Features,
-    registers: &Registers<T>,
+    registers: &Registers,
     searched: &mut Option<(ClusterSettings, bool)>,
 ) -> Result<(), Error> {
     let gossip = base.cluster.gossip();

@@ -16,17 +16,16 @@ use dynamokv_storage::{Batch, Keyspace, ObjectStore};
 use super::keyspace_drops::purge;
 use crate::Error;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::Worker;
 use crate::cluster::settings::drops::{PURGED, refuse_writes};
 use crate::cluster::settings::{Features, gossiped};
 use crate::registers::Registers;
 
 /// Takes the steps that are due.
-pub(super) async fn carry_out<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn carry_out(
+    base: &Base,
     features: &Features,
-    registers: &Registers<T>,
+    registers: &Registers,
     worker: &Worker,
 ) -> Result<(), Error> {
     let gossip = base.cluster.gossip();

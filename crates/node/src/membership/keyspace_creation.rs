@@ -16,7 +16,6 @@ use futures_util::future::join_all;
 use crate::Error;
 use crate::base::Base;
 use crate::base::keyspaces::Defined;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::{Creations, Entry, Order, Question, reachable};
 use crate::cluster::settings::{Features, ORDER_WAIT};
@@ -28,10 +27,10 @@ const STEP_RECORDS: usize = 512;
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 /// Takes part in creations for as long as the node runs.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn run(
+    base: &Base,
     features: &Features,
-    registers: &Registers<T>,
+    registers: &Registers,
     worker: &Worker,
 ) -> Ended {
     let (mut searched, mut pause) = (None, PAUSE_MIN);
@@ -55,10 +54,10 @@ pub(crate) async fn run<T: Transport>(
 
 /// The store is searched at once, so that a keyspace in use is not blocked for long, and again when
 /// all members refuse writes to it.
-async fn step<T: Transport>(
-    base: &Base<T>,
+async fn step(
+    base: &Base,
     features: &Features,
-    registers: &Registers<T>,
+    registers: &Registers,
     worker: &Worker,
 ) -> Result<(), Error> {
     let table = base.keyspaces.table();
@@ -141,11 +140,7 @@ struct Missing {
 
 /// A name that was dropped or cleared must be usable while a member is down. Fewer than W can have no
 /// usual write alone, so they are not waited for.
-fn missing<T: Transport>(
-    base: &Base<T>,
-    defined: &Defined,
-    is_done: impl Fn(NodeId) -> bool,
-) -> Missing {
+fn missing(base: &Base, defined: &Defined, is_done: impl Fn(NodeId) -> bool) -> Missing {
     let live = reachable(base);
     let mut missing = base.cluster.gossip().with(|gossip| {
         let mut members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
@@ -165,7 +160,7 @@ fn missing<T: Transport>(
     Missing { awaited, skips_any }
 }
 
-async fn ask_others<T: Transport>(base: &Base<T>) -> BTreeMap<NodeId, Creations> {
+async fn ask_others(base: &Base) -> BTreeMap<NodeId, Creations> {
     let others = reachable(base).into_iter().filter(|node| *node != base.me);
     let ask = |node| async move {
         Some((
@@ -184,8 +179,8 @@ async fn ask_others<T: Transport>(base: &Base<T>) -> BTreeMap<NodeId, Creations>
 }
 
 /// Withdraws the creations of which this node has keys, and returns the others with their versions.
-async fn search<T: Transport>(
-    base: &Base<T>,
+async fn search(
+    base: &Base,
     features: &Features,
     pending: Vec<&Defined>,
     worker: &Worker,
@@ -209,8 +204,8 @@ async fn search<T: Transport>(
 
 /// Withdraws a creation, or opens the keyspace with its settings and perhaps in its next incarnation.
 /// Does nothing if another order has come in between.
-async fn finish<T: Transport>(
-    base: &Base<T>,
+async fn finish(
+    base: &Base,
     features: &Features,
     defined: &Defined,
     opened: Option<(KeyspaceSettings, bool)>,
@@ -235,8 +230,8 @@ async fn finish<T: Transport>(
 
 /// Returns those of the keyspaces of which this node has a value, once earlier operations have ended.
 /// With a longest ttl a tombstone counts too: it may cover a value that never expires. O(data).
-pub(super) async fn in_use<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn in_use(
+    base: &Base,
     keyspaces: &BTreeSet<Keyspace>,
 ) -> Result<BTreeSet<Keyspace>, Error> {
     let mut found = BTreeSet::new();

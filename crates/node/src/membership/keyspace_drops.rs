@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::settings::Features;
 use crate::registers::{Registers, local};
@@ -25,10 +24,10 @@ const STEP_RECORDS: usize = 512;
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Deletes for as long as the node runs.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn run(
+    base: &Base,
     features: &Features,
-    registers: &Registers<T>,
+    registers: &Registers,
     worker: &Worker,
 ) -> Ended {
     let mut changes = base.cluster.changes();
@@ -88,8 +87,8 @@ pub(crate) async fn run<T: Transport>(
 
 /// Deletes all records of some keyspaces, and returns their number. Hints without a record are
 /// deleted by the next delivery. O(data).
-pub(super) async fn purge<T: Transport>(
-    registers: &Registers<T>,
+pub(super) async fn purge(
+    registers: &Registers,
     is_purged: impl Fn(&Keyspace) -> bool,
     worker: &Worker,
 ) -> Result<u64, Error> {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::base::Base;
 use crate::base::hints::Hints;
 use crate::base::saved_state::{LivenessRecord, SavedMembership};
-use crate::base::transport::Transport;
+use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
 use crate::cluster::settings::Features;
 use crate::local::blocking::Blocking;
@@ -27,20 +27,20 @@ use crate::repair::observers::Observers;
 use crate::repair::tombstone_gc::TombstoneGc;
 use crate::requests::Gate;
 use crate::requests::data_path::DataPath;
-use crate::services::grpc::Service;
+use crate::services::grpc::Services;
 use crate::services::grpc::cursors::Cursors;
 use crate::services::health::HealthChecks;
 use crate::{Error, NodeConfig};
 
-pub(super) fn assemble<T: Transport>(
+pub(super) fn assemble(
     config: &NodeConfig,
     (store, observers): (Arc<ObjectStore>, Observers),
     (cluster, bootstrap): (Arc<ViewPublisher>, Bootstrap),
     (saved, liveness): (&SavedMembership, Option<LivenessRecord>),
-    transport: Arc<T>,
+    transport: Arc<DynTransport>,
     (wall_clock, address): (WallClock, String),
     streaming: watch::Receiver<Option<StreamInStatus>>,
-) -> Result<Service<T>, Error> {
+) -> Result<Services, Error> {
     let Observers {
         trees,
         quotas,
@@ -129,7 +129,7 @@ pub(super) fn assemble<T: Transport>(
         pauses,
         self_test: Default::default(),
     });
-    Ok(Service {
+    Ok(Services {
         gate: Arc::new(Gate::new(Arc::clone(&core), refusals)),
         cursors: Cursors::new(core.me, core.store.generation()).into(),
         core,

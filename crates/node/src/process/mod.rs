@@ -9,6 +9,7 @@ mod assembly;
 mod console;
 pub(crate) mod parts;
 pub(crate) mod serve;
+pub(crate) mod service;
 pub(crate) mod standalone;
 pub(crate) mod startup;
 pub(crate) mod stop_signal;
@@ -117,7 +118,7 @@ impl NodeBuilder {
         node.serve_redis(&config).await?;
 
         let scrape = Scrape {
-            service: node.parts.service(),
+            service: node.parts.services(),
             load: node.server.load(),
             redis_connections: node.redis.as_ref().map(RedisServer::connections),
             health: node.server.health(),
@@ -207,9 +208,9 @@ impl NodeBuilder {
         if let Some(memory) = memory {
             memory.fit_budget(config.value_bytes_max);
             parts.store().limit_memory(memory.clone());
-            parts.service().health.memory.get_or_init(|| memory);
+            parts.services().health.memory.get_or_init(|| memory);
         }
-        let server = parts.service().serve(listener, guard);
+        let server = parts.services().serve(listener, guard);
         let engine = parts.store().engine().name();
         tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
         Ok(Node {

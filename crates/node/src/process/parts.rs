@@ -16,17 +16,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::base::saved_state;
-use crate::base::transport::Transport;
+use crate::base::transport::{DynTransport, Transport};
 use crate::base::view::ViewPublisher;
 use crate::membership::bootstrap::Bootstrap;
 use crate::process::assembly::assemble;
+use crate::process::service::Service;
 use crate::process::startup::{load_membership, open_store, start_gossip};
 use crate::process::tasks::{self, StopReason};
 use crate::recovery::{engine_restart, power_loss, quarantine, restart_ticket};
 use crate::registers::catch_up;
 use crate::repair::anti_entropy::hash_trees;
 use crate::requests::data_path::DataPath;
-use crate::services::grpc::Service;
+use crate::services::grpc::Services;
 use crate::services::health;
 use crate::{Error, NodeConfig};
 
@@ -82,7 +83,7 @@ impl dynamokv_rpc::AddressBook for Addresses {
 ///
 /// Dropping them stops all tasks without warning, as a crash would.
 pub struct Parts<T> {
-    core: Arc<DataPath<T>>,
+    core: Arc<DataPath>,
     service: Arc<Service<T>>,
     tasks: Mutex<JoinSet<()>>,
     stop_reason: StopReason,
@@ -114,62 +115,14 @@ impl<T: Transport> Parts<T> {
         connect: impl FnOnce(Addresses) -> T,
         hold: impl Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<Self, Error> {
-        config.validate()?;
-        let (store, observers) = open_store(config, &around)?;
-        power_loss::check(&store, config.durability)?;
-        let me = NodeId(store.options().node);
-        let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
-        let saved = load_membership(&store, me, &bootstrap)?;
-        let liveness = saved_state::load_liveness(&store)?;
-        let ticket = restart_ticket::load(&store)?;
-        let gossip = start_gossip(
-            config,
-            &store,
-            (&saved, liveness.map_or(0, |record| record.heartbeats)),
-            &around.address,
-            around.random_seed,
-        )?;
-        let partitions = saved.facts.as_ref().map_or(0, |facts| facts.partitions);
-        let cluster = Arc::new(ViewPublisher::new(
-            me,
-            config.quorums(),
-            gossip.clone(),
-            saved.mark,
-            saved.nodes.keys().copied().collect(),
-            saved_state::load_refill(&store, partitions)?,
-        )?);
-        let transport = Arc::new(connect(Addresses {
-            gossip: gossip.clone(),
-            saved: Arc::new(saved.addresses()),
-        }));
-        let (streaming, progress) = watch::channel(None);
-        let service = Arc::new(assemble(
-            config,
-            (store, observers),
-            (cluster, bootstrap),
-            (&saved, liveness),
-            transport,
-            (around.wall_clock, around.address),
-            progress,
-        )?);
-        let core = Arc::clone(&service.core);
-        quarantine::begin(&service.health.quarantine)?;
-        engine_restart::report_loss(&core);
         let stop_reason = StopReason::new();
-        let mut running = JoinSet::new();
-        let events = gossip.events();
-        tasks::spawn(
-            (&mut running, &hold),
-            &service,
-            (saved, ticket),
-            streaming,
-            events,
-            &stop_reason,
-        );
+        let connect = Box::new(|addresses| DynTransport::new(connect(addresses)));
+        let (services, tasks) = start(config, around, connect, &hold, &stop_reason)?;
+
         Ok(Self {
-            core,
-            service,
-            tasks: Mutex::new(running),
+            core: Arc::clone(&services.core),
+            service: Arc::new(Service::new(services)),
+            tasks: Mutex::new(tasks),
             stop_reason,
         })
     }
@@ -182,6 +135,10 @@ impl<T: Transport> Parts<T> {
     /// The services for clients, other nodes and operators.
     pub fn service(&self) -> Arc<Service<T>> {
         Arc::clone(&self.service)
+    }
+
+    pub(crate) fn services(&self) -> Arc<Services> {
+        Arc::clone(&self.service.services)
     }
 
     /// The versioned object store.
@@ -205,7 +162,13 @@ impl<T: Transport> Parts<T> {
 
     /// The rules of this node's ports.
     pub(crate) fn guard(&self) -> Arc<Guard> {
-        self.service.health.guard.get().cloned().unwrap_or_default()
+        self.service
+            .services
+            .health
+            .guard
+            .get()
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Detects pauses of this process. No operation continues that began before a pause.
@@ -216,7 +179,7 @@ impl<T: Transport> Parts<T> {
     /// Returns whether the node serves reads and writes: it is a member, and the other members have
     /// accepted its start.
     pub fn is_ready(&self) -> bool {
-        health::not_ready(&self.service.health).is_empty()
+        health::not_ready(&self.service.services.health).is_empty()
     }
 
     /// Number of operations that this node coordinates now, including those that were answered and
@@ -231,7 +194,7 @@ impl<T: Transport> Parts<T> {
     /// # Errors
     /// The failure of the store.
     pub fn hints(&self) -> Result<u64, Error> {
-        let hints = &self.service.hints;
+        let hints = &self.service.services.hints;
         let mut sum = 0;
         for target in hints.targets() {
             let held = hints.held(target)?;
@@ -316,10 +279,80 @@ impl<T: Transport> Parts<T> {
             tracing::warn!("stopped with disk reads in progress");
         }
         let ticket = restart_ticket::leave(&self.core).await;
-        let (store, trees) = (&self.core.store, &self.service.anti_entropy.trees);
+        let (store, trees) = (&self.core.store, &self.service.services.anti_entropy.trees);
         Ok(store.close_with(|batch| {
             hash_trees::save(trees, store, batch);
             restart_ticket::stage(batch, ticket);
         })?)
     }
+}
+
+/// Starts a node, and returns its services and background tasks. Not generic, so that the node is
+/// compiled once.
+fn start(
+    config: &NodeConfig,
+    around: Surroundings,
+    connect: Box<dyn FnOnce(Addresses) -> DynTransport + '_>,
+    hold: &dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
+    stop_reason: &StopReason,
+) -> Result<(Arc<Services>, JoinSet<()>), Error> {
+    config.validate()?;
+
+    // Load what the previous start has saved.
+    let (store, observers) = open_store(config, &around)?;
+    power_loss::check(&store, config.durability)?;
+    let me = NodeId(store.options().node);
+    let bootstrap = Bootstrap::new(config, me, &around.address, around.random_seed)?;
+    let saved = load_membership(&store, me, &bootstrap)?;
+    let liveness = saved_state::load_liveness(&store)?;
+    let ticket = restart_ticket::load(&store)?;
+
+    // Build the view of the cluster from that.
+    let gossip = start_gossip(
+        config,
+        &store,
+        (&saved, liveness.map_or(0, |record| record.heartbeats)),
+        &around.address,
+        around.random_seed,
+    )?;
+    let partitions = saved.facts.as_ref().map_or(0, |facts| facts.partitions);
+    let cluster = Arc::new(ViewPublisher::new(
+        me,
+        config.quorums(),
+        gossip.clone(),
+        saved.mark,
+        saved.nodes.keys().copied().collect(),
+        saved_state::load_refill(&store, partitions)?,
+    )?);
+
+    // Wire the parts together.
+    let transport = Arc::new(connect(Addresses {
+        gossip: gossip.clone(),
+        saved: Arc::new(saved.addresses()),
+    }));
+    let (streaming, progress) = watch::channel(None);
+    let service = Arc::new(assemble(
+        config,
+        (store, observers),
+        (cluster, bootstrap),
+        (&saved, liveness),
+        transport,
+        (around.wall_clock, around.address),
+        progress,
+    )?);
+    quarantine::begin(&service.health.quarantine)?;
+    engine_restart::report_loss(&service.core);
+
+    // From here on the node talks to others.
+    let mut running = JoinSet::new();
+    let events = gossip.events();
+    tasks::spawn(
+        (&mut running, &hold),
+        &service,
+        (saved, ticket),
+        streaming,
+        events,
+        stop_reason,
+    );
+    Ok((service, running))
 }

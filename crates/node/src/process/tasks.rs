@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::SavedMembership;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Rules, Worker};
 use crate::cluster::{catalog, probes, quotas, settings};
 use crate::membership::change_executor::ChangeExecutor;
@@ -24,7 +23,7 @@ use crate::recovery::{incomplete_keys, quarantine};
 use crate::registers::{catch_up, sweep};
 use crate::repair::anti_entropy::{self, hash_trees};
 use crate::repair::{expiry, hint_delivery, tombstone_gc};
-use crate::services::grpc::Service;
+use crate::services::grpc::Services;
 use crate::services::{activity, health};
 
 /// Why the node stops. The first reason counts.
@@ -59,19 +58,19 @@ impl StopReason {
 type Hold<'a> = &'a dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 
 /// Starts the loop of a worker.
-type Start<T> = Box<dyn FnMut(Arc<Service<T>>, Arc<Worker>) -> BoxFuture<'static, Ended> + Send>;
+type Start = Box<dyn FnMut(Arc<Services>, Arc<Worker>) -> BoxFuture<'static, Ended> + Send>;
 
 /// Starts all workers. `events` must be subscribed to before the first gossip message can arrive.
-pub(super) fn spawn<T: Transport>(
+pub(super) fn spawn(
     (tasks, hold): (&mut JoinSet<()>, Hold<'_>),
-    service: &Arc<Service<T>>,
+    service: &Arc<Services>,
     (saved, ticket): (SavedMembership, Option<Ticket>),
     streaming: watch::Sender<Option<StreamInStatus>>,
     events: Receiver<Event>,
     stop_reason: &StopReason,
 ) {
     let core = &service.core;
-    let mut spawn = |name, rules, mut start: Start<T>| {
+    let mut spawn = |name, rules, mut start: Start| {
         let (cluster, problems) = (Arc::clone(&core.cluster), Arc::clone(&core.problems));
         let worker = Arc::new(Worker::new((name, rules), cluster, problems));
         service.workers.lock().push(Arc::clone(&worker));
@@ -167,7 +166,7 @@ const TIMER: Rules = Rules {
     ..CRITICAL
 };
 
-async fn publish_clock<T>(base: &Base<T>, worker: &Worker) -> Ended {
+async fn publish_clock(base: &Base, worker: &Worker) -> Ended {
     loop {
         base.clock.publish();
         worker.rest(base.config.gossip_interval()).await;

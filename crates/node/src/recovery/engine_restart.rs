@@ -9,7 +9,6 @@ use futures_util::future::BoxFuture;
 
 use super::{lost_records, unknown_loss};
 use crate::Error;
-use crate::base::transport::Transport;
 use crate::base::{Base, lost};
 use crate::local::problems::{Kind, LOST_WRITES};
 
@@ -21,7 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Reports that synced writes are missing, until this node is refilled.
-pub(crate) fn report_loss<T: Transport>(base: &Base<T>) {
+pub(crate) fn report_loss(base: &Base) {
     if unknown_loss::needs_refill(base.store.engine().as_ref()) {
         let what = "the disk has lost some: this node counts in no read of a partition until it has \
          compared it with the other owners";
@@ -46,7 +45,7 @@ pub(crate) async fn failure_to_restart_for(
 /// Returns whether a member continues although its engine reports a failure: if the damaged entries
 /// are replaced one by one, if no other node has a copy of them, or if the disk has no room for a
 /// new one.
-pub(crate) fn keeps_running_despite<T: Transport>(base: &Base<T>, failure: &StorageError) -> bool {
+pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool {
     let keeps_running = match failure {
         StorageError::DiskFull { .. } => true,
         StorageError::Corrupted { .. } => {

@@ -10,7 +10,6 @@ use dynamokv_storage::ObjectKey;
 use super::lost_records::Mender;
 use crate::base::Base;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::view::ViewPublisher;
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::redaction::KeyName;
@@ -20,8 +19,8 @@ use crate::repair::recipients::damage;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Completes such keys, and replaces lost records, for as long as the node runs.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn run(
+    base: &Base,
     replica: &Replica<ViewPublisher, Hints>,
     acceptor: &Acceptor,
     worker: &Worker,
@@ -47,11 +46,7 @@ pub(crate) async fn run<T: Transport>(
 }
 
 /// Returns whether nothing is missing any more.
-async fn complete<T: Transport>(
-    base: &Base<T>,
-    view: &View,
-    key: &ObjectKey,
-) -> Result<bool, crate::Error> {
+async fn complete(base: &Base, view: &View, key: &ObjectKey) -> Result<bool, crate::Error> {
     // What others own is not read here.
     if !view.stores(base.me, key.token()) {
         return Ok(true);

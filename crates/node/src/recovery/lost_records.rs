@@ -10,7 +10,6 @@ use dynamokv_storage::{Error as StorageError, Family, Loss, LostRecord};
 use futures_util::future::join_all;
 
 use crate::Error;
-use crate::base::transport::Transport;
 use crate::base::workers::Worker;
 use crate::base::{Base, lost};
 use crate::local::problems::redaction::KeyName;
@@ -68,12 +67,7 @@ pub(crate) struct Mender {
 
 impl Mender {
     /// Mends some lost records. Returns whether the next step should follow at once.
-    pub(crate) async fn step<T: Transport>(
-        &mut self,
-        base: &Base<T>,
-        acceptor: &Acceptor,
-        worker: &Worker,
-    ) -> bool {
+    pub(crate) async fn step(&mut self, base: &Base, acceptor: &Acceptor, worker: &Worker) -> bool {
         let losses = base.store.engine().losses();
         self.logged.update(&losses);
         if losses.is_empty() {
@@ -106,8 +100,8 @@ impl Mender {
 }
 
 /// Returns whether the record is replaced or deleted.
-async fn mend<T: Transport>(
-    base: &Base<T>,
+async fn mend(
+    base: &Base,
     acceptor: &Acceptor,
     view: &View,
     LostRecord {

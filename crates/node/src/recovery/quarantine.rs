@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::base::saved_state::{self, LivenessRecord, SavedMembership};
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::settings::{self, Features};
@@ -45,10 +44,10 @@ const ASKING: u32 = 12;
 const SILENCE_MIN: u32 = 8;
 
 /// The history of this node, and the schedule of its liveness records.
-pub(crate) struct Quarantine<T> {
-    base: Arc<Base<T>>,
+pub(crate) struct Quarantine {
+    base: Arc<Base>,
     features: Arc<Features>,
-    registers: Arc<Registers<T>>,
+    registers: Arc<Registers>,
     /// The liveness record of the previous start.
     last: LivenessRecord,
     /// Whether the disk had that record and knew a cluster. An emptied one has no data that could be
@@ -96,12 +95,12 @@ enum Step {
     KeepSilent(Duration),
 }
 
-impl<T> Quarantine<T> {
+impl Quarantine {
     /// `saved` is the liveness record of the previous start.
     pub(crate) fn new(
-        base: Arc<Base<T>>,
+        base: Arc<Base>,
         features: Arc<Features>,
-        registers: Arc<Registers<T>>,
+        registers: Arc<Registers>,
         membership: &SavedMembership,
         saved: Option<LivenessRecord>,
     ) -> Self {
@@ -195,7 +194,7 @@ impl<T> Quarantine<T> {
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if the node was restored from a snapshot that
 /// has expired since.
-pub(crate) fn begin<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Error> {
+pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
     let view = quarantine.cluster.view();
     // What a node confirms of deletes is synced in every mode: after a loss of power it brings none back, however late it comes.
     let in_doubt = view.forgotten.len() == view.current.partitions() as usize
@@ -224,11 +223,7 @@ pub(crate) fn begin<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Erro
 
 /// Ends each quarantine when the other members have accepted the start, and writes liveness
 /// records, for as long as the node runs. Returns the reason why the node must stop.
-pub(crate) async fn run<T: Transport>(
-    quarantine: &Quarantine<T>,
-    ticket: Option<Ticket>,
-    worker: &Worker,
-) -> Ended {
+pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker: &Worker) -> Ended {
     let mut unproven = (quarantine.store.opened() == Opened::Clean).then_some(ticket);
     loop {
         if quarantine.cluster.is_quarantined() {
@@ -278,8 +273,8 @@ pub(crate) async fn run<T: Transport>(
 ///
 /// # Errors
 /// The same as those of [`adopt_later_start`].
-async fn adopt_later_start_if_reused<T: Transport>(
-    quarantine: &Quarantine<T>,
+async fn adopt_later_start_if_reused(
+    quarantine: &Quarantine,
     clean_stop: Option<Option<Ticket>>,
 ) -> Result<bool, Error> {
     let mut is_reused = restart_ticket::prove_earlier_stop(quarantine).await;
@@ -297,7 +292,7 @@ async fn adopt_later_start_if_reused<T: Transport>(
 ///
 /// # Errors
 /// The same as those of [`adopt_later_start`].
-async fn accepted<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Error> {
+async fn accepted(quarantine: &Quarantine) -> Result<(), Error> {
     let gossip = quarantine.cluster.gossip();
     loop {
         let unjudged = quarantine.unjudged.lock().take();
@@ -326,7 +321,7 @@ async fn accepted<T: Transport>(quarantine: &Quarantine<T>) -> Result<(), Error>
 
 /// Handles a member that knows a live node with this node's id at another address. This node serves
 /// no requests until the other one is silent.
-pub(crate) fn on_conflict<T: Transport>(quarantine: &Quarantine<T>, said_by: &str) {
+pub(crate) fn on_conflict(quarantine: &Quarantine, said_by: &str) {
     let now = Instant::now();
     let mut known = quarantine.conflict.lock();
     match known.as_mut() {
@@ -351,8 +346,8 @@ pub(crate) fn on_conflict<T: Transport>(quarantine: &Quarantine<T>, said_by: &st
 /// # Errors
 /// [`Error::OlderDisk`] if the data directory is older than the grace time of tombstones, since it
 /// would bring deleted keys back; or the failure of the store.
-pub(crate) fn adopt_later_start<T: Transport>(
-    quarantine: &Quarantine<T>,
+pub(crate) fn adopt_later_start(
+    quarantine: &Quarantine,
     seen: u64,
     why: String,
 ) -> Result<(), Error> {
@@ -405,7 +400,7 @@ pub(crate) fn adopt_later_start<T: Transport>(
 
 /// Waits until the next liveness record is due: after an interval, or once another member accepts a
 /// start that ran alone until then.
-async fn liveness_due<T: Transport>(quarantine: &Quarantine<T>) {
+async fn liveness_due(quarantine: &Quarantine) {
     let due = Instant::now() + quarantine.note_every;
     let gossip = quarantine.cluster.gossip();
     while !quarantine.latest.lock().is_confirmed && Instant::now() < due {
@@ -419,7 +414,7 @@ async fn liveness_due<T: Transport>(quarantine: &Quarantine<T>) {
 
 /// Writes a liveness record, which allows further heartbeats if another member has accepted this
 /// start. Returns whether it succeeded.
-async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>, worker: &Worker) -> bool {
+async fn refresh_liveness(quarantine: &Quarantine, worker: &Worker) -> bool {
     let (made, nodes, is_confirmed) = quarantine.cluster.gossip().with(|gossip| {
         let made = gossip.heartbeats(quarantine.me).unwrap_or_default();
         (made, gossip.memory(), gossip.is_accepted_by_another())
@@ -440,11 +435,7 @@ async fn refresh_liveness<T: Transport>(quarantine: &Quarantine<T>, worker: &Wor
 }
 
 /// Allows the heartbeats of a liveness record that is saved. Later records continue from it.
-fn adopt_record<T: Transport>(
-    quarantine: &Quarantine<T>,
-    record: LivenessRecord,
-    is_confirmed: bool,
-) {
+fn adopt_record(quarantine: &Quarantine, record: LivenessRecord, is_confirmed: bool) {
     *quarantine.latest.lock() = Latest {
         record,
         is_confirmed,
@@ -452,7 +443,7 @@ fn adopt_record<T: Transport>(
     allow_heartbeats(quarantine, record.heartbeats);
 }
 
-fn allow_heartbeats<T: Transport>(quarantine: &Quarantine<T>, upto: u64) {
+fn allow_heartbeats(quarantine: &Quarantine, upto: u64) {
     let gossip = quarantine.cluster.gossip();
     gossip.with(|gossip| gossip.allow_heartbeats(upto));
 }

@@ -10,7 +10,6 @@ use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
 
 use crate::base::Base;
 use crate::base::saved_state::{self, LivenessRecord};
-use crate::base::transport::Transport;
 use crate::local::seed::random_seed;
 use crate::{Error, NodeConfig};
 
@@ -86,7 +85,7 @@ pub fn rejoin(engine: Arc<dyn Engine>, order: &Rejoin) -> Result<NodeId, Error> 
 
 /// Saves in the data directory that this node was removed, at `since_ms` at the earliest. Returns
 /// the error with which the node stops.
-pub(crate) fn removed<T: Transport>(base: &Base<T>, since_ms: u64) -> Error {
+pub(crate) fn removed(base: &Base, since_ms: u64) -> Error {
     if let Err(error) = saved_state::save_removed(&base.store, since_ms) {
         tracing::error!(%error, "marking the node as removed failed");
     }

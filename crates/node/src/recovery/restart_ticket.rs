@@ -18,7 +18,6 @@ use dynamokv_storage::{Batch, Error, ObjectStore};
 use parking_lot::Mutex;
 
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 /// Longest time for a member to store or delete a ticket.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,7 +36,7 @@ pub(crate) struct Ticket {
 }
 
 /// Leaves a ticket with a live member, before a clean stop. Returns `None` if no member keeps one.
-pub(crate) async fn leave<T: Transport>(base: &Base<T>) -> Option<Ticket> {
+pub(crate) async fn leave(base: &Base) -> Option<Ticket> {
     let view = base.cluster.view();
     let members = view.current.members().iter().map(|member| member.id);
     let mut keepers: Vec<NodeId> = members
@@ -81,7 +80,7 @@ async fn is_free(store: &ObjectStore, keeper: NodeId) -> bool {
 /// Invalidates the issuing positions unless the ticket is redeemed. Returns whether it had been
 /// redeemed before: then another process has used this data directory, or a copy of it, since the
 /// last clean stop.
-pub(crate) async fn prove_positions<T: Transport>(base: &Base<T>, ticket: Option<Ticket>) -> bool {
+pub(crate) async fn prove_positions(base: &Base, ticket: Option<Ticket>) -> bool {
     let redeemed = match ticket {
         Some(ticket) => Some(redeem(base, ticket).await),
         None => None,
@@ -104,7 +103,7 @@ pub(crate) async fn prove_positions<T: Transport>(base: &Base<T>, ticket: Option
 
 /// Redeems the ticket of an earlier clean stop if its keeper is back. Returns whether it had been
 /// redeemed before.
-pub(crate) async fn prove_earlier_stop<T: Transport>(base: &Base<T>) -> bool {
+pub(crate) async fn prove_earlier_stop(base: &Base) -> bool {
     let Ok(Some(ticket)) = load_pending(&base.store) else {
         return false;
     };
@@ -115,7 +114,7 @@ pub(crate) async fn prove_earlier_stop<T: Transport>(base: &Base<T>) -> bool {
     matches!(redeemed, Ok(false))
 }
 
-async fn redeem<T: Transport>(base: &Base<T>, ticket: Ticket) -> Result<bool, ReplicaError> {
+async fn redeem(base: &Base, ticket: Ticket) -> Result<bool, ReplicaError> {
     let Ticket { keeper, number } = ticket;
     let redeemed = base
         .transport
@@ -125,8 +124,8 @@ async fn redeem<T: Transport>(base: &Base<T>, ticket: Ticket) -> Result<bool, Re
 
 /// Stores or redeems the ticket of another node, under the lock `tickets`. Returns whether that was
 /// done, durably.
-pub(crate) async fn answer<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn answer(
+    base: &Base,
     tickets: &Mutex<()>,
     node: NodeId,
     number: u64,

@@ -14,11 +14,10 @@ use super::message::{Digests, Question, Subject};
 use super::peers::epoch;
 use super::{Registers, forward};
 use crate::base::keyspaces::OTHER_INCARNATION;
-use crate::base::transport::Transport;
 
 /// Answers the encoded request of another node.
-pub(crate) async fn encoded<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(crate) async fn encoded(
+    registers: &Arc<Registers>,
     fence: Fence,
     encoded: Bytes,
 ) -> Result<Bytes, ReplicaError> {
@@ -39,8 +38,8 @@ pub(crate) async fn encoded<T: Transport>(
     Ok(response.encode_to_vec().into())
 }
 
-async fn reply<T: Transport>(
-    registers: &Arc<Registers<T>>,
+async fn reply(
+    registers: &Arc<Registers>,
     fence: Fence,
     question: Question,
 ) -> Result<Bytes, ReplicaError> {
@@ -75,8 +74,8 @@ fn unknown() -> ReplicaError {
 }
 
 /// Answers once everything that the response tells is synced, in every durability mode.
-pub(super) async fn answer<T: Transport>(
-    registers: &Registers<T>,
+pub(super) async fn answer(
+    registers: &Registers,
     fence: Fence,
     request: &Request,
 ) -> Result<Response, ReplicaError> {
@@ -87,8 +86,8 @@ pub(super) async fn answer<T: Transport>(
     Ok(response)
 }
 
-fn carry_out<T: Transport>(
-    registers: &Registers<T>,
+fn carry_out(
+    registers: &Registers,
     fence: Fence,
     request: &Request,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
@@ -145,8 +144,8 @@ fn carry_out<T: Transport>(
     }
 }
 
-fn admit<T: Transport>(
-    registers: &Registers<T>,
+fn admit(
+    registers: &Registers,
     fence: Fence,
     theirs: u64,
     partition: PartitionId,

@@ -33,8 +33,8 @@ pub(super) struct Batch {
 
 impl Batch {
     /// Applies commands to what was found. Each program gets the allowance.
-    pub(super) fn apply<'a, T>(
-        (registers, key): (&Registers<T>, &ObjectKey),
+    pub(super) fn apply<'a>(
+        (registers, key): (&Registers, &ObjectKey),
         found: Register,
         ballot: u64,
         watch: &mut Watch,

@@ -17,7 +17,6 @@ use dynamokv_storage::planted::{self, Bug};
 use super::peers::{epoch, sorted_owners};
 use super::survey::{Survey, groups};
 use super::{Registers, has_registers};
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
@@ -25,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(500);
 const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
-pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker) -> Ended {
+pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
     loop {
         let view = registers.cluster.view();
         if has_registers(registers)
@@ -40,7 +39,7 @@ pub(crate) async fn run<T: Transport>(registers: &Registers<T>, worker: &Worker)
 
 /// Gossips whether this node may lack registers that it owns. One that has only restarted has them.
 /// O(partitions).
-pub(crate) fn gossip_standing<T: Transport>(registers: &Registers<T>) {
+pub(crate) fn gossip_standing(registers: &Registers) {
     let view = registers.cluster.view();
     let mut owned = view
         .current
@@ -62,7 +61,7 @@ pub(crate) fn gossip_standing<T: Transport>(registers: &Registers<T>) {
 }
 
 /// Returns the partitions that this node must catch up with. O(partitions).
-pub(crate) fn behind<T: Transport>(registers: &Registers<T>, view: &View) -> Vec<PartitionId> {
+pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
     if !registers.keyspaces.has_linearizable() {
         return Vec::new();
     }
@@ -75,7 +74,7 @@ pub(crate) fn behind<T: Transport>(registers: &Registers<T>, view: &View) -> Vec
 }
 
 /// Returns those of the partitions [`behind`] in which no request can count this node.
-pub(crate) fn unusable<T: Transport>(registers: &Registers<T>, view: &View) -> Vec<PartitionId> {
+pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
     let is_voter = |id| registers.acceptor.is_voter(id).unwrap_or(false);
     let mut partitions = behind(registers, view);
     partitions.retain(|id| registers.config.require_catch_up || !is_voter(*id));
@@ -84,7 +83,7 @@ pub(crate) fn unusable<T: Transport>(registers: &Registers<T>, view: &View) -> V
 
 /// Completes when a majority of the next ring has every register of the partitions that this node
 /// shares with other owners than before. Owners that stay do this too: there may be no new one.
-pub(crate) async fn with_next_ring<T: Transport>(registers: &Registers<T>) {
+pub(crate) async fn with_next_ring(registers: &Registers) {
     while registers.keyspaces.has_linearizable() {
         let view = registers.cluster.view();
         let (current, Some(next)) = (view.current.as_ref(), view.next.as_deref()) else {
@@ -102,8 +101,8 @@ pub(crate) async fn with_next_ring<T: Transport>(registers: &Registers<T>) {
     registers.problems.clear(Kind::Transfers, SUBJECT);
 }
 
-async fn catch_up<T: Transport>(
-    registers: &Registers<T>,
+async fn catch_up(
+    registers: &Registers,
     view: &Arc<View>,
     partitions: Vec<PartitionId>,
 ) -> Result<(), ReplicaError> {
@@ -114,8 +113,8 @@ async fn catch_up<T: Transport>(
     result
 }
 
-async fn catch_up_group<T: Transport>(
-    registers: &Registers<T>,
+async fn catch_up_group(
+    registers: &Registers,
     view: &Arc<View>,
     group: &[PartitionId],
 ) -> Result<(), ReplicaError> {

@@ -20,14 +20,13 @@ use super::message::{Subject, Submit, Submitted};
 use super::peers::Peers;
 use super::queue::{self, Decided};
 use crate::base::relayed::reported;
-use crate::base::transport::Transport;
 
 /// Has a command decided by the first owner of its key that can, or else by this node.
 ///
 /// # Errors
 /// One of the kind `Unknown` if it may be applied; after all others it is not.
-pub(super) async fn submit<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(super) async fn submit(
+    registers: &Arc<Registers>,
     key: &ObjectKey,
     mut command: Command,
     deadline: Instant,
@@ -68,7 +67,7 @@ fn is_busy(error: &Error) -> bool {
 }
 
 /// Returns the owners that answer, in the order in which clients choose them, up to this node.
-fn owners_before_me<T: Transport>(registers: &Registers<T>, key: &ObjectKey) -> Vec<NodeId> {
+fn owners_before_me(registers: &Registers, key: &ObjectKey) -> Vec<NodeId> {
     let (view, token) = (registers.cluster.view(), key.token());
     let owners = view.read_ring().owners(token);
     let is_live = |node: &&NodeId| **node == registers.me || view.live.contains(node);
@@ -86,7 +85,7 @@ fn owners_before_me<T: Transport>(registers: &Registers<T>, key: &ObjectKey) -> 
 
 /// Returns whether the commands of a key with these owners avoid `node`. If most owners are
 /// impaired, another one would be no faster, and two proposers would interrupt each other.
-fn is_skipped<T>(registers: &Registers<T>, owners: &[NodeId], node: NodeId) -> bool {
+fn is_skipped(registers: &Registers, owners: &[NodeId], node: NodeId) -> bool {
     let breakers = &registers.cluster.breakers;
     let is_impaired = |owner: &&NodeId| breakers.health(**owner) == PeerHealth::Impaired;
     match breakers.health(node) {
@@ -96,8 +95,8 @@ fn is_skipped<T>(registers: &Registers<T>, owners: &[NodeId], node: NodeId) -> b
     }
 }
 
-async fn pass_on<T: Transport>(
-    registers: &Registers<T>,
+async fn pass_on(
+    registers: &Registers,
     to: NodeId,
     key: &ObjectKey,
     command: &Command,
@@ -138,7 +137,7 @@ async fn pass_on<T: Transport>(
 }
 
 /// Completes when a slow owner has failed a probe. One that only has a long queue passes them.
-async fn until_skipped<T: Transport>(peers: &Peers<'_, T>, node: NodeId) {
+async fn until_skipped(peers: &Peers<'_>, node: NodeId) {
     let registers = peers.registers;
     sleep(registers.slow()).await;
 
@@ -150,8 +149,8 @@ async fn until_skipped<T: Transport>(peers: &Peers<'_, T>, node: NodeId) {
 }
 
 /// Serves a command that another node has passed on.
-pub(super) async fn serve<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(super) async fn serve(
+    registers: &Arc<Registers>,
     key: &ObjectKey,
     submit: Submit,
 ) -> Submitted {

@@ -7,14 +7,10 @@ use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
 use super::Registers;
 use super::requests::state_of;
-use crate::base::transport::Transport;
 use crate::repair::expiry;
 
 /// Returns the value that this node has accepted last, which a majority may not have.
-pub(crate) fn own_copy<T: Transport>(
-    registers: &Registers<T>,
-    key: &ObjectKey,
-) -> Result<ReplicaState, Error> {
+pub(crate) fn own_copy(registers: &Registers, key: &ObjectKey) -> Result<ReplicaState, Error> {
     let partition = registers.cluster.view().current.partition_of(key.token());
     let state = match registers.acceptor.read(partition, key)?.register {
         register if register.version == 0 => State::new(),
@@ -25,8 +21,8 @@ pub(crate) fn own_copy<T: Transport>(
 }
 
 /// Returns a page of the keys of a linearizable keyspace, with the ballot in place of a hash.
-pub(crate) fn keys<T: Transport>(
-    registers: &Registers<T>,
+pub(crate) fn keys(
+    registers: &Registers,
     ring: &dyn Placement,
     partitions: &[PartitionId],
     scan: &KeyScan,
@@ -58,7 +54,7 @@ pub(crate) fn keys<T: Transport>(
 
 /// Deletes the registers of partitions that this node does not own in the current ring, and makes it
 /// a learner there. Must not run once the node has acknowledged an open change.
-pub(crate) fn release_unowned<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
+pub(crate) fn release_unowned(registers: &Registers) -> Result<(), Error> {
     let view = registers.cluster.view();
     let removals = registers.cluster.gossip().with(|gossip| gossip.removals());
     let has_any = registers.store.has_registers(TokenRange::ALL)?;
@@ -85,8 +81,8 @@ pub(crate) fn release_unowned<T: Transport>(registers: &Registers<T>) -> Result<
 }
 
 /// Deletes the registers of some keyspaces, and returns their number.
-pub(crate) async fn purge<T: Transport>(
-    registers: &Registers<T>,
+pub(crate) async fn purge(
+    registers: &Registers,
     is_purged: impl Fn(&Keyspace) -> bool,
 ) -> Result<u64, Error> {
     let (acceptor, view) = (&registers.acceptor, registers.cluster.view());

@@ -38,7 +38,6 @@ use dynamokv_register::{Acceptor, Now};
 use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
-use crate::base::transport::Transport;
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::settings::Features;
 
@@ -46,8 +45,8 @@ use crate::cluster::settings::Features;
 const QUEUES_MAX: usize = 1 << 17;
 
 /// What a node has for its registers.
-pub(crate) struct Registers<T> {
-    base: Arc<Base<T>>,
+pub(crate) struct Registers {
+    base: Arc<Base>,
     features: Arc<Features>,
     pauses: Arc<PauseDetector>,
     pub(crate) acceptor: Acceptor,
@@ -63,9 +62,9 @@ pub(crate) struct Registers<T> {
 }
 deref_to_base!(Registers);
 
-impl<T> Registers<T> {
+impl Registers {
     pub(crate) fn open(
-        base: Arc<Base<T>>,
+        base: Arc<Base>,
         features: Arc<Features>,
         pauses: Arc<PauseDetector>,
     ) -> Result<Self, crate::Error> {
@@ -112,6 +111,6 @@ fn unreadable(error: prost::DecodeError) -> dynamokv_coordinator::Error {
 }
 
 /// Returns whether this node is a member of a cluster with registers.
-fn has_registers<T: Transport>(registers: &Registers<T>) -> bool {
+fn has_registers(registers: &Registers) -> bool {
     registers.keyspaces.has_linearizable() && registers.cluster.view().has_member(registers.me)
 }

@@ -13,7 +13,6 @@ use tokio::time::Instant;
 use super::Registers;
 use super::answer::answer;
 use super::message::{Question, Subject};
-use crate::base::transport::Transport;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
 /// when it has all values.
@@ -39,18 +38,14 @@ pub(super) struct Outgoing {
 }
 
 /// The nodes that decide the registers of a partition.
-pub(super) struct Peers<'a, T> {
-    pub(super) registers: &'a Registers<T>,
+pub(super) struct Peers<'a> {
+    pub(super) registers: &'a Registers,
     pub(super) view: Arc<View>,
     pub(super) owners: Owners,
 }
 
-impl<'a, T: Transport> Peers<'a, T> {
-    pub(super) fn new(
-        registers: &'a Registers<T>,
-        view: Arc<View>,
-        partition: PartitionId,
-    ) -> Self {
+impl<'a> Peers<'a> {
+    pub(super) fn new(registers: &'a Registers, view: Arc<View>, partition: PartitionId) -> Self {
         let mut owners = Owners::default();
         if view.writes != WriteRings::Next {
             owners

@@ -25,7 +25,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::Registers;
 use super::requests::{self, applied, check_copies, command, decide};
 use crate::base::relayed::reported;
-use crate::base::transport::Transport;
 use crate::base::{keyspaces, lost};
 
 /// The name of the function.
@@ -42,11 +41,11 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    pub(crate) fn new<T>(registers: &Registers<T>, keyspace: KeyspaceSettings) -> Self {
+    pub(crate) fn new(registers: &Registers, keyspace: KeyspaceSettings) -> Self {
         Self::at(registers, keyspace, &registers.now())
     }
 
-    fn at<T>(registers: &Registers<T>, keyspace: KeyspaceSettings, now: &Now) -> Self {
+    fn at(registers: &Registers, keyspace: KeyspaceSettings, now: &Now) -> Self {
         let (config, mut context) = (&registers.config, Context::at(now.ms));
         (context.past_ms, context.now_ms) = now.bounds_ms.unwrap_or((0, now.ms));
         let limit = keyspace
@@ -67,9 +66,9 @@ impl Runner {
     ///
     /// # Errors
     /// Those of [`in_turn`].
-    pub(crate) async fn run<T>(
+    pub(crate) async fn run(
         self,
-        registers: &Registers<T>,
+        registers: &Registers,
         program: Arc<Program>,
         key: &ObjectKey,
         found: (Option<Entry>, Option<Stamp>),
@@ -139,8 +138,8 @@ pub(crate) fn found(
 }
 
 /// Runs a program on the value that a read finds. Without `options` there is no read, and no value.
-pub(crate) async fn read<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(crate) async fn read(
+    registers: &Arc<Registers>,
     keyspace: KeyspaceSettings,
     (key, program): (&ObjectKey, Arc<Program>),
     options: Option<&Options>,
@@ -162,8 +161,8 @@ pub(crate) async fn read<T: Transport>(
 }
 
 /// Has a program run once, by the proposer of its key.
-pub(crate) async fn write<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(crate) async fn write(
+    registers: &Arc<Registers>,
     (key, program): (&ObjectKey, Bytes),
     attempt: Attempt,
     options: Options,
@@ -195,7 +194,7 @@ pub(crate) async fn write<T: Transport>(
 }
 
 /// If this node cannot, another owner may.
-fn can_run<T>(registers: &Registers<T>, program: &Program) -> bool {
+fn can_run(registers: &Registers, program: &Program) -> bool {
     Program::CAN_RUN_SCRIPTS && registers.config.redis_scripts || !program.has_script()
 }
 
@@ -211,8 +210,8 @@ fn no_scripts(node: NodeId) -> Error {
 ///
 /// # Errors
 /// The program needs more than the allowance.
-pub(super) fn apply<T>(
-    registers: &Registers<T>,
+pub(super) fn apply(
+    registers: &Registers,
     key: &ObjectKey,
     now: &Now,
     (argument, register): (&Bytes, &Register),
@@ -268,8 +267,8 @@ pub(super) fn refusal(failure: Failure) -> Effect {
 ///
 /// # Errors
 /// The work exceeds the limits of a program, or gets no lane in time.
-pub(crate) async fn in_turn<T, R: Send + 'static>(
-    registers: &Registers<T>,
+pub(crate) async fn in_turn<R: Send + 'static>(
+    registers: &Registers,
     key: &ObjectKey,
     job: impl Fn(Allowance, &mut u64) -> Result<R, Exceeded> + Send + 'static,
 ) -> Result<R, Error> {

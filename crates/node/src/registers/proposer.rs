@@ -17,7 +17,6 @@ use super::Registers;
 use super::peers::{Peers, epoch};
 use super::queue::Queue;
 use crate::base::lost;
-use crate::base::transport::Transport;
 
 /// The pause before another attempt is random, and its limit doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -43,8 +42,8 @@ enum Reach {
 }
 
 /// One read or one round, in as many attempts as it takes.
-pub(super) struct Proposer<'a, T> {
-    peers: Peers<'a, T>,
+pub(super) struct Proposer<'a> {
+    peers: Peers<'a>,
     key: &'a ObjectKey,
     encoded_key: Bytes,
     partition: PartitionId,
@@ -54,8 +53,8 @@ pub(super) struct Proposer<'a, T> {
     pub(super) answers: Vec<Answer>,
 }
 
-impl<'a, T: Transport> Proposer<'a, T> {
-    pub(super) fn new(registers: &'a Registers<T>, key: &'a ObjectKey, deadline: Instant) -> Self {
+impl<'a> Proposer<'a> {
+    pub(super) fn new(registers: &'a Registers, key: &'a ObjectKey, deadline: Instant) -> Self {
         let view = registers.cluster.view();
         let partition = view.current.partition_of(key.token());
         Self {

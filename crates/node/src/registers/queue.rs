@@ -24,7 +24,6 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::Registers;
 use super::batch::{Batch, Queued};
 use super::proposer::{Promise, Proposer};
-use crate::base::transport::Transport;
 
 /// A round that runs out of time gets so much more to tell its callers why.
 const GRACE: Duration = Duration::from_millis(5);
@@ -83,8 +82,8 @@ impl Waiter {
 ///
 /// # Errors
 /// [`Error::Interrupted`] if it may be applied; after all others it is not.
-pub(super) async fn submit<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(super) async fn submit(
+    registers: &Arc<Registers>,
     key: &ObjectKey,
     command: Command,
     deadline: Instant,
@@ -144,7 +143,7 @@ impl Drop for Place<'_> {
 }
 
 /// Runs rounds until nothing waits.
-async fn serve<T: Transport>(registers: Arc<Registers<T>>, key: ObjectKey, queue: Arc<Queue>) {
+async fn serve(registers: Arc<Registers>, key: ObjectKey, queue: Arc<Queue>) {
     while let Some(deadline) = queue.next_deadline() {
         let (mut proposer, began) = (Proposer::new(&registers, &key, deadline), Instant::now());
         let decided = tokio::select! {
@@ -166,7 +165,7 @@ async fn serve<T: Transport>(registers: Arc<Registers<T>>, key: ObjectKey, queue
 }
 
 impl Queue {
-    pub(super) fn of<T>(registers: &Registers<T>, key: &ObjectKey) -> Arc<Self> {
+    pub(super) fn of(registers: &Registers, key: &ObjectKey) -> Arc<Self> {
         let new = || Ok::<_, Infallible>(Arc::default());
         let Ok(queue) = registers
             .queues
@@ -193,9 +192,9 @@ impl Queue {
 
     /// Applies the commands up to the number `last` to what a read has found. Returns their
     /// outcomes if nothing changes.
-    pub(super) fn look<T>(
+    pub(super) fn look(
         &self,
-        (registers, key): (&Registers<T>, &ObjectKey),
+        (registers, key): (&Registers, &ObjectKey),
         found: Register,
         last: u64,
     ) -> Option<Vec<(u64, Outcome)>> {
@@ -208,9 +207,9 @@ impl Queue {
     }
 
     /// Applies the first commands to what phase 1 has found. From now on they may be applied.
-    pub(super) async fn propose<T>(
+    pub(super) async fn propose(
         &self,
-        (registers, key): (&Registers<T>, &ObjectKey),
+        (registers, key): (&Registers, &ObjectKey),
         found: Register,
         ballot: u64,
     ) -> Result<Batch, Error> {
@@ -238,9 +237,9 @@ impl Queue {
     }
 
     /// Applies copies of the first commands. The queue is not locked, so callers come and go.
-    async fn apply_in_lane<T>(
+    async fn apply_in_lane(
         &self,
-        (registers, key): (&Registers<T>, &ObjectKey),
+        (registers, key): (&Registers, &ObjectKey),
         found: Register,
         ballot: u64,
     ) -> Result<Batch, Error> {
@@ -318,9 +317,9 @@ impl Queue {
 
 impl State {
     /// Applies the commands up to the number `last`, with the allowance of a thread that serves.
-    fn apply<T>(
+    fn apply(
         &mut self,
-        (registers, key): (&Registers<T>, &ObjectKey),
+        (registers, key): (&Registers, &ObjectKey),
         found: Register,
         ballot: u64,
         last: u64,

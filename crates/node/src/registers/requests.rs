@@ -24,10 +24,9 @@ use super::proposer::Proposer;
 use super::queue::Decided;
 use super::{Registers, forward};
 use crate::base::lost;
-use crate::base::transport::Transport;
 
-pub(crate) async fn get<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(crate) async fn get(
+    registers: &Arc<Registers>,
     request: GetRequest,
 ) -> Result<GetReply, Error> {
     let (register, answers, coordinator) = read(registers, &request.key, &request.options).await?;
@@ -39,8 +38,8 @@ pub(crate) async fn get<T: Transport>(
 }
 
 /// Returns the register, with the answers and the node that have decided it.
-pub(super) async fn read<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(super) async fn read(
+    registers: &Arc<Registers>,
     key: &ObjectKey,
     options: &Options,
 ) -> Result<(Register, Vec<Answer>, NodeId), Error> {
@@ -64,8 +63,8 @@ pub(super) async fn read<T: Transport>(
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.
-pub(crate) async fn put<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(crate) async fn put(
+    registers: &Arc<Registers>,
     request: PutRequest,
     (condition, age): (Condition, Option<Duration>),
     amendment: Option<Amendment>,
@@ -123,8 +122,8 @@ pub(super) fn command(call: Call, repeated: bool, age: Option<Duration>, now: &N
 
 /// Has a write decided in the slot of its idempotency key, or else in one of this node. `id` returns
 /// the id of the write for that key.
-pub(super) async fn decide<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(super) async fn decide(
+    registers: &Arc<Registers>,
     key: &ObjectKey,
     mut command: Command,
     (idempotency_key, id): (Option<Bytes>, impl FnOnce(&Bytes) -> u64),
@@ -207,7 +206,7 @@ pub(super) fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<
 }
 
 /// In a cluster with fewer than N members, a majority of the owners may be fewer copies than promised.
-pub(super) fn check_copies<T: Transport>(registers: &Registers<T>) -> Result<(), Error> {
+pub(super) fn check_copies(registers: &Registers) -> Result<(), Error> {
     let view = registers.cluster.view();
     let ring = view.read_ring();
     let (needed, reachable) = (ring.replicas_wanted() / 2 + 1, ring.members().len());

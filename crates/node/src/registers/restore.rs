@@ -12,14 +12,13 @@ use dynamokv_storage::{Error as StorageError, ObjectKey};
 
 use super::requests::{applied, check_copies, command, decide};
 use super::{Registers, ballots};
-use crate::base::transport::Transport;
 
 /// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
 pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;
 
 /// Runs the function, and returns its answer.
-pub(crate) async fn restore<T: Transport>(
-    registers: &Arc<Registers<T>>,
+pub(crate) async fn restore(
+    registers: &Arc<Registers>,
     key: &ObjectKey,
     function: Restore,
     timeout: Duration,
@@ -34,8 +33,8 @@ pub(crate) async fn restore<T: Transport>(
 
 /// Returns a number above the versions that this node knows of some partitions, also those of
 /// registers that are forgotten.
-pub(crate) fn floor<T>(
-    registers: &Registers<T>,
+pub(crate) fn floor(
+    registers: &Registers,
     partitions: &[PartitionId],
 ) -> Result<u64, StorageError> {
     let mut floor = registers.ballots.next();
@@ -46,10 +45,7 @@ pub(crate) fn floor<T>(
 }
 
 /// Promises `floor` for all keys without a record, unless the clock has passed it.
-pub(crate) async fn raise_floor<T: Transport>(
-    registers: &Registers<T>,
-    floor: u64,
-) -> Result<(), StorageError> {
+pub(crate) async fn raise_floor(registers: &Registers, floor: u64) -> Result<(), StorageError> {
     if floor < registers.clock.machine_ms().saturating_mul(1_000) {
         return Ok(());
     }

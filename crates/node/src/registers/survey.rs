@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::Registers;
 use super::peers::{Peers, sorted_owners};
 use super::proposer::Proposer;
-use crate::base::transport::Transport;
 use crate::local::problems::redaction::KeyName;
 
 /// Longest time for one request or round.
@@ -42,7 +41,7 @@ pub(super) fn groups(
 }
 
 /// Returns whether no round can write the key any more.
-pub(super) fn has_ended<T>(registers: &Registers<T>, key: &ObjectKey) -> bool {
+pub(super) fn has_ended(registers: &Registers, key: &ObjectKey) -> bool {
     registers.keyspaces.has_ended(key.keyspace())
         || registers
             .store
@@ -51,8 +50,8 @@ pub(super) fn has_ended<T>(registers: &Registers<T>, key: &ObjectKey) -> bool {
 }
 
 /// A walk over one of the [`groups`].
-pub(super) struct Survey<'a, T> {
-    pub(super) peers: Peers<'a, T>,
+pub(super) struct Survey<'a> {
+    pub(super) peers: Peers<'a>,
     /// What this node knows of the partitions. Each page tells it to the other owners.
     pub(super) standings: Vec<Standing>,
 }
@@ -74,9 +73,9 @@ impl Page {
     }
 }
 
-impl<'a, T: Transport> Survey<'a, T> {
+impl<'a> Survey<'a> {
     pub(super) async fn new(
-        registers: &'a Registers<T>,
+        registers: &'a Registers,
         view: &Arc<View>,
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {

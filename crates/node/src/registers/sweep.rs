@@ -19,7 +19,6 @@ use super::message::{Compare, Digests, Subject};
 use super::peers::Peers;
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::redaction::KeyName;
 
@@ -32,7 +31,7 @@ const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 /// For so long after a write, owners may differ only because it is on its way.
 const FRESH_MS: u64 = 1_000;
 
-pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Worker) -> Ended {
+pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
     loop {
         worker
             .rest(registers.config.gossip_interval() * EVERY)
@@ -59,8 +58,8 @@ pub(crate) async fn run<T: Transport>(registers: &Arc<Registers<T>>, worker: &Wo
     }
 }
 
-async fn sweep<T: Transport>(
-    registers: &Arc<Registers<T>>,
+async fn sweep(
+    registers: &Arc<Registers>,
     view: &Arc<View>,
     group: &[PartitionId],
     worker: &Worker,
@@ -102,14 +101,14 @@ async fn sweep<T: Transport>(
 }
 
 /// Returns the latest times of an expiry that is over, and of a delete that may be forgotten.
-fn due_ms<T>(registers: &Registers<T>) -> Option<(u64, u64)> {
+fn due_ms(registers: &Registers) -> Option<(u64, u64)> {
     let now = registers.now();
     let expired_ms = now.confirmed_ms?.saturating_sub(Now::SKEW_MS);
     Some((expired_ms, now.forgettable_ms().unwrap_or(0)))
 }
 
 /// A read ends the lease, at the owner that has most likely granted it.
-async fn expire<T: Transport>(registers: &Arc<Registers<T>>, key: Bytes, worker: &Worker) {
+async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
     let Some(key) = ObjectKey::decode(&key)
         .ok()
         .filter(|key| !has_ended(registers, key))
@@ -125,10 +124,7 @@ async fn expire<T: Transport>(registers: &Arc<Registers<T>>, key: Bytes, worker:
     }
 }
 
-async fn repair<T: Transport>(
-    mut survey: Survey<'_, T>,
-    worker: &Worker,
-) -> Result<(), ReplicaError> {
+async fn repair(mut survey: Survey<'_>, worker: &Worker) -> Result<(), ReplicaError> {
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
@@ -157,7 +153,7 @@ async fn repair<T: Transport>(
 }
 
 /// Returns whether the key was just written. A repair would only interrupt its next round.
-fn is_fresh<T>(peers: &Peers<'_, T>, key: &Bytes) -> bool {
+fn is_fresh(peers: &Peers<'_>, key: &Bytes) -> bool {
     let slot = ObjectKey::decode(key).and_then(|key| {
         let partition = peers.view.current.partition_of(key.token());
         peers.registers.acceptor.read(partition, &key)
@@ -172,7 +168,7 @@ fn is_fresh<T>(peers: &Peers<'_, T>, key: &Bytes) -> bool {
 
 /// Of registers that all owners have alike, has those forgotten that were deleted long ago, and
 /// returns their number. An owner that misses this differs in the next sweep.
-async fn forget<T: Transport>(peers: &Peers<'_, T>, mut registers: Vec<Listed>) -> usize {
+async fn forget(peers: &Peers<'_>, mut registers: Vec<Listed>) -> usize {
     // A repeat must find its receipt, and a write between its phases its promise.
     let (ballots, window) = (
         &peers.registers.ballots,

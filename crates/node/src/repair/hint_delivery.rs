@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::base::Base;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::local::clock::sleep_until;
 use crate::local::config::HandoffSettings;
@@ -33,8 +32,8 @@ const AGES_EVERY_MAX: Duration = Duration::from_secs(60);
 const ALL: &str = "all hints";
 
 /// Delivers hints for as long as the node runs.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn run(
+    base: &Base,
     hints: &Hints,
     settings: HandoffSettings,
     worker: &Worker,
@@ -97,10 +96,10 @@ pub(crate) async fn run<T: Transport>(
 /// Tells the scheduler which targets can be served: live ones, those that are in no ring any more,
 /// and those with expired hints; hints of the latter two go to the owners. Returns the targets that
 /// could not be served before.
-fn update_targets<T: Transport>(
+fn update_targets(
     delivery: &mut Delivery,
     reachable: &mut BTreeSet<NodeId>,
-    base: &Base<T>,
+    base: &Base,
     hints: &Hints,
     age_max: Duration,
 ) -> Vec<NodeId> {
@@ -121,21 +120,21 @@ fn update_targets<T: Transport>(
 }
 
 /// Returns whether the target has expired hints.
-fn is_aged<T: Transport>(base: &Base<T>, hints: &Hints, target: NodeId, age_max: Duration) -> bool {
+fn is_aged(base: &Base, hints: &Hints, target: NodeId, age_max: Duration) -> bool {
     let oldest_ms = hints.oldest_ms(target);
     oldest_ms.is_some_and(|oldest_ms| oldest_ms < aged_before_ms(base, age_max))
 }
 
 /// Returns the time before which hints have expired, in milliseconds since the Unix epoch. While
 /// this node's clock differs from the others', no hint expires.
-fn aged_before_ms<T: Transport>(base: &Base<T>, age_max: Duration) -> u64 {
+fn aged_before_ms(base: &Base, age_max: Duration) -> u64 {
     let age_max_ms = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
     let now_ms = base.clock.confirmed_ms();
     now_ms.map_or(0, |now_ms| now_ms.saturating_sub(age_max_ms))
 }
 
-async fn deliver<T: Transport>(
-    base: &Base<T>,
+async fn deliver(
+    base: &Base,
     hints: &Hints,
     settings: &HandoffSettings,
     retries: &Mutex<Retries>,
@@ -150,8 +149,8 @@ async fn deliver<T: Transport>(
 
 /// Delivers a batch to its target. If the target is down or accepts nothing, expired hints go to
 /// the other owners.
-async fn try_deliver<T: Transport>(
-    base: &Base<T>,
+async fn try_deliver(
+    base: &Base,
     hints: &Hints,
     settings: &HandoffSettings,
     retries: &Mutex<Retries>,
@@ -189,8 +188,8 @@ async fn try_deliver<T: Transport>(
     deliver_page(base, hints, &view, retries, (&job, &limits), others).await
 }
 
-async fn deliver_page<T: Transport>(
-    base: &Base<T>,
+async fn deliver_page(
+    base: &Base,
     hints: &Hints,
     view: &View,
     retries: &Mutex<Retries>,

@@ -19,7 +19,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 use super::gate;
 use super::time_left::TimeLeft;
 use crate::base::lost;
-use crate::base::transport::Transport;
 use crate::requests::data_path::DataPath;
 
 /// Siblings that a touch writes at the same time.
@@ -36,8 +35,8 @@ pub(super) struct Amended {
 ///
 /// # Errors
 /// Those of the read and of the write, or [`Error::NotFound`].
-pub(super) async fn object<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn object(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut request: PutRequest,
     amendment: Amendment,
@@ -90,8 +89,8 @@ fn in_full(reply: PutReply) -> Amended {
 }
 
 /// Replaces or deletes the values that a read finds, even expired ones, so this needs no clock.
-async fn replace<T: Transport>(
-    core: &DataPath<T>,
+async fn replace(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut read: GetRequest,
     mut request: PutRequest,
@@ -178,8 +177,8 @@ fn keep_ttl(
 
 /// Writes each value again, with the ttl of the request and in its old place in the order of
 /// writes: a touch must not beat a later write.
-async fn touch<T: Transport>(
-    core: &DataPath<T>,
+async fn touch(
+    core: &DataPath,
     found: GetReply,
     request: PutRequest,
     terms: Terms,

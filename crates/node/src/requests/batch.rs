@@ -18,10 +18,9 @@ use tokio::time::Instant;
 use super::gate::{Admitted, Way, visible_after_read, visible_after_write};
 use super::{Arrival, Gate};
 use crate::base::lost;
-use crate::base::transport::Transport;
 
-pub(super) fn serve<'a, T: Transport>(
-    gate: &'a Gate<T>,
+pub(super) fn serve<'a>(
+    gate: &'a Gate,
     caller: &'a dyn Caller,
     requests: Vec<Request>,
 ) -> Outcomes<'a> {
@@ -62,8 +61,8 @@ pub(super) fn serve<'a, T: Transport>(
 }
 
 /// Admits requests. It yields the gets of the batch, and keeps all other requests.
-struct Sorter<'a, T> {
-    gate: &'a Gate<T>,
+struct Sorter<'a> {
+    gate: &'a Gate,
     caller: &'a dyn Caller,
     now: Instant,
     is_starting: bool,
@@ -78,7 +77,7 @@ struct Sorter<'a, T> {
 /// The requests of a batch of the coordinator, each until its reply.
 type Batched = Vec<Option<(Open, KeyspaceSettings)>>;
 
-impl<T: Transport> Sorter<'_, T> {
+impl Sorter<'_> {
     fn sort(&mut self, index: usize, request: Request) -> Option<GetRequest> {
         let (gate, authorized) = (self.gate, self.caller.authorize(&request));
         if authorized.is_ok()
@@ -144,7 +143,7 @@ impl<T: Transport> Sorter<'_, T> {
     }
 }
 
-impl<T: Transport> Iterator for Sorter<'_, T> {
+impl Iterator for Sorter<'_> {
     type Item = GetRequest;
 
     fn next(&mut self) -> Option<GetRequest> {
@@ -170,19 +169,19 @@ struct Open {
 }
 
 impl Open {
-    fn admit<'a, T: Transport>(
+    fn admit<'a>(
         &mut self,
-        gate: &'a Gate<T>,
+        gate: &'a Gate,
         view: &View,
         call: Call,
-    ) -> Result<Admitted<'a, T>, Error> {
+    ) -> Result<Admitted<'a>, Error> {
         let admitted = gate.admit(view, call);
         self.last_writer = admitted.as_ref().is_ok_and(Admitted::is_last_writer);
         admitted
     }
 
     /// Serves a request that has arrived during the quarantine.
-    async fn after_start<T: Transport>(mut self, gate: &Gate<T>, call: Call) -> (usize, Outcome) {
+    async fn after_start(mut self, gate: &Gate, call: Call) -> (usize, Outcome) {
         let served = async {
             gate.await_start().await?;
             self.admit(gate, &gate.core.cluster.view(), call)?
@@ -193,7 +192,7 @@ impl Open {
         self.close(gate, reply)
     }
 
-    fn close<T: Transport>(self, gate: &Gate<T>, reply: Result<Reply, Error>) -> (usize, Outcome) {
+    fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
         let mut outcome = reply.map(|reply| self.responder.respond(reply));
         if self.last_writer
             && let Ok(Response::Values(values)) = &mut outcome
@@ -208,9 +207,9 @@ impl Open {
         )
     }
 
-    fn alone<'a, T: Transport>(
+    fn alone<'a>(
         self,
-        gate: &'a Gate<T>,
+        gate: &'a Gate,
         reply: impl Future<Output = Result<Reply, Error>> + Send + 'a,
     ) -> Progress<'a, (usize, Outcome)> {
         Progress::Alone(reply.map(|reply| self.close(gate, reply)).boxed())
@@ -218,8 +217,8 @@ impl Open {
 }
 
 /// Returns the outcomes of a batch of the coordinator. `finish` makes the reply of each result.
-fn outcomes<T: Transport, R>(
-    gate: &Gate<T>,
+fn outcomes<R>(
+    gate: &Gate,
     results: Option<impl Stream<Item = (usize, R)>>,
     mut open: Batched,
     finish: impl Fn(&KeyspaceSettings, R) -> Result<Reply, Error>,

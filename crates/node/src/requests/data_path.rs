@@ -12,17 +12,17 @@ use crate::cluster::probes::self_test::SelfTest;
 use crate::cluster::settings::Features;
 use crate::registers::Registers;
 
-pub(crate) struct DataPath<T> {
-    pub(crate) base: Arc<Base<T>>,
+pub(crate) struct DataPath {
+    pub(crate) base: Arc<Base>,
     pub(crate) features: Arc<Features>,
-    pub(crate) registers: Arc<Registers<T>>,
+    pub(crate) registers: Arc<Registers>,
     pub(crate) replica: Arc<Replica<ViewPublisher, Hints>>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) self_test: SelfTest,
 }
 deref_to_base!(DataPath);
 
-impl<T> DataPath<T> {
+impl DataPath {
     /// The timeout of a request, or else that of the node.
     pub(crate) fn timeout(&self, options: &Options) -> Duration {
         let usual = Duration::from_millis(self.config.timeout_ms);

@@ -12,7 +12,6 @@ use futures_util::stream::{self, StreamExt};
 
 use super::items::{self, OnLoss};
 use super::time_left::TimeLeft;
-use crate::base::transport::Transport;
 use crate::base::{keyspaces, lost};
 use crate::requests::data_path::DataPath;
 
@@ -24,8 +23,8 @@ const AT_ONCE: usize = 64;
 ///
 /// # Errors
 /// As for a read or a delete, if no item was deleted. Otherwise the next request meets the cause.
-pub(super) async fn run<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn run(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut read: ItemsRequest,
     options: Options,
@@ -70,8 +69,8 @@ pub(super) async fn run<T: Transport>(
     Ok(Deleted::new(count, Some(read.range.from)))
 }
 
-struct Deletion<'a, T> {
-    core: &'a DataPath<T>,
+struct Deletion<'a> {
+    core: &'a DataPath,
     options: Options,
     time: TimeLeft<'a>,
 }
@@ -85,7 +84,7 @@ struct Done {
     failure: Option<Error>,
 }
 
-impl<T: Transport> Deletion<'_, T> {
+impl Deletion<'_> {
     /// Deletes the first items in any case, so that each request makes progress.
     async fn delete_all(&self, items: Vec<(ObjectKey, State)>) -> Done {
         let mut done = Done::default();

@@ -17,7 +17,6 @@ use dynamokv_vclock::CausalContext;
 
 use super::time_left::TimeLeft;
 use super::{Gate, amend, delete_range, items, keys, programs, room};
-use crate::base::transport::Transport;
 use crate::base::{keyspaces, lost};
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
@@ -26,20 +25,20 @@ use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 
 /// A request that has passed the rules, completed by the settings of its keyspace.
-pub(super) struct Admitted<'a, T> {
-    core: &'a DataPath<T>,
+pub(super) struct Admitted<'a> {
+    core: &'a DataPath,
     keyspace: KeyspaceSettings,
     call: Call,
     /// R or W of the request itself. It holds for the read of an [`Amendment`] too.
     asked_quorum: Option<usize>,
 }
 
-impl<T: Transport> Gate<T> {
+impl Gate {
     /// Applies the rules from membership to the rate of requests.
     ///
     /// # Errors
     /// That of the first rule that the request breaks; nothing was done.
-    pub(super) fn admit(&self, view: &View, mut call: Call) -> Result<Admitted<'_, T>, Error> {
+    pub(super) fn admit(&self, view: &View, mut call: Call) -> Result<Admitted<'_>, Error> {
         let core = self.core.as_ref();
         let asked_quorum = call.options().quorum;
         if !view.has_member(core.me) {
@@ -194,23 +193,23 @@ fn charge(call: &Call) -> Charge {
 }
 
 /// How an admitted request is served.
-pub(super) enum Way<'a, T> {
+pub(super) enum Way<'a> {
     /// In a batch of the coordinator, whose reply [`visible_after_read`] completes.
     Get(GetRequest, KeyspaceSettings),
     /// Likewise, with [`visible_after_write`].
     Put(PutRequest, Terms, KeyspaceSettings),
     /// In steps of its own.
-    Alone(Admitted<'a, T>),
+    Alone(Admitted<'a>),
 }
 
-impl<'a, T: Transport> Admitted<'a, T> {
+impl<'a> Admitted<'a> {
     /// Returns whether the last writer wins in the keyspace.
     pub(super) fn is_last_writer(&self) -> bool {
         self.keyspace.last_writer
     }
 
     /// Tells the requests that need the coordinator and nothing else from the others.
-    pub(super) fn way(self) -> Way<'a, T> {
+    pub(super) fn way(self) -> Way<'a> {
         let (core, keyspace) = (self.core, self.keyspace);
         match self.call {
             _ if keyspace.linearizable => Way::Alone(self),
@@ -307,8 +306,8 @@ impl<'a, T: Transport> Admitted<'a, T> {
 }
 
 /// Returns the terms of a client's write in a keyspace that is not linearizable.
-pub(super) fn terms<T>(
-    core: &DataPath<T>,
+pub(super) fn terms(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     repeated: bool,
     deadline_ms: Option<u64>,
@@ -324,8 +323,8 @@ pub(super) fn terms<T>(
 }
 
 /// Returns the state as a client gets it.
-pub(super) async fn read_visible<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn read_visible(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     request: GetRequest,
     degrade: Degrade,
@@ -335,8 +334,8 @@ pub(super) async fn read_visible<T: Transport>(
 }
 
 /// Hides the values that have expired, or that a resolver hides.
-pub(super) fn visible_after_read<T>(
-    core: &DataPath<T>,
+pub(super) fn visible_after_read(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut reply: GetReply,
 ) -> Result<GetReply, Error> {
@@ -349,8 +348,8 @@ pub(super) fn visible_after_read<T>(
 }
 
 /// As [`visible_after_read`], for the values that a write returns.
-pub(super) fn visible_after_write<T>(
-    core: &DataPath<T>,
+pub(super) fn visible_after_write(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut reply: PutReply,
 ) -> PutReply {
@@ -362,8 +361,8 @@ pub(super) fn visible_after_write<T>(
 }
 
 /// Returns the stored state, with values that have expired or that a resolver hides.
-pub(super) async fn read<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn read(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut request: GetRequest,
     degrade: Degrade,

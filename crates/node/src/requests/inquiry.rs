@@ -10,11 +10,10 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::{Arrival, Gate, programs};
-use crate::base::transport::Transport;
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
 
-impl<T: Transport> Gate<T> {
+impl Gate {
     /// Serves an authorized request whose program is this inquiry.
     pub(super) async fn inquire(
         &self,

@@ -24,7 +24,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use crate::base::transport::Transport;
 use crate::base::{keyspaces, lost};
 use crate::local::problems::redaction::KeyName;
 use crate::repair::{anti_entropy, expiry};
@@ -45,8 +44,8 @@ pub(super) struct PageRead {
 ///
 /// # Errors
 /// As for a read.
-pub(super) async fn range<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn range(
+    core: &DataPath,
     request: ItemsRequest,
     settings: &KeyspaceSettings,
     degrade: Degrade,
@@ -63,8 +62,8 @@ pub(super) enum OnLoss {
 }
 
 /// As [`range`], with a choice for lost items.
-pub(super) async fn page<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn page(
+    core: &DataPath,
     request: ItemsRequest,
     settings: &KeyspaceSettings,
     degrade: Degrade,
@@ -171,8 +170,8 @@ fn state_bytes(state: &State) -> usize {
 ///
 /// # Errors
 /// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
-pub(crate) fn scan<T: Transport>(
-    core: &DataPath<T>,
+pub(crate) fn scan(
+    core: &DataPath,
     view: &View,
     fence: Fence,
     scan: &ItemScan,
@@ -255,7 +254,7 @@ pub(crate) fn scan<T: Transport>(
 }
 
 /// Returns the sort keys of the items of a scan that the engine has lost.
-fn lost_items<T>(core: &DataPath<T>, scan: &ItemScan) -> Vec<Bytes> {
+fn lost_items(core: &DataPath, scan: &ItemScan) -> Vec<Bytes> {
     let keys = core.store.lost_records().into_iter().map(|lost| lost.key);
     keys.filter(|key| key.keyspace() == scan.key.keyspace() && key.key() == scan.key.key())
         .filter_map(|key| key.sort().cloned())
@@ -264,14 +263,14 @@ fn lost_items<T>(core: &DataPath<T>, scan: &ItemScan) -> Vec<Bytes> {
 }
 
 /// The beginning of a range, which is read for a client.
-struct Reading<'a, T> {
-    core: &'a DataPath<T>,
+struct Reading<'a> {
+    core: &'a DataPath,
     key: &'a ObjectKey,
     range: &'a ItemRange,
     limit: usize,
 }
 
-impl<T: Transport> Scan for Reading<'_, T> {
+impl Scan for Reading<'_> {
     type Answer = ItemStates;
 
     const OWN_FIRST: bool = true;

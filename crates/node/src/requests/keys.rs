@@ -23,7 +23,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::items;
-use crate::base::transport::Transport;
 use crate::base::{keyspaces, lost};
 use crate::membership::rebalance::stream_out;
 use crate::registers;
@@ -36,8 +35,8 @@ use crate::requests::data_path::DataPath;
 ///
 /// # Errors
 /// As for a read, if too few owners of a partition answer.
-pub(super) async fn list<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn list(
+    core: &DataPath,
     request: KeysRequest,
     settings: &KeyspaceSettings,
     asked: &objects::Listing,
@@ -107,8 +106,8 @@ fn fitting(keys: &[ObjectKey]) -> usize {
 ///
 /// # Errors
 /// A [`Refusal`] if this node owns no complete copy, or a failure of the store.
-pub(crate) fn scan<T: Transport>(
-    core: &DataPath<T>,
+pub(crate) fn scan(
+    core: &DataPath,
     view: &View,
     scan: &KeyScan,
 ) -> Result<KeyStates, ReplicaError> {
@@ -151,8 +150,8 @@ const UNKNOWN_KEYS: &str =
     "records are damaged here, and their keys are unknown: restore a snapshot";
 
 /// Lists lost keys as existing, since they may. Other owners differ, so the key is then read.
-fn add_lost<T>(
-    core: &DataPath<T>,
+fn add_lost(
+    core: &DataPath,
     states: &mut KeyStates,
     scan: &KeyScan,
     lost: impl Iterator<Item = ObjectKey>,
@@ -177,8 +176,8 @@ fn add_lost<T>(
 }
 
 /// Lists the readable objects of ascending partitions.
-fn objects<T: Transport>(
-    core: &DataPath<T>,
+fn objects(
+    core: &DataPath,
     settings: &KeyspaceSettings,
     ring: &dyn Placement,
     partitions: &[PartitionId],
@@ -227,8 +226,8 @@ fn representative(key: &ObjectKey) -> ObjectKey {
 }
 
 /// Returns how this node lists a record; `None` for an item whose partition key has no live one.
-fn key_state<T: Transport>(
-    core: &DataPath<T>,
+fn key_state(
+    core: &DataPath,
     settings: &KeyspaceSettings,
     record: ScannedRecord,
     read: &mut Read,
@@ -283,17 +282,13 @@ impl Read {
 }
 
 /// Returns whether a reader gets a value of the state.
-fn is_live<T: Transport>(
-    core: &DataPath<T>,
-    settings: &KeyspaceSettings,
-    state: State,
-) -> Result<bool, Error> {
+fn is_live(core: &DataPath, settings: &KeyspaceSettings, state: State) -> Result<bool, Error> {
     let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
     Ok(!visible_values(&state).is_empty())
 }
 
-struct Listing<'a, T> {
-    core: &'a DataPath<T>,
+struct Listing<'a> {
+    core: &'a DataPath,
     request: KeysRequest,
     settings: &'a KeyspaceSettings,
     options: Options,
@@ -313,7 +308,7 @@ struct Reached {
     after: Option<ObjectKey>,
 }
 
-impl<T: Transport> Scan for Listing<'_, T> {
+impl Scan for Listing<'_> {
     type Answer = KeyStates;
 
     fn ask<'a>(
@@ -349,7 +344,7 @@ impl<T: Transport> Scan for Listing<'_, T> {
     }
 }
 
-impl<T: Transport> Listing<'_, T> {
+impl Listing<'_> {
     /// Lists these partitions, or their beginning.
     async fn part(&self, ring: &dyn Placement, partitions: Range<u32>) -> Result<Part, Error> {
         let tokens = TokenRange {

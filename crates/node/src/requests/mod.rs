@@ -47,21 +47,20 @@ use dynamokv_coordinator::{Degrade, Error, Membership};
 use dynamokv_rpc::objects::{Call, Reply};
 use tokio::time::Instant;
 
-use crate::base::transport::Transport;
 use crate::local::metrics::{Label, Requests};
 use crate::requests::data_path::DataPath;
 
 /// Checks and serves the requests of clients.
-pub(crate) struct Gate<T> {
-    core: Arc<DataPath<T>>,
+pub(crate) struct Gate {
+    core: Arc<DataPath>,
     pub(crate) started: Instant,
     pub(crate) requests: Requests,
     refusals: Arc<refusals::Refusals>,
     sizes: sizes::Sizes,
 }
 
-impl<T: Transport> Gate<T> {
-    pub(crate) fn new(core: Arc<DataPath<T>>, refusals: Arc<refusals::Refusals>) -> Self {
+impl Gate {
+    pub(crate) fn new(core: Arc<DataPath>, refusals: Arc<refusals::Refusals>) -> Self {
         Self {
             core,
             started: Instant::now(),
@@ -111,7 +110,7 @@ impl<T: Transport> Gate<T> {
     }
 }
 
-impl<T: Transport> Store for Gate<T> {
+impl Store for Gate {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         batch::serve(self, caller, requests)
     }

@@ -6,11 +6,10 @@ use dynamokv_coordinator::{Error, Membership};
 use dynamokv_storage::Keyspace;
 
 use super::Gate;
-use crate::base::transport::Transport;
 use crate::cluster::probes::{reach, self_test};
 use crate::cluster::settings::first_use;
 
-impl<T: Transport> Gate<T> {
+impl Gate {
     /// Serves an authorized request that is this probe.
     pub(super) async fn answer_probe(&self, request: Request, probe: Probe) -> Outcome {
         let core = self.core.as_ref();

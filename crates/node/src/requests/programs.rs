@@ -15,15 +15,14 @@ use dynamokv_vclock::CausalContext;
 use super::time_left::TimeLeft;
 use super::{amend, gate, room};
 use crate::base::relayed::reported;
-use crate::base::transport::Transport;
 use crate::cluster::settings::first_use;
 use crate::registers::programs::{self, Runner};
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 
 /// Checks that a keyspace with these settings can run a program.
-pub(super) fn admit<T>(
-    core: &DataPath<T>,
+pub(super) fn admit(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     name: &Keyspace,
 ) -> Result<(), Error> {
@@ -47,8 +46,8 @@ pub(super) fn admit<T>(
     }
 }
 
-pub(super) async fn run<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn run(
+    core: &DataPath,
     keyspace: KeyspaceSettings,
     run: Run,
 ) -> Result<Ran, Error> {
@@ -82,7 +81,7 @@ pub(super) async fn run<T: Transport>(
     }
 }
 
-async fn decode<T>(core: &DataPath<T>, run: &Run) -> Result<Arc<Program>, Error> {
+async fn decode(core: &DataPath, run: &Run) -> Result<Arc<Program>, Error> {
     let encoded = run.program.clone();
     let decoded = programs::in_turn(&core.registers, &run.key, move |allowance, _| {
         Outline::of(&encoded).check(allowance)?;
@@ -100,8 +99,8 @@ async fn decode<T>(core: &DataPath<T>, run: &Run) -> Result<Arc<Program>, Error>
 }
 
 /// Reads the key unless the commands need no value, and then writes their result.
-async fn by_last_writer<T: Transport>(
-    core: &DataPath<T>,
+async fn by_last_writer(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     run: Run,
 ) -> Result<Ran, Error> {
@@ -199,8 +198,8 @@ fn writes_what_it_reads(command: &Command) -> bool {
 }
 
 /// Leaves half of the time to a write.
-async fn read<T: Transport>(
-    core: &DataPath<T>,
+async fn read(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     run: &Run,
     time: &TimeLeft<'_>,

@@ -16,8 +16,8 @@ pub(super) fn is_limited(keyspace: &KeyspaceSettings) -> bool {
 ///
 /// # Errors
 /// [`Error::QuotaReached`], those of the read, or [`Error::TooLate`] if it took the write's time.
-pub(super) async fn check<T, F>(
-    core: &DataPath<T>,
+pub(super) async fn check<F>(
+    core: &DataPath,
     keyspace: &KeyspaceSettings,
     write: &mut PutRequest,
     replaces_all: bool,

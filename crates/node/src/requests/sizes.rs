@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::keys;
-use crate::base::transport::Transport;
 use crate::requests::data_path::DataPath;
 
 const LISTED_KEYS_MAX: usize = 1_000;
@@ -32,11 +31,7 @@ type Cached = tokio::sync::Mutex<Option<(Size, Instant)>>;
 pub(super) struct Sizes(Mutex<BTreeMap<String, Arc<Cached>>>);
 
 impl Sizes {
-    pub(super) async fn of<T: Transport>(
-        &self,
-        core: &DataPath<T>,
-        name: &str,
-    ) -> Result<Size, Error> {
+    pub(super) async fn of(&self, core: &DataPath, name: &str) -> Result<Size, Error> {
         let cached = Arc::clone(self.0.lock().entry(name.to_owned()).or_default());
         let mut cached = cached.lock().await;
         let began = Instant::now();
@@ -51,7 +46,7 @@ impl Sizes {
     }
 }
 
-async fn count<T: Transport>(core: &DataPath<T>, keyspace: Keyspace) -> Result<Size, Error> {
+async fn count(core: &DataPath, keyspace: Keyspace) -> Result<Size, Error> {
     let settings = core.keyspaces.get(&keyspace);
     let mut options = Options::default();
     options.timeout = Some(core.timeout(&options) / 4);
@@ -94,11 +89,7 @@ async fn count<T: Transport>(core: &DataPath<T>, keyspace: Keyspace) -> Result<S
 }
 
 /// Returns when this node's copy of a key ends, `u64::MAX` for never; `None` if it has none.
-fn own_end_ms<T: Transport>(
-    core: &DataPath<T>,
-    settings: &KeyspaceSettings,
-    key: &ObjectKey,
-) -> Option<u64> {
+fn own_end_ms(core: &DataPath, settings: &KeyspaceSettings, key: &ObjectKey) -> Option<u64> {
     if !settings.linearizable {
         return core.store.get(key).ok()?.as_ref().map(lives_until);
     }

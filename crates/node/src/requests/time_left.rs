@@ -16,7 +16,7 @@ pub(super) struct TimeLeft<'a> {
 }
 
 impl<'a> TimeLeft<'a> {
-    pub(super) fn of<T>(core: &'a DataPath<T>, options: &Options) -> Self {
+    pub(super) fn of(core: &'a DataPath, options: &Options) -> Self {
         Self {
             pauses: &core.pauses,
             period: core.pauses.period(),

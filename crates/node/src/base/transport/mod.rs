@@ -2,6 +2,8 @@
 //!
 //! [`Peers`] implements all of them over gRPC, and the simulator over its own network.
 
+mod erased;
+
 use std::future::{Future, ready};
 use std::io;
 use std::time::Duration;
@@ -13,6 +15,8 @@ use dynamokv_gossip::GossipTransport;
 use dynamokv_handoff::{CollectRequest, Entry, Page, RangeRequest};
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{Connector, ItemScan, ItemStates, KeyScan, KeyStates, Listener, Peers};
+
+pub(crate) use erased::DynTransport;
 
 /// Transfers data between nodes: hints, tombstones, partitions and the catalog.
 pub trait HandoverTransport: Send + Sync + 'static {

@@ -14,7 +14,6 @@ use super::message::{Question, Response, Standing};
 use super::quorum::{Answers, Members};
 use super::{Ballot, Catalog, Order, reachable, standing};
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 
 /// Gossip key of the digest of a node's records.
@@ -27,7 +26,7 @@ const INTERRUPTED_AFTER: Duration = Duration::from_secs(2);
 const FORGET_EVERY_S: u64 = 3_600;
 
 /// Runs for as long as the node does.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, catalog: &Catalog, worker: &Worker) -> Ended {
+pub(crate) async fn run(base: &Base, catalog: &Catalog, worker: &Worker) -> Ended {
     let mut changes = base.cluster.changes();
     // Digests of copies that have nothing beyond this one.
     let mut included = BTreeSet::new();
@@ -56,7 +55,7 @@ pub(crate) async fn run<T: Transport>(base: &Base<T>, catalog: &Catalog, worker:
 
 /// Fetches from all nodes that can be reached. Returns whether this node now has all that was
 /// confirmed or accepted by a majority; it is a voter then.
-pub(crate) async fn catch_up<T: Transport>(base: &Base<T>, catalog: &Catalog) -> bool {
+pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     let cluster = &base.cluster;
     let members = Members::new(&cluster.view(), cluster.given_up());
     let (own, losses) = {
@@ -82,8 +81,8 @@ pub(crate) async fn catch_up<T: Transport>(base: &Base<T>, catalog: &Catalog) ->
 }
 
 /// Fetches once for each digest in gossip whose copy may have more than this one.
-async fn fetch_differences<T: Transport>(
-    base: &Base<T>,
+async fn fetch_differences(
+    base: &Base,
     catalog: &Catalog,
     included: &mut BTreeSet<u64>,
     worker: &Worker,
@@ -110,8 +109,8 @@ fn digests(gossip: &Gossip) -> BTreeMap<NodeId, u64> {
 }
 
 /// Merges all that a node had when it was first asked. Returns its standing and its digest then.
-async fn fetch<T: Transport>(
-    base: &Base<T>,
+async fn fetch(
+    base: &Base,
     catalog: &Catalog,
     from: NodeId,
 ) -> Result<(Standing, u64), ReplicaError> {
@@ -137,8 +136,8 @@ async fn fetch<T: Transport>(
 
 /// Completes or voids the orders whose ballots have been open for a while. Otherwise one that ended as
 /// unknown could take effect much later, when the only member that has its proposal returns.
-async fn complete_interrupted<T: Transport>(
-    base: &Base<T>,
+async fn complete_interrupted(
+    base: &Base,
     catalog: &Catalog,
     seen: &mut BTreeMap<String, (Ballot, Instant)>,
     worker: &Worker,

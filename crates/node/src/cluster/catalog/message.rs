@@ -10,7 +10,6 @@ use prost::{Message, Oneof};
 
 use super::record::Record;
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Request {
@@ -105,9 +104,9 @@ impl Question {
     }
 
     /// Asks another member.
-    pub(crate) async fn ask<T: Transport, A: Message + Default>(
+    pub(crate) async fn ask<A: Message + Default>(
         self,
-        base: &Base<T>,
+        base: &Base,
         to: NodeId,
         timeout: Duration,
     ) -> Result<A, ReplicaError> {

@@ -31,7 +31,6 @@ pub(crate) use self::record::{Ballot, Entry, Record};
 use self::table::{Changed, Table};
 use crate::base::Base;
 use crate::base::saved_state::CATALOG_VOTER;
-use crate::base::transport::Transport;
 
 /// Prefix of the saved records.
 const RECORDS: &str = "catalog/records/";
@@ -175,9 +174,9 @@ impl Catalog {
     }
 
     /// Merges the record of an order, and answers once it is synced.
-    pub(crate) async fn answer_merge<T: Transport>(
+    pub(crate) async fn answer_merge(
         &self,
-        base: &Base<T>,
+        base: &Base,
         fence: Fence,
         record: Record,
     ) -> Result<Response, ReplicaError> {
@@ -201,12 +200,7 @@ impl Catalog {
     }
 
     /// Answers with a page of the records that the sender may lack.
-    pub(crate) fn answer_fetch<T: Transport>(
-        &self,
-        base: &Base<T>,
-        fence: Fence,
-        fetch: &Fetch,
-    ) -> Response {
+    pub(crate) fn answer_fetch(&self, base: &Base, fence: Fence, fetch: &Fetch) -> Response {
         let state = self.state.lock();
         let standing = standing(base, fence, (state.is_voter, state.has_copy));
         let (records, next) = state.table.page(fetch);
@@ -332,11 +326,7 @@ impl Catalog {
     }
 }
 
-fn standing<T: Transport>(
-    base: &Base<T>,
-    fence: Fence,
-    (is_voter, has_copy): (bool, bool),
-) -> Standing {
+fn standing(base: &Base, fence: Fence, (is_voter, has_copy): (bool, bool)) -> Standing {
     let view = base.cluster.view();
     let generations = base.cluster.gossip().with(|gossip| {
         let remembered = gossip
@@ -354,7 +344,7 @@ fn standing<T: Transport>(
 }
 
 /// Returns the nodes that may answer, this one too. Those outside the rings may be about to serve.
-pub(crate) fn reachable<T: Transport>(base: &Base<T>) -> BTreeSet<NodeId> {
+pub(crate) fn reachable(base: &Base) -> BTreeSet<NodeId> {
     let mut live = BTreeSet::clone(&base.cluster.view().live);
     // The view follows gossip a moment later.
     base.cluster.gossip().with(|gossip| {

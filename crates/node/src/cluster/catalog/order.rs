@@ -14,7 +14,6 @@ use super::message::{Question, Response};
 use super::quorum::{Answers, Members, votes};
 use super::{Ballot, Catalog, Entry, Record, reachable};
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -28,8 +27,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) type Next = (u64, Option<String>);
 
 /// One command of an operator, or one step that the cluster takes by itself.
-pub(crate) struct Order<'a, T> {
-    base: &'a Base<T>,
+pub(crate) struct Order<'a> {
+    base: &'a Base,
     catalog: &'a Catalog,
     id: u64,
     deadline: Instant,
@@ -47,8 +46,8 @@ struct Round {
     answers: Answers,
 }
 
-impl<'a, T: Transport> Order<'a, T> {
-    pub(crate) fn new(base: &'a Base<T>, catalog: &'a Catalog, within: Duration) -> Self {
+impl<'a> Order<'a> {
+    pub(crate) fn new(base: &'a Base, catalog: &'a Catalog, within: Duration) -> Self {
         Self {
             base,
             catalog,
@@ -283,7 +282,7 @@ impl<'a, T: Transport> Order<'a, T> {
     }
 }
 
-impl<T> Drop for Order<'_, T> {
+impl Drop for Order<'_> {
     fn drop(&mut self) {
         self.catalog.state.lock().waiting.remove(&self.id);
     }

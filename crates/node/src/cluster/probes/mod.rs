@@ -14,7 +14,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::Question;
 use crate::local::problems::Kind;
@@ -23,12 +22,12 @@ use crate::local::problems::Kind;
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 
 /// Returns the time that a probe allows for the disk, and again for the network.
-fn patience<T>(base: &Base<T>) -> Duration {
+fn patience(base: &Base) -> Duration {
     Duration::from_millis(base.config.slow_ms).max(PATIENCE_MIN)
 }
 
 /// Probes for as long as the node runs.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, worker: &Worker) -> Ended {
+pub(crate) async fn run(base: &Base, worker: &Worker) -> Ended {
     let mut probes = FuturesUnordered::new();
     loop {
         let _idle = worker.resting();
@@ -42,7 +41,7 @@ pub(crate) async fn run<T: Transport>(base: &Base<T>, worker: &Worker) -> Ended 
     }
 }
 
-async fn probe<T: Transport>(base: &Base<T>, peer: NodeId, pause: Duration) {
+async fn probe(base: &Base, peer: NodeId, pause: Duration) {
     sleep(pause).await;
     if !await_live(base, peer).await {
         base.problems.clear(Kind::Avoided, peer);
@@ -65,7 +64,7 @@ async fn probe<T: Transport>(base: &Base<T>, peer: NodeId, pause: Duration) {
 }
 
 /// Waits while a member is down. Returns false if the peer is no member.
-async fn await_live<T>(base: &Base<T>, peer: NodeId) -> bool {
+async fn await_live(base: &Base, peer: NodeId) -> bool {
     let mut changes = base.cluster.changes();
     loop {
         let view = base.cluster.view();
@@ -81,7 +80,7 @@ async fn await_live<T>(base: &Base<T>, peer: NodeId) -> bool {
 
 /// Returns what impairs a peer. A late peer is avoided at once, but has the time of a request
 /// before it counts as unreachable: that decides whether this node is ready.
-async fn ask<T: Transport>(base: &Base<T>, peer: NodeId) -> Result<String, ReplicaError> {
+async fn ask(base: &Base, peer: NodeId) -> Result<String, ReplicaError> {
     let limit = Duration::from_millis(base.config.timeout_ms);
     let late = patience(base) * 2;
     let mut answer = pin!(Question::Health(()).ask(base, peer, limit.max(late)));

@@ -10,10 +10,9 @@ use dynamokv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 /// Checks that this node reaches enough members for its default R and W. O(members).
-pub(crate) fn check_quorums<T: Transport>(base: &Base<T>, view: &View) -> Result<(), String> {
+pub(crate) fn check_quorums(base: &Base, view: &View) -> Result<(), String> {
     let needed = base.read_quorum(view).max(base.write_quorum()).get();
     let missing = missing(base, view, PeerHealth::Unreachable);
 
@@ -22,10 +21,7 @@ pub(crate) fn check_quorums<T: Transport>(base: &Base<T>, view: &View) -> Result
 }
 
 /// Checks that this node can read or write some key of a keyspace. O(members + partitions).
-pub(crate) fn check_keyspace<T: Transport>(
-    base: &Base<T>,
-    keyspace: &KeyspaceSettings,
-) -> Result<(), String> {
+pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result<(), String> {
     let view = base.cluster.view();
     let missing = missing(base, &view, PeerHealth::Unreachable);
 
@@ -51,7 +47,7 @@ pub(crate) fn check_keyspace<T: Transport>(
 
 /// Checks that this node reaches a majority of the owners of its keys wherever other nodes do.
 /// Members that are down for all do not count against it, since no node would serve better.
-pub(super) fn check_links<T>(base: &Base<T>) -> Result<(), String> {
+pub(super) fn check_links(base: &Base) -> Result<(), String> {
     let view = base.cluster.view();
     let missing = missing(base, &view, PeerHealth::Silent);
     let (cut_off, down): (BTreeSet<_>, BTreeSet<_>) = base
@@ -75,7 +71,7 @@ pub(crate) fn is_heard(gossip: &Gossip, node: NodeId) -> bool {
 }
 
 /// Returns the members that are down, or whose health is at least as bad as `from`.
-fn missing<T>(base: &Base<T>, view: &View, from: PeerHealth) -> BTreeSet<NodeId> {
+fn missing(base: &Base, view: &View, from: PeerHealth) -> BTreeSet<NodeId> {
     let members = view.current.members().iter().map(|member| member.id);
     members
         .filter(|id| !view.live.contains(id) || base.cluster.breakers.health(*id) >= from)

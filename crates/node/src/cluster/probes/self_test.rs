@@ -33,7 +33,7 @@ struct DiskTests {
 
 impl SelfTest {
     /// Answers [`Probe::Health`](dynamokv_api::Probe::Health).
-    pub(crate) async fn health<T>(&self, base: &Base<T>) -> Result<(), String> {
+    pub(crate) async fn health(&self, base: &Base) -> Result<(), String> {
         readiness(base)?;
         reach::check_links(base)?;
 
@@ -44,7 +44,7 @@ impl SelfTest {
         Ok(())
     }
 
-    async fn is_disk_slow<T>(&self, base: &Base<T>) -> bool {
+    async fn is_disk_slow(&self, base: &Base) -> bool {
         let mut tests = self.disk.lock().await;
         if tests.last.is_none_or(|at| at.elapsed() >= DISK_TEST_LASTS) {
             if is_write_slow(base).await {
@@ -59,7 +59,7 @@ impl SelfTest {
 }
 
 /// A disk that is full or fails delays no request, and has its own kinds of problems.
-async fn is_write_slow<T>(base: &Base<T>) -> bool {
+async fn is_write_slow(base: &Base) -> bool {
     let store = &base.store;
     let write = base.blocking.run(async {
         store.engine().check_room()?;
@@ -80,7 +80,7 @@ async fn is_write_slow<T>(base: &Base<T>) -> bool {
 }
 
 /// Answers [`Probe::Readiness`](dynamokv_api::Probe::Readiness) by the last health checks.
-pub(crate) fn readiness<T>(base: &Base<T>) -> Result<(), String> {
+pub(crate) fn readiness(base: &Base) -> Result<(), String> {
     match base.problems.not_ready().first() {
         Some(problem) => Err(format!("it reports `{}`: {problem}", problem.kind.name())),
         None => Ok(()),

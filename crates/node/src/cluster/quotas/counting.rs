@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use super::Quotas;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::Worker;
 
 /// Work that is done before the task yields. A record or partition counts as `OVERHEAD_BYTES` more.
@@ -25,8 +24,8 @@ const OVERHEAD_BYTES: usize = 1 << 10;
 
 /// Brings the tallies in line with the partitions that this node owns. O(partitions) for each
 /// new tally, or for all if these have changed since `counted_under`; and O(data) of new partitions.
-pub(super) async fn count_owned<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn count_owned(
+    base: &Base,
     quotas: &Quotas,
     counted_under: &mut Option<Arc<View>>,
     worker: &Worker,
@@ -97,7 +96,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new<T>(base: &'a Base<T>, worker: &'a Worker) -> Self {
+    pub(crate) fn new(base: &'a Base, worker: &'a Worker) -> Self {
         Self {
             store: &base.store,
             pace: RateLimiter::new(base.config.exchange_bytes_per_second),

@@ -25,7 +25,6 @@ use self::rate::Rate;
 use self::tally::Tally;
 use crate::base::Base;
 use crate::base::keyspaces::Map;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::largest::Largest;
 
@@ -153,7 +152,7 @@ impl Quotas {
     }
 
     /// Waits for the next round of a worker. Without quotas there is none.
-    async fn next_round<T>(&self, base: &Base<T>, wake: &Notify, worker: &Worker) {
+    async fn next_round(&self, base: &Base, wake: &Notify, worker: &Worker) {
         let _idle = worker.resting();
         tokio::select! {
             biased;
@@ -164,7 +163,7 @@ impl Quotas {
 }
 
 /// Counts owned partitions for as long as the node runs.
-pub(crate) async fn count<T: Transport>(base: &Base<T>, quotas: &Quotas, worker: &Worker) -> Ended {
+pub(crate) async fn count(base: &Base, quotas: &Quotas, worker: &Worker) -> Ended {
     let mut counted_under = None;
     loop {
         if let Err(error) = counting::count_owned(base, quotas, &mut counted_under, worker).await {

@@ -15,7 +15,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Quotas;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::Question;
 
@@ -26,7 +25,7 @@ const HASH: char = '#';
 type Known = BTreeMap<NodeId, (String, BTreeMap<String, UsageReport>)>;
 
 /// Exchanges reports for as long as the node runs.
-pub(crate) async fn run<T: Transport>(base: &Base<T>, quotas: &Quotas, worker: &Worker) -> Ended {
+pub(crate) async fn run(base: &Base, quotas: &Quotas, worker: &Worker) -> Ended {
     let mut known = Known::new();
     loop {
         follow(base, &mut known).await;
@@ -44,7 +43,7 @@ pub(crate) async fn run<T: Transport>(base: &Base<T>, quotas: &Quotas, worker: &
 }
 
 /// Brings the reports of the other live members up to date.
-async fn follow<T: Transport>(base: &Base<T>, known: &mut Known) {
+async fn follow(base: &Base, known: &mut Known) {
     let live = base.cluster.view().live.clone();
     let mut gossiped: BTreeMap<NodeId, String> = base.cluster.gossip().with(|gossip| {
         let others = live.iter().filter(|node| **node != base.me);

@@ -6,7 +6,6 @@ use dynamokv_rpc::AdminError;
 use super::names::Name;
 use super::{Features, ORDER_WAIT};
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::catalog::{Entry, Record, fetch};
 
 const LAST: Name<'static> = Name::Backup("last");
@@ -22,8 +21,8 @@ pub(crate) fn last(features: &Features) -> Option<(String, u64)> {
 }
 
 /// Records a complete backup, which began `age_ms` ago.
-pub(crate) async fn finish<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn finish(
+    base: &Base,
     features: &Features,
     name: String,
     age_ms: u64,
@@ -38,8 +37,8 @@ pub(crate) async fn finish<T: Transport>(
 }
 
 /// Stores the text of a restore if there is one, and returns the stored text.
-pub(crate) async fn checkpoint<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn checkpoint(
+    base: &Base,
     features: &Features,
     restore: u64,
     text: Option<String>,
@@ -61,8 +60,8 @@ pub(crate) async fn checkpoint<T: Transport>(
     publish(base, features, &name, entry).await.map(|()| text)
 }
 
-async fn publish<T: Transport>(
-    base: &Base<T>,
+async fn publish(
+    base: &Base,
     features: &Features,
     name: &str,
     entry: Entry,

@@ -16,7 +16,6 @@ use super::{Features, orders};
 use crate::base::Base;
 use crate::base::keyspaces::Keyspaces;
 use crate::base::relayed::reported;
-use crate::base::transport::Transport;
 
 const CHANGE: &str = "create linearizable";
 /// Less than the time after which a gateway gives up an attempt.
@@ -56,11 +55,7 @@ pub(crate) fn member_down(view: &View) -> Option<NodeId> {
 
 /// Orders the keyspace, and returns the error for the write that needs it: usually that it must be
 /// sent again.
-pub(crate) async fn create<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    keyspace: &str,
-) -> Error {
+pub(crate) async fn create(base: &Base, features: &Features, keyspace: &str) -> Error {
     let Ok(mut refused) = features.first_use.try_lock() else {
         return Error::KeyspacePending;
     };

@@ -8,7 +8,6 @@ use tokio::sync::MutexGuard;
 
 use super::{Features, drops, gossiped_tokens, switch};
 use crate::Error;
-use crate::base::transport::Transport;
 use crate::base::{Base, saved_state};
 
 const SETTINGS: &str = "cluster/settings";
@@ -38,8 +37,8 @@ pub(super) fn load(
 ///
 /// # Errors
 /// The failure of the store; nothing has changed then.
-pub(crate) async fn advance<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn advance(
+    base: &Base,
     features: &Features,
     next: impl FnOnce(&Gossip) -> Option<ClusterSettings>,
 ) -> Result<(), Error> {
@@ -56,8 +55,8 @@ pub(crate) async fn advance<T: Transport>(
 ///
 /// It finishes a change whose caller has given up. That is on the disk, and would otherwise take
 /// effect at the next start, however much later that is.
-pub(super) async fn lock<'a, T: Transport>(
-    base: &Base<T>,
+pub(super) async fn lock<'a>(
+    base: &Base,
     features: &'a Features,
 ) -> Result<Option<Saving<'a>>, Error> {
     let mut saving = features.saving.lock().await;
@@ -68,8 +67,8 @@ pub(super) async fn lock<'a, T: Transport>(
 }
 
 /// Makes a record that this node has made or received its own.
-pub(super) async fn save<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn save(
+    base: &Base,
     features: &Features,
     saving: &mut Saving<'_>,
     record: &ClusterSettings,
@@ -100,7 +99,7 @@ pub(super) async fn save<T: Transport>(
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
-pub(super) async fn follow<T: Transport>(base: &Base<T>, features: &Features) -> Result<(), Error> {
+pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error> {
     let Some(mut saving) = lock(base, features).await? else {
         return Ok(());
     };

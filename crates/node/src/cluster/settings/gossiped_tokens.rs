@@ -13,7 +13,6 @@ use super::names::{Name, TOKEN};
 use super::tokens::KEPT_S;
 use crate::Error;
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 const SAVED: &str = "cluster/tokens";
 /// Greatest number of records.
@@ -61,7 +60,7 @@ pub(super) fn has_room(gossip: &Gossip) -> bool {
 }
 
 /// Applies what other nodes gossip. The settings must be locked.
-pub(super) async fn follow<T: Transport>(base: &Base<T>, features: &Features) -> Result<(), Error> {
+pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     let (own, mut known) = gossip.with(|gossip| (own(gossip), known(gossip)));
     let oldest = (base.clock.machine_ms() / 1_000).saturating_sub(KEPT_S);
@@ -77,11 +76,7 @@ pub(super) async fn follow<T: Transport>(base: &Base<T>, features: &Features) ->
 }
 
 /// Saves, applies and gossips the records. The settings must be locked.
-pub(super) async fn save<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    records: &Records,
-) -> Result<(), Error> {
+pub(super) async fn save(base: &Base, features: &Features, records: &Records) -> Result<(), Error> {
     let text: Vec<String> = records.values().map(ToString::to_string).collect();
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, SAVED, text.join("\n"));

@@ -29,7 +29,6 @@ use tokio::time::Instant;
 
 use self::in_force::InForce;
 use crate::Error;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, saved_state};
 use crate::cluster::catalog::{Catalog, Changes, Creations, Order, fetch};
@@ -65,7 +64,7 @@ impl std::ops::Deref for Features {
 
 impl Features {
     /// Loads and applies what was saved.
-    pub(crate) fn open<T: Transport>(base: &Base<T>, quotas: Arc<Quotas>) -> Result<Self, Error> {
+    pub(crate) fn open(base: &Base, quotas: Arc<Quotas>) -> Result<Self, Error> {
         let (store, gossip) = (&base.store, base.cluster.gossip());
         let supported = Feature::KNOWN
             .iter()
@@ -97,7 +96,7 @@ impl Features {
 
     /// Begins the settings of a node that has a cluster and no record: it has created the cluster, or
     /// that is as old as the first release.
-    pub(crate) fn found<T: Transport>(&self, base: &Base<T>) -> Result<(), Error> {
+    pub(crate) fn found(&self, base: &Base) -> Result<(), Error> {
         if base.transport.carries_catalog() && saved_state::is_founder(&base.store)? {
             switch::found(base.me, self);
         } else if saved_state::load(&base.store)?.member {
@@ -117,11 +116,11 @@ impl Features {
     }
 
     /// Begins an order, with all that gossip tells.
-    async fn order<'a, T: Transport>(
+    async fn order<'a>(
         &'a self,
-        base: &'a Base<T>,
+        base: &'a Base,
         within: Duration,
-    ) -> Result<Order<'a, T>, AdminError> {
+    ) -> Result<Order<'a>, AdminError> {
         let order = Order::new(base, &self.catalog, within);
         gossiped::follow(base, self).await.map_err(failed)?;
         if self.catalog.is_on() && !base.keyspaces.is_known() {
@@ -135,7 +134,7 @@ impl Features {
     }
 
     /// Lets tokens count once this node has a copy that is as new as it can get.
-    fn review_tokens<T>(&self, base: &Base<T>, has_asked: bool) {
+    fn review_tokens(&self, base: &Base, has_asked: bool) {
         let mut known = self.has_asked.lock();
         *known |= has_asked;
         self.tokens
@@ -150,10 +149,7 @@ impl Features {
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
-pub(crate) async fn catch_up<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-) -> Result<bool, Error> {
+pub(crate) async fn catch_up(base: &Base, features: &Features) -> Result<bool, Error> {
     let followed = gossiped::follow(base, features).await;
     let is_complete = !features.catalog.is_on() || fetch::catch_up(base, &features.catalog).await;
     features.review_tokens(base, true);
@@ -162,11 +158,7 @@ pub(crate) async fn catch_up<T: Transport>(
 
 /// Follows gossip, and switches features on when all members have known them for long enough. Runs
 /// for as long as the node does.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    worker: &Worker,
-) -> Ended {
+pub(crate) async fn run(base: &Base, features: &Features, worker: &Worker) -> Ended {
     let mut changes = base.cluster.changes();
     let mut known_since = BTreeMap::new();
     loop {
@@ -206,12 +198,7 @@ pub(crate) async fn run<T: Transport>(
     }
 }
 
-async fn switch_on<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    feature: Feature,
-    worker: &Worker,
-) {
+async fn switch_on(base: &Base, features: &Features, feature: Feature, worker: &Worker) {
     let name = feature.name();
     let switched = if features.catalog.is_on() {
         let mut order = Order::new(base, &features.catalog, ORDER_WAIT);

@@ -15,7 +15,6 @@ use super::keyspace_order::KeyspaceOrder;
 use super::names::{DENIED, Name, ON};
 use super::{Features, failed, gossiped, switch, token_orders};
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::catalog::{Entry, Next, Order, fetch, reachable};
 
 /// Greatest number of keyspaces that were created and not dropped.
@@ -36,8 +35,8 @@ pub(crate) struct Changed {
 }
 
 /// Changes settings, keyspaces, certificates or tokens.
-pub(crate) async fn change<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn change(
+    base: &Base,
     features: &Features,
     changes: &[Change<'_>],
     within: Duration,
@@ -88,11 +87,11 @@ pub(crate) async fn change<T: Transport>(
 }
 
 /// Returns the value that the change has replaced.
-async fn carry_out<T: Transport>(
-    base: &Base<T>,
+async fn carry_out(
+    base: &Base,
     features: &Features,
     change @ (name, value): Change<'_>,
-    order: &mut Order<'_, T>,
+    order: &mut Order<'_>,
 ) -> Result<Option<String>, AdminError> {
     if let Name::Token(id) = Name::of(name) {
         return token_orders::revoke_by(base, features, id, order)
@@ -135,11 +134,11 @@ async fn carry_out<T: Transport>(
 
 /// Marks a keyspace with the name of a database as one, unless it exists already. The mark comes
 /// before the keyspace, so that no interrupted order leaves a database without it.
-async fn mark_database<T: Transport>(
-    base: &Base<T>,
+async fn mark_database(
+    base: &Base,
     features: &Features,
     keyspace: &str,
-    order: &mut Order<'_, T>,
+    order: &mut Order<'_>,
 ) -> Result<(), AdminError> {
     let Some(mark) = Name::database(keyspace).map(|mark| mark.to_string()) else {
         return Ok(());
@@ -158,11 +157,7 @@ async fn mark_database<T: Transport>(
 
 /// Denies a certificate. Like a revocation it needs no vote, and so takes effect in a minority too: it
 /// has an odd rank, above that of any order that allows the certificate at the same time.
-async fn deny<T: Transport>(
-    features: &Features,
-    name: &str,
-    order: &mut Order<'_, T>,
-) -> Result<(), AdminError> {
+async fn deny(features: &Features, name: &str, order: &mut Order<'_>) -> Result<(), AdminError> {
     loop {
         let rank = (features.catalog.entry(name).rank + 1) | 1;
         order.declare_next(name, (rank, Some(DENIED.to_owned())));
@@ -181,11 +176,11 @@ async fn deny<T: Transport>(
 
 /// Waits until a pending keyspace is open on all members that can be reached. It stays pending if
 /// they all take part, and only need longer to search their data.
-async fn await_creation<T: Transport>(
-    base: &Base<T>,
+async fn await_creation(
+    base: &Base,
     features: &Features,
     keyspace: &str,
-    order: &mut Order<'_, T>,
+    order: &mut Order<'_>,
 ) -> Result<(), AdminError> {
     let name = KeyspaceSettings::name_of(keyspace);
     let now = || settings_in(&features.catalog.entry(&name));
@@ -220,8 +215,8 @@ pub(crate) fn has_most_owners(view: &View, nodes: &BTreeSet<NodeId>) -> bool {
 }
 
 /// Returns what a change makes of an entry after these changes of `settings`; `None` if it stays.
-fn next<T: Transport>(
-    base: &Base<T>,
+fn next(
+    base: &Base,
     settings: &[Change<'_>],
     (name, value): Change<'_>,
     entry: &Entry,
@@ -247,8 +242,8 @@ fn next<T: Transport>(
     Ok((value != entry.value && !is_switch).then_some((entry.rank, value)))
 }
 
-fn next_setting<T: Transport>(
-    base: &Base<T>,
+fn next_setting(
+    base: &Base,
     settings: &[Change<'_>],
     change: Change<'_>,
 ) -> Result<Option<String>, AdminError> {
@@ -283,8 +278,8 @@ fn without_quotas(mut settings: KeyspaceSettings) -> KeyspaceSettings {
     settings
 }
 
-fn next_keyspace<T: Transport>(
-    base: &Base<T>,
+fn next_keyspace(
+    base: &Base,
     settings: &[Change<'_>],
     keyspace: &str,
     value: Option<&str>,
@@ -351,11 +346,11 @@ fn ordered(
 }
 
 /// Changes the gossiped record. Returns `None` if the catalog has replaced it.
-async fn change_record<T: Transport>(
-    base: &Base<T>,
+async fn change_record(
+    base: &Base,
     features: &Features,
     changes: &[Change<'_>],
-    order: &mut Order<'_, T>,
+    order: &mut Order<'_>,
 ) -> Result<Option<Changed>, AdminError> {
     let gossip = base.cluster.gossip();
     loop {

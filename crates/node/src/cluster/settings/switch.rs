@@ -13,7 +13,6 @@ use super::names::{ON, ORIGIN};
 use super::{Features, gossiped_tokens, tokens};
 use crate::Error;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::catalog::{Ballot, Entry, Record};
 
 /// Begins the catalog of a cluster that this node has created.
@@ -67,8 +66,8 @@ pub(super) fn thrown(gossip: &Gossip) -> Option<ClusterSettings> {
 }
 
 /// Begins the catalog that a record has switched on. The settings must be locked.
-pub(super) fn join<T: Transport>(
-    base: &Base<T>,
+pub(super) fn join(
+    base: &Base,
     features: &Features,
     thrown: &ClusterSettings,
 ) -> Result<(), Error> {

@@ -11,7 +11,6 @@ use super::names::Name;
 use super::tokens::{TOKENS_MAX, record_of};
 use super::{Features, ORDER_WAIT, backups, failed, gossiped, gossiped_tokens};
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::catalog::{Order, fetch};
 
 /// The value that revokes a token.
@@ -19,8 +18,8 @@ pub(super) const REVOKED: &str = "revoked";
 const RECORD_BYTES_MAX: usize = 1_024;
 
 /// Creates a token. Returns it, and the members that lack it.
-pub(crate) async fn create<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn create(
+    base: &Base,
     features: &Features,
     (identity, valid_for): (Identity, Duration),
     within: Duration,
@@ -87,8 +86,8 @@ pub(crate) async fn create<T: Transport>(
 }
 
 /// Adds the record of a token from a backup. A revoked record outranks any other.
-pub(crate) async fn restore<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn restore(
+    base: &Base,
     features: &Features,
     token: &TokenRecord,
 ) -> Result<(), AdminError> {
@@ -107,8 +106,8 @@ fn check_roles(identity: &Identity) -> Result<(), AdminError> {
 }
 
 /// Revokes a token.
-pub(crate) async fn revoke<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn revoke(
+    base: &Base,
     features: &Features,
     id: u64,
     within: Duration,
@@ -129,11 +128,11 @@ pub(crate) async fn revoke<T: Transport>(
 
 /// Revokes a token of the catalog. That is in force on the members that this node reaches even if the
 /// order ends as unknown.
-pub(super) async fn revoke_by<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn revoke_by(
+    base: &Base,
     features: &Features,
     id: u64,
-    order: &mut Order<'_, T>,
+    order: &mut Order<'_>,
 ) -> Result<(), AdminError> {
     let is_current = find(features, id).is_some() || fetch::catch_up(base, &features.catalog).await;
     if !is_current && find(features, id).is_none() {
@@ -148,12 +147,7 @@ pub(super) async fn revoke_by<T: Transport>(
 }
 
 /// Returns at most `limit` records, ascending from the id `first` on.
-pub(crate) fn list<T: Transport>(
-    base: &Base<T>,
-    features: &Features,
-    first: u64,
-    limit: usize,
-) -> Vec<TokenRecord> {
+pub(crate) fn list(base: &Base, features: &Features, first: u64, limit: usize) -> Vec<TokenRecord> {
     if features.catalog.is_on() {
         let ids = features.tokens.ids(first, limit).into_iter();
         return ids.filter_map(|id| find(features, id)).collect();
@@ -169,10 +163,7 @@ pub(crate) fn list<T: Transport>(
         .collect()
 }
 
-async fn publish<T: Transport>(
-    token: &TokenRecord,
-    order: &mut Order<'_, T>,
-) -> Result<(), AdminError> {
+async fn publish(token: &TokenRecord, order: &mut Order<'_>) -> Result<(), AdminError> {
     order.declare(record_of(token));
     order
         .confirm(&Name::Token(token.id).to_string(), |_, _| true)

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use crate::base::Base;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
@@ -30,10 +29,10 @@ const PAUSES: Backoff = Backoff {
 
 /// Cleans up after each finished membership change, once at the start, and whenever unowned data is
 /// reported.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn run(
+    base: &Base,
     hints: &Hints,
-    registers: &Registers<T>,
+    registers: &Registers,
     worker: &Worker,
 ) -> Ended {
     let of = (Kind::Strays, "unowned data for");
@@ -69,10 +68,10 @@ pub(crate) async fn run<T: Transport>(
 }
 
 /// Cleans up everything that this node does not own. A range that fails does not delay the others.
-async fn clean_up<T: Transport>(
-    base: &Base<T>,
+async fn clean_up(
+    base: &Base,
     hints: &Hints,
-    registers: &Registers<T>,
+    registers: &Registers,
     view: &View,
     retries: &Mutex<Retries>,
     worker: &Worker,
@@ -100,8 +99,8 @@ async fn clean_up<T: Transport>(
     cleaned_up
 }
 
-async fn clean_up_range<T: Transport>(
-    base: &Base<T>,
+async fn clean_up_range(
+    base: &Base,
     hints: &Hints,
     ring: &dyn Placement,
     range: TokenRange,
@@ -158,11 +157,7 @@ async fn clean_up_range<T: Transport>(
 
 /// Deletes the local copy under the key's lock: only if it is still the state that all owners have
 /// acknowledged, has no hint, and does not belong to this node again.
-fn delete_unowned<T: Transport>(
-    base: &Base<T>,
-    hints: &Hints,
-    entry: &Entry,
-) -> Result<(), crate::Error> {
+fn delete_unowned(base: &Base, hints: &Hints, entry: &Entry) -> Result<(), crate::Error> {
     let acknowledged = StateHash::of(&entry.key, &entry.state);
     base.store
         .update_locked(&entry.key, |state, update| {

@@ -15,7 +15,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::base::transport::Transport;
 use crate::base::{Base, saved_state};
 use crate::local::clock::sleep_until;
 use crate::local::problems::Kind;
@@ -42,8 +41,8 @@ type Fetched = (PartitionId, NodeId, Result<StoredPage, crate::Error>);
 
 /// Fetches all `gains`. Completes when all data is stored and synced. Continues where an earlier
 /// run for the same change has stopped. Dropping the future cancels the rest.
-pub(crate) async fn run<T: Transport>(
-    base: &Arc<Base<T>>,
+pub(crate) async fn run(
+    base: &Arc<Base>,
     config: &TransferConfig,
     change: ChangeId,
     gains: Vec<GainedPartition>,
@@ -114,8 +113,8 @@ pub(crate) async fn run<T: Transport>(
     Ok(())
 }
 
-fn on_fetched<T: Transport>(
-    base: &Base<T>,
+fn on_fetched(
+    base: &Base,
     change: ChangeId,
     (transfer, retries): (&mut Transfer, &mut Retries),
     (partition, source, landed): Fetched,
@@ -139,8 +138,8 @@ fn on_fetched<T: Transport>(
     }
 }
 
-async fn fetch_page<T: Transport>(
-    base: &Base<T>,
+async fn fetch_page(
+    base: &Base,
     pull: PageFetch,
     bytes_max: usize,
 ) -> Result<StoredPage, crate::Error> {

@@ -10,7 +10,6 @@ use dynamokv_storage::ObjectKey;
 
 use crate::base::Base;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 
 /// What a page should contain.
 pub(crate) struct Wanted<'a> {
@@ -43,8 +42,8 @@ pub(crate) fn accepted(
 ///
 /// # Errors
 /// The failure of the store.
-pub(crate) fn read<T: Transport>(
-    base: &Base<T>,
+pub(crate) fn read(
+    base: &Base,
     ring: &dyn Placement,
     wanted: &Wanted<'_>,
 ) -> Result<Page, dynamokv_storage::Error> {
@@ -76,8 +75,8 @@ pub(crate) fn read<T: Transport>(
 /// # Errors
 /// The failure of the store, or that the rest of the partition is such an object, which has not
 /// arrived yet.
-pub(crate) async fn read_for<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn read_for(
+    base: &Base,
     hints: &Hints,
     heir: NodeId,
     ring: &dyn Placement,

@@ -10,15 +10,14 @@ use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 
 use super::{AntiEntropy, join};
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 /// Greatest size of a response, whatever the request asks for.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Answers a request under `view`. Only an owner that is not being refilled answers for a range:
 /// its copy would otherwise pass for a complete one.
-pub(crate) async fn answer<T: Transport>(
-    part: &AntiEntropy<T>,
+pub(crate) async fn answer(
+    part: &AntiEntropy,
     view: &View,
     question: ExchangeRequest<Entry>,
 ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
@@ -59,7 +58,7 @@ pub(crate) async fn answer<T: Transport>(
 
 /// Returns the hash of all partitions that both nodes own and whose exchange `from` leads; `None`
 /// if this node cannot tell.
-fn sum_led_by<T: Transport>(part: &AntiEntropy<T>, view: &View, from: NodeId) -> Option<u128> {
+fn sum_led_by(part: &AntiEntropy, view: &View, from: NodeId) -> Option<u128> {
     let ring = view.current.as_ref();
     let shared = |partition: &PartitionId| {
         ring.owns(view.me, *partition)
@@ -78,8 +77,8 @@ fn sum_led_by<T: Transport>(part: &AntiEntropy<T>, view: &View, from: NodeId) ->
 
 /// Checks whether this node may answer for a range: it must own it and not be refilled. If several
 /// owners are being refilled they exchange what they have, and know that it is incomplete.
-pub(crate) fn check_may_answer<T: Transport>(
-    base: &Base<T>,
+pub(crate) fn check_may_answer(
+    base: &Base,
     view: &View,
     range: TokenRange,
 ) -> Result<(), ReplicaError> {
@@ -100,10 +99,7 @@ pub(crate) fn check_may_answer<T: Transport>(
     Ok(())
 }
 
-fn difference<T: Transport>(
-    part: &AntiEntropy<T>,
-    listing: &Listing,
-) -> Result<Difference<Entry>, ReplicaError> {
+fn difference(part: &AntiEntropy, listing: &Listing) -> Result<Difference<Entry>, ReplicaError> {
     let capped = listing.bytes_max() > ANSWER_BYTES_MAX;
     if capped {
         return Err(ReplicaError::Failed(format!(
@@ -144,8 +140,8 @@ fn difference<T: Transport>(
 
 /// Removes entries that are too large for a response. They are delivered to the asking node as
 /// hints.
-fn send_apart<T: Transport>(
-    part: &AntiEntropy<T>,
+fn send_apart(
+    part: &AntiEntropy,
     difference: &mut Difference<Entry>,
     asker: NodeId,
 ) -> Result<(), ReplicaError> {

@@ -18,13 +18,12 @@ use super::comparison_stats::TransferCounts;
 use super::join;
 use super::peer::{ANSWER_TIMEOUT, Peer, unexpected_response};
 use super::repair::messages;
-use crate::base::transport::Transport;
 
 /// Limits of a page.
 const PAGE_ITEMS: usize = 1_000;
 const PAGE_BYTES: usize = 1 << 20;
 
-impl<T: Transport> Peer<'_, T> {
+impl Peer<'_> {
     /// Compares a page of the items of the partition key of `item`, and sends both sides what they
     /// lack. Returns what was sent, the last local write, and the rest of the range.
     pub(super) async fn repair_items(

@@ -34,7 +34,6 @@ use tokio::time::Instant;
 
 use self::refill::RefillProgress;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::local::problems::Kind;
@@ -45,8 +44,8 @@ pub(crate) use comparison_stats::ComparisonStats;
 use comparison_stats::PairStats;
 
 /// What the exchanges of a node use, and their results.
-pub(crate) struct AntiEntropy<T> {
-    pub(crate) base: Arc<Base<T>>,
+pub(crate) struct AntiEntropy {
+    pub(crate) base: Arc<Base>,
     /// Hash trees over all keys of the store.
     pub(crate) trees: Arc<HashTrees>,
     /// Carry the objects that are too large for a response.
@@ -64,7 +63,7 @@ pub(crate) struct Pair {
 
 /// Returns the pairs of replicas that this node compares, with the last result of each. O(partitions
 /// x N).
-pub(crate) fn led_pairs<T: Transport>(part: &AntiEntropy<T>) -> BTreeMap<Pair, PairStats> {
+pub(crate) fn led_pairs(part: &AntiEntropy) -> BTreeMap<Pair, PairStats> {
     let view = part.cluster.view();
     let ring = view.current.as_ref();
     let owned = ring.partition_ids().filter(|id| ring.owns(part.me, *id));
@@ -91,7 +90,7 @@ const PAUSES: Backoff = Backoff {
 
 /// Compares this node once an interval with every live owner of its partitions, for as long as the
 /// node runs. A peer with many differences does not delay the others.
-pub(crate) async fn run<T: Transport>(part: Arc<AntiEntropy<T>>, worker: &Worker) -> Ended {
+pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
     let of = (Kind::Exchange, "exchange with");
     let rounds = Arc::new(SharedState {
         pace: Mutex::new(RateLimiter::new(part.config.exchange_bytes_per_second)),
@@ -139,8 +138,8 @@ pub(crate) async fn run<T: Transport>(part: Arc<AntiEntropy<T>>, worker: &Worker
     }
 }
 
-async fn compare<T: Transport>(
-    part: Arc<AntiEntropy<T>>,
+async fn compare(
+    part: Arc<AntiEntropy>,
     peer: NodeId,
     rounds: Arc<SharedState>,
 ) -> (NodeId, Result<(), crate::Error>) {
@@ -157,10 +156,7 @@ fn peers(view: &View) -> BTreeSet<NodeId> {
 
 /// Merges the entries that this node takes writes for. The next stage of a membership change waits
 /// meanwhile.
-async fn join<T: Transport>(
-    base: &Base<T>,
-    entries: &[Entry],
-) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
+async fn join(base: &Base, entries: &[Entry]) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
     let (_guard, view) = base.coordinator.begin();
     let taken = |entry: &&Entry| view.takes_writes(base.me, entry.key.token());
     if planted::is(Bug::ExchangeOverwrites) {

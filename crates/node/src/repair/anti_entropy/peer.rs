@@ -15,7 +15,6 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
 use super::{AntiEntropy, Pair, SharedState, repair};
-use crate::base::transport::Transport;
 use crate::base::workers::Worker;
 use crate::local::problems::bisection::{Bisection, Blame};
 use crate::local::problems::retries::PartitionName;
@@ -34,14 +33,14 @@ const GROUPS_AT_ONCE: usize = 2;
 const ALL: &str = "all partitions";
 
 /// A peer, under one view of the cluster.
-pub(super) struct Peer<'a, T> {
-    pub(super) part: &'a AntiEntropy<T>,
+pub(super) struct Peer<'a> {
+    pub(super) part: &'a AntiEntropy,
     pub(super) id: NodeId,
     /// The view when the comparison began.
     pub(super) view: &'a View,
 }
 
-impl<T: Transport> Peer<'_, T> {
+impl Peer<'_> {
     /// Sends a request. Fails if the cluster has changed since the comparison began.
     pub(super) async fn ask(
         &self,
@@ -99,8 +98,8 @@ pub(super) fn unexpected_response() -> crate::Error {
     ReplicaError::Failed("unexpected type of response".to_owned()).into()
 }
 
-pub(super) async fn compare<T: Transport>(
-    part: &AntiEntropy<T>,
+pub(super) async fn compare(
+    part: &AntiEntropy,
     id: NodeId,
     rounds: &SharedState,
 ) -> Result<(), crate::Error> {
@@ -158,8 +157,8 @@ pub(super) async fn compare<T: Transport>(
 }
 
 /// Repairs all partitions that differ.
-async fn repair_all<T: Transport>(
-    peer: &Peer<'_, T>,
+async fn repair_all(
+    peer: &Peer<'_>,
     mut differing: Vec<(PartitionId, Prefix)>,
     rounds: &SharedState,
 ) -> Result<(), crate::Error> {
@@ -192,8 +191,8 @@ async fn repair_all<T: Transport>(
 ///
 /// # Errors
 /// A failure that no single partition has caused.
-async fn repair_isolating_failures<T: Transport>(
-    peer: &Peer<'_, T>,
+async fn repair_isolating_failures(
+    peer: &Peer<'_>,
     partitions: &[(PartitionId, Prefix)],
     rounds: &SharedState,
 ) -> Result<(), crate::Error> {
@@ -307,7 +306,7 @@ impl Shared {
     }
 
     /// Returns the hash of all led partitions; `None` while a hash tree is being rebuilt.
-    fn led_sum<T>(&self, part: &AntiEntropy<T>) -> Option<u128> {
+    fn led_sum(&self, part: &AntiEntropy) -> Option<u128> {
         self.led
             .iter()
             .try_fold(0, |sum, (_, prefix)| match part.trees.hash_of(*prefix) {

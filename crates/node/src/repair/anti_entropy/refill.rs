@@ -8,7 +8,6 @@ use dynamokv_coordinator::{Membership, View};
 use dynamokv_handoff::GainedPartition;
 use dynamokv_ring::{NodeId, PartitionId, ReadRing};
 
-use crate::base::transport::Transport;
 use crate::base::{Base, saved_state};
 use crate::local::problems::{Kind, LOST_WRITES};
 
@@ -26,9 +25,9 @@ impl RefillProgress {
     ///
     /// `began` is the view when the comparison began: one that began before the refill proves
     /// nothing.
-    pub(super) fn compared<T: Transport>(
+    pub(super) fn compared(
         &mut self,
-        base: &Base<T>,
+        base: &Base,
         peer: NodeId,
         partitions: &[PartitionId],
         began: &View,
@@ -57,7 +56,7 @@ impl RefillProgress {
 
     /// Checks all partitions again, since the ring may have changed, and saves which are left.
     /// O(partitions to refill).
-    pub(super) fn review<T: Transport>(&mut self, base: &Base<T>) {
+    pub(super) fn review(&mut self, base: &Base) {
         let view = base.cluster.view();
         if view.forgotten.is_empty() && !self.unsaved {
             return;
@@ -77,7 +76,7 @@ impl RefillProgress {
         }
     }
 
-    fn finish<T: Transport>(&mut self, base: &Base<T>, partitions: &BTreeSet<PartitionId>) {
+    fn finish(&mut self, base: &Base, partitions: &BTreeSet<PartitionId>) {
         let view = base.cluster.view();
         let left: BTreeSet<PartitionId> = &*view.forgotten - partitions;
         let owned = |partition: &PartitionId| view.current.owns(base.me, *partition);
@@ -97,7 +96,7 @@ impl RefillProgress {
         }
     }
 
-    fn save<T: Transport>(&mut self, base: &Base<T>, left: &BTreeSet<PartitionId>) {
+    fn save(&mut self, base: &Base, left: &BTreeSet<PartitionId>) {
         match saved_state::save_refill(&base.store, left) {
             Ok(()) => self.unsaved = false,
             Err(error) => tracing::warn!(%error, "progress of the refill not saved"),
@@ -106,9 +105,9 @@ impl RefillProgress {
 
     /// Returns whether a partition was compared with enough complete owners, or with all that are
     /// left. Nodes in `gone` do not count as owners.
-    fn is_complete<T: Transport>(
+    fn is_complete(
         &self,
-        base: &Base<T>,
+        base: &Base,
         view: &View,
         gone: &BTreeSet<NodeId>,
         partition: PartitionId,
@@ -133,7 +132,7 @@ impl RefillProgress {
 
 /// The nodes whose copies are not compared: this one, and those that an operator has asked to
 /// remove.
-fn gone<T: Transport>(base: &Base<T>) -> BTreeSet<NodeId> {
+fn gone(base: &Base) -> BTreeSet<NodeId> {
     let mut gone = base.cluster.gossip().with(|gossip| gossip.removals());
     gone.insert(base.me);
     gone

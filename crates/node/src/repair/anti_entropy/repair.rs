@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::comparison_stats::TransferCounts;
 use super::peer::{Peer, unexpected_response};
 use super::{AntiEntropy, Pair, SharedState, join};
-use crate::base::transport::Transport;
 
 /// Size of a page of objects, in either direction.
 const PAGE_BYTES: usize = 1 << 20;
@@ -27,8 +26,8 @@ const LISTED_ITEMS: usize = ITEMS_MAX / 4;
 const LISTED_BYTES: usize = 1 << 20;
 
 /// Compares partitions that differ to the last key, and repairs them.
-pub(super) async fn repair_partitions<T: Transport>(
-    peer: &Peer<'_, T>,
+pub(super) async fn repair_partitions(
+    peer: &Peer<'_>,
     partitions: &[(PartitionId, Prefix)],
     rounds: &SharedState,
 ) -> Result<(), crate::Error> {
@@ -178,8 +177,8 @@ fn list(
 }
 
 /// Merges what the peer has sent, and sends what it lacks. Returns the last local write.
-async fn apply_difference<T: Transport>(
-    peer: &Peer<'_, T>,
+async fn apply_difference(
+    peer: &Peer<'_>,
     difference: Difference<Entry>,
 ) -> Result<(TransferCounts, Option<WriteSeq>), crate::Error> {
     let Difference {
@@ -224,9 +223,9 @@ pub(super) fn messages(page: Vec<Entry>) -> Vec<Vec<Entry>> {
 
 /// Returns a page of what the peer lacks, without what it has itself sent, and whether there may be
 /// more.
-fn missing_at_peer<T: Transport>(
-    part: &AntiEntropy<T>,
-    peer: &Peer<'_, T>,
+fn missing_at_peer(
+    part: &AntiEntropy,
+    peer: &Peer<'_>,
     wanted: &mut impl Iterator<Item = Token>,
     known: &BTreeSet<StateHash>,
 ) -> Result<(Vec<Entry>, bool), crate::Error> {

@@ -16,7 +16,6 @@ use dynamokv_vclock::CausalContext;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, keyspaces};
 
@@ -29,11 +28,7 @@ const AT_ONCE: usize = 128;
 const TURN_MS: u64 = 60_000;
 
 /// Deletes expired values for as long as the node runs.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
-    expired: &AtomicU64,
-    worker: &Worker,
-) -> Ended {
+pub(crate) async fn run(base: &Base, expired: &AtomicU64, worker: &Worker) -> Ended {
     let mut after = None;
     loop {
         let began = Instant::now();
@@ -51,8 +46,8 @@ pub(crate) async fn run<T: Transport>(
 
 /// Takes the objects behind `after`, and moves that on. Returns of how many this node has deleted
 /// expired values, and since when the first was due, if it had any to delete.
-async fn step<T: Transport>(
-    base: &Base<T>,
+async fn step(
+    base: &Base,
     after: &mut Option<Cursor>,
     worker: &Worker,
 ) -> Result<(usize, Option<Duration>), crate::Error> {
@@ -91,12 +86,7 @@ fn is_turn(view: &View, token: Token, overdue_ms: u64) -> bool {
     turn.is_some_and(|turn| overdue_ms / TURN_MS >= turn as u64)
 }
 
-async fn delete<T: Transport>(
-    base: &Base<T>,
-    key: ObjectKey,
-    now_ms: u64,
-    worker: &Worker,
-) -> bool {
+async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bool {
     let Ok(Some(state)) = base.store.get(&key) else {
         return false;
     };

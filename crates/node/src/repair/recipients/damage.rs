@@ -10,7 +10,6 @@ use futures_util::future::try_join_all;
 
 use super::every_owner;
 use crate::base::Base;
-use crate::base::transport::Transport;
 
 /// Longest time for an owner to send its copy of a key.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,8 +21,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// The store's failure.
-pub(crate) async fn replace<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn replace(
+    base: &Base,
     view: &View,
     keys: &[ObjectKey],
 ) -> Result<bool, crate::Error> {

@@ -13,7 +13,6 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::local::problems::bisection::{Bisection, Blame};
 use crate::local::problems::redaction::KeyName;
 use crate::local::problems::retries::Retries;
@@ -27,8 +26,8 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The failure of the last recipient, if none could be reached.
-pub(crate) async fn send_to_recipients<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn send_to_recipients(
+    base: &Base,
     view: &View,
     retries: &Mutex<Retries>,
     entries: &[Entry],
@@ -63,13 +62,13 @@ pub(crate) async fn send_to_recipients<T: Transport>(
 }
 
 /// A recipient, under one view of the cluster.
-struct Peer<'a, T> {
-    base: &'a Base<T>,
+struct Peer<'a> {
+    base: &'a Base,
     view: &'a View,
     id: NodeId,
 }
 
-impl<T: Transport> Peer<'_, T> {
+impl Peer<'_> {
     /// Sends entries. Returns for each whether the peer has it, synced. An entry that fails is
     /// added to `retries`, and travels alone until it succeeds.
     ///

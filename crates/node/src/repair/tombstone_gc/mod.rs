@@ -26,7 +26,6 @@ use self::schedule::{Needs, Schedule};
 use self::search::Search;
 use crate::NodeConfig;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::repair::agenda::Agenda;
@@ -50,8 +49,8 @@ const PAUSED: &str = "this process was paused in the last minute; earlier operat
 type Found = (ObjectKey, StateHash);
 
 /// What the collection of tombstones uses, and what it waits for.
-pub(crate) struct TombstoneGc<T> {
-    pub(crate) base: Arc<Base<T>>,
+pub(crate) struct TombstoneGc {
+    pub(crate) base: Arc<Base>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) agenda: Arc<Agenda>,
@@ -88,7 +87,7 @@ pub(crate) fn ripe_after(config: &NodeConfig) -> Duration {
 }
 
 /// Collects tombstones for as long as the node runs.
-pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>, worker: &Worker) -> Ended {
+pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
     let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
     let mut search = Search::default();
     loop {
@@ -119,7 +118,7 @@ pub(crate) async fn run<T: Transport>(gc: &TombstoneGc<T>, worker: &Worker) -> E
 }
 
 /// Returns all members, and the nodes that have left the ring but may still deliver data.
-fn all_members<T: Transport>(gc: &TombstoneGc<T>, view: &View) -> Vec<NodeId> {
+fn all_members(gc: &TombstoneGc, view: &View) -> Vec<NodeId> {
     let members = view.current.members().iter().map(|member| member.id);
     let mut all_members: Vec<NodeId> = members.collect();
     gc.cluster.gossip().with(|gossip| {
@@ -141,8 +140,8 @@ struct Due {
 }
 
 /// One `tombstone-interval-ms` of work. The members are asked about a tombstone at most once in it.
-struct Round<'a, T> {
-    gc: &'a TombstoneGc<T>,
+struct Round<'a> {
+    gc: &'a TombstoneGc,
     worker: &'a Worker,
     /// The view of the present step.
     view: Arc<View>,
@@ -151,7 +150,7 @@ struct Round<'a, T> {
     delays: BTreeMap<NodeId, String>,
 }
 
-impl<T: Transport> Round<'_, T> {
+impl Round<'_> {
     /// Handles a page of tombstones, and returns how overdue it was; `None` if there is nothing to
     /// do. That is also so while a membership change is open, or the time is not confirmed.
     async fn step(&mut self, search: &mut Search) -> Result<Option<Duration>, crate::Error> {
@@ -351,8 +350,8 @@ impl<T: Transport> Round<'_, T> {
 ///
 /// # Errors
 /// A refusal, with nothing done, or a failure of the store.
-pub(crate) async fn answer<T: Transport>(
-    gc: &TombstoneGc<T>,
+pub(crate) async fn answer(
+    gc: &TombstoneGc,
     fence: Fence,
     request: CollectRequest,
 ) -> Result<Vec<bool>, ReplicaError> {
@@ -397,8 +396,8 @@ pub(crate) async fn answer<T: Transport>(
 
 /// Returns whether this node, which does not own the key, has no state of it or exactly the
 /// tombstone. The returned write must be synced before the answer.
-fn has_nothing_older<T: Transport>(
-    gc: &TombstoneGc<T>,
+fn has_nothing_older(
+    gc: &TombstoneGc,
     key: &ObjectKey,
     tombstone: StateHash,
 ) -> Result<(bool, WriteSeq), dynamokv_storage::Error> {

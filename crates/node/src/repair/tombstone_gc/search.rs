@@ -10,7 +10,6 @@ use tokio::time::Instant;
 
 use super::schedule::Schedule;
 use super::{PAGE_ITEMS, TombstoneGc};
-use crate::base::transport::Transport;
 use crate::base::workers::Worker;
 
 /// Greatest number of partitions in one step. Many may be without a tombstone.
@@ -27,9 +26,9 @@ pub(super) struct Search {
 
 impl Search {
     /// Searches about a page of the index if a pass is due. Returns whether it did.
-    pub(super) fn step<T: Transport>(
+    pub(super) fn step(
         &mut self,
-        gc: &TombstoneGc<T>,
+        gc: &TombstoneGc,
         (view, schedule): (&View, &Schedule<'_>),
         worker: &Worker,
     ) -> bool {

@@ -18,7 +18,6 @@ use prost::Message;
 
 use super::TIMEOUT;
 use super::scan::{self, Scan, Scanned};
-use crate::base::transport::Transport;
 use crate::cluster::catalog::Question;
 use crate::requests::data_path::DataPath;
 
@@ -49,8 +48,8 @@ enum Round {
 ///
 /// # Errors
 /// [`Error::Unreadable`] if fewer than `needed` owners of a partition have a whole copy.
-pub(super) async fn gather<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn gather(
+    core: &DataPath,
     view: &View,
     (mut scan, partitions): (Scan, RangeInclusive<u32>),
     needed: usize,
@@ -128,8 +127,8 @@ pub(super) async fn gather<T: Transport>(
     Ok(gathered)
 }
 
-async fn ask<T: Transport>(
-    core: &DataPath<T>,
+async fn ask(
+    core: &DataPath,
     view: &View,
     node: NodeId,
     scan: Scan,

@@ -13,13 +13,12 @@ use futures_util::StreamExt;
 use super::TIMEOUT;
 use super::read::values;
 use super::write::{Checked, Done, Outcomes, options};
-use crate::base::transport::Transport;
 use crate::base::{keyspaces, lost};
 use crate::registers::programs;
 use crate::requests::Gate;
 use crate::requests::gate::visible_after_read;
 
-impl<T: Transport> Gate<T> {
+impl Gate {
     /// `ttl` is that of the values that name no expiry.
     pub(super) async fn overwrite(&self, records: Vec<Checked>, ttl: Option<Duration>) -> Outcomes {
         let core = self.core.as_ref();

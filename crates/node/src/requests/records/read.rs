@@ -21,7 +21,6 @@ use super::gather::gather;
 use super::scan::{Filter, Scan};
 use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
 use crate::base::keyspaces;
-use crate::base::transport::Transport;
 use crate::registers;
 use crate::repair::expiry;
 use crate::requests::Gate;
@@ -49,7 +48,7 @@ struct Cursor {
     further: u32,
 }
 
-impl<T: Transport> Gate<T> {
+impl Gate {
     /// Returns a page of records. Like the further pages of a listing, it counts towards no quota.
     ///
     /// # Errors
@@ -118,8 +117,8 @@ fn shard(request: &pb::ReadRecordsRequest) -> Result<TokenRange, Failure> {
     })
 }
 
-struct Reading<'a, T> {
-    core: &'a DataPath<T>,
+struct Reading<'a> {
+    core: &'a DataPath,
     named: Vec<Keyspace>,
     filter: Filter,
     tokens: TokenRange,
@@ -132,7 +131,7 @@ struct Reading<'a, T> {
     page: pb::ReadRecordsResponse,
 }
 
-impl<T: Transport> Reading<'_, T> {
+impl Reading<'_> {
     async fn page(mut self, mut at: Cursor) -> Result<pb::ReadRecordsResponse, Error> {
         let (began, mut start) = (Instant::now(), at.clone());
         let next = loop {

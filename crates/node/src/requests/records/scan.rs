@@ -11,7 +11,6 @@ use dynamokv_storage::{ObjectKey, encode_state};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::base::transport::Transport;
 use crate::registers::restore;
 use crate::requests::data_path::DataPath;
 
@@ -106,11 +105,7 @@ const OVERHEAD_BYTES: u64 = 128;
 ///
 /// # Errors
 /// A malformed key, or the failure of the store.
-pub(crate) fn own<T: Transport>(
-    core: &DataPath<T>,
-    view: &View,
-    scan: &Scan,
-) -> Result<Scanned, ReplicaError> {
+pub(crate) fn own(core: &DataPath, view: &View, scan: &Scan) -> Result<Scanned, ReplicaError> {
     let ring = view.current.as_ref();
     let partitions = scan.partitions.iter().filter(|id| **id < ring.partitions());
     let partitions: Vec<PartitionId> = partitions.map(|id| PartitionId(*id)).collect();
@@ -158,9 +153,9 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    fn read_objects<T>(
+    fn read_objects(
         &mut self,
-        core: &DataPath<T>,
+        core: &DataPath,
         view: &View,
         partitions: &[PartitionId],
     ) -> Result<(), ReplicaError> {
@@ -181,9 +176,9 @@ impl Page<'_> {
         Ok(())
     }
 
-    fn list_registers<T>(
+    fn list_registers(
         &mut self,
-        core: &DataPath<T>,
+        core: &DataPath,
         view: &View,
         partitions: &[PartitionId],
     ) -> Result<(), ReplicaError> {

@@ -15,7 +15,6 @@ use futures_util::stream::{self, StreamExt};
 use super::read::values;
 use super::{REGISTERS_AT_ONCE, TIMEOUT};
 use crate::base::keyspaces;
-use crate::base::transport::Transport;
 use crate::cluster::settings::first_use;
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::repair::expiry;
@@ -61,7 +60,7 @@ pub(super) struct Checked {
     version: u64,
 }
 
-impl<T: Transport> Gate<T> {
+impl Gate {
     /// Writes records. Each succeeds or fails on its own.
     ///
     /// # Errors

@@ -26,7 +26,6 @@ use self::journal::Journal;
 use self::survey::Survey;
 use crate::base::Base;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::local::metrics::Requests;
 
@@ -46,8 +45,8 @@ pub(crate) struct Activity {
 }
 
 /// Runs for as long as the node does.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn run(
+    base: &Base,
     activity: &Activity,
     (requests, hints): (&Requests, &Hints),
     worker: &Worker,
@@ -85,7 +84,7 @@ pub(crate) async fn run<T: Transport>(
     }
 }
 
-fn events<T: Transport>(base: &Base<T>, activity: &Activity, now_ms: u64) -> Vec<pb::ClusterEvent> {
+fn events(base: &Base, activity: &Activity, now_ms: u64) -> Vec<pb::ClusterEvent> {
     let view = base.cluster.view();
     let look = Look {
         me: base.me,

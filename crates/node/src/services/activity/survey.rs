@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::REST_FACTOR;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::quotas::Quotas;
 use crate::cluster::quotas::counting::Reader;
@@ -57,12 +56,7 @@ impl Survey {
 }
 
 /// Runs for as long as the node does.
-pub(crate) async fn run<T: Transport>(
-    base: &Base<T>,
-    survey: &Survey,
-    quotas: &Quotas,
-    worker: &Worker,
-) -> Ended {
+pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &Worker) -> Ended {
     loop {
         survey.until_wanted(worker).await;
         let ring = base.cluster.view().current.clone();

@@ -17,11 +17,10 @@ use super::admin_format::{
     transfers, unmet,
 };
 use super::{
-    Service, admin_settings, admin_tokens, exchanges, keyspace_count, keyspace_size, preview,
+    Services, admin_settings, admin_tokens, exchanges, keyspace_count, keyspace_size, preview,
     snapshot,
 };
 use crate::base::saved_state::{self, WeightAndZone};
-use crate::base::transport::Transport;
 use crate::local::config::DurabilityMode;
 use crate::local::problems::Problem;
 use crate::membership::advice;
@@ -29,7 +28,7 @@ use crate::registers;
 use crate::services::health;
 use crate::services::health::{certificate, losses};
 
-impl<T: Transport> AdminService for Service<T> {
+impl AdminService for Services {
     async fn status(&self, _: pb::StatusRequest) -> Result<pb::StatusResponse, AdminError> {
         let core = &self.core;
         let view = core.cluster.view();
@@ -348,7 +347,7 @@ impl<T: Transport> AdminService for Service<T> {
     }
 }
 
-impl<T: Transport> Service<T> {
+impl Services {
     /// Reads this node's copy of a key in the present incarnation of its keyspace.
     pub(super) fn own_copy(&self, key: ObjectKey) -> Result<ReplicaState, AdminError> {
         let core = &self.core;

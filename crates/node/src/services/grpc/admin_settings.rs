@@ -11,7 +11,6 @@ use dynamokv_rpc::{AdminError, pb};
 use parking_lot::Mutex;
 
 use super::admin_format::names;
-use crate::base::transport::Transport;
 use crate::cluster::settings::names::{DENIED, Name};
 use crate::cluster::settings::{ORDER_WAIT, orders};
 use crate::requests::data_path::DataPath;
@@ -37,10 +36,7 @@ impl RecentDrops {
 
 /// Returns what a node without the catalog would gossip about its drops and creations. The command
 /// line follows these, also that of earlier releases.
-pub(super) fn progress<T: Transport>(
-    core: &DataPath<T>,
-    drops: &RecentDrops,
-) -> Vec<(String, String)> {
+pub(super) fn progress(core: &DataPath, drops: &RecentDrops) -> Vec<(String, String)> {
     if !core.features.catalog.is_on() {
         return Vec::new();
     }
@@ -81,8 +77,8 @@ pub(super) fn wait(wait_ms: u32) -> Duration {
     }
 }
 
-pub(super) async fn change<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn change(
+    core: &DataPath,
     drops: &RecentDrops,
     request: pb::ChangeSettingsRequest,
 ) -> Result<pb::SettingsResponse, AdminError> {
@@ -114,10 +110,7 @@ pub(super) async fn change<T: Transport>(
 }
 
 /// Returns the cluster settings that this node applies, with some of the keyspaces.
-pub(super) fn show<T: Transport>(
-    core: &DataPath<T>,
-    is_wanted: impl Fn(&str) -> bool,
-) -> pb::SettingsResponse {
+pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::SettingsResponse {
     let (features, gossip) = (&core.features, core.cluster.gossip());
     let (record, mut settings) = gossip.with(|gossip| (gossip.settings(), of_cluster(gossip)));
     let has_catalog = record.is_on(Feature::Catalog);

@@ -7,12 +7,11 @@ use dynamokv_security::{Grant, Identity};
 
 use super::admin_format::names;
 use super::admin_settings::wait;
-use crate::base::transport::Transport;
 use crate::cluster::settings::{ORDER_WAIT, token_orders};
 use crate::requests::data_path::DataPath;
 
-pub(super) async fn create<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn create(
+    core: &DataPath,
     request: pb::CreateTokenRequest,
 ) -> Result<pb::CreateTokenResponse, AdminError> {
     let wrong = |field| {
@@ -45,10 +44,7 @@ pub(super) async fn create<T: Transport>(
     })
 }
 
-pub(super) fn list<T: Transport>(
-    core: &DataPath<T>,
-    request: pb::TokensRequest,
-) -> pb::TokensResponse {
+pub(super) fn list(core: &DataPath, request: pb::TokensRequest) -> pb::TokensResponse {
     let now_s = core.clock.machine_ms() / 1_000;
     let limit = if request.limit == 0 {
         usize::MAX
@@ -77,8 +73,8 @@ pub(super) fn list<T: Transport>(
     }
 }
 
-pub(super) async fn revoke<T: Transport>(
-    core: &DataPath<T>,
+pub(super) async fn revoke(
+    core: &DataPath,
     id: &str,
 ) -> Result<pb::RevokeTokenResponse, AdminError> {
     let id = u64::from_str_radix(id, 16)

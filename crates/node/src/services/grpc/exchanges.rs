@@ -7,12 +7,11 @@ use dynamokv_rpc::pb;
 use tokio::time::Instant;
 
 use super::admin_format::count;
-use crate::base::transport::Transport;
 use crate::repair::anti_entropy::{AntiEntropy, led_pairs};
 
 /// Returns the results of the exchanges that this node leads, for partitions that both nodes still
 /// own.
-pub(super) fn report<T: Transport>(part: &AntiEntropy<T>) -> pb::ExchangesResponse {
+pub(super) fn report(part: &AntiEntropy) -> pb::ExchangesResponse {
     let (rows, now) = (led_pairs(part), Instant::now());
     let (counted, buckets) = part.trees.ready_share();
     let total = part.comparisons.total();

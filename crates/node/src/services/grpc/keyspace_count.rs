@@ -12,7 +12,6 @@ use dynamokv_storage::{ObjectKey, Usage};
 use prost::Message;
 
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::catalog::Question;
 use crate::cluster::quotas::counting::{walk_linearizable, walk_ordinary};
 
@@ -34,8 +33,8 @@ struct Cursor {
 }
 
 /// Has the part at the cursor counted by the first owner that can.
-pub(super) async fn count<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn count(
+    base: &Base,
     cursor: Bytes,
 ) -> Result<pb::CountKeyspacesResponse, AdminError> {
     let malformed = |_| {
@@ -67,17 +66,14 @@ pub(super) async fn count<T: Transport>(
 }
 
 /// Counts from the cursor on, for as long as this node has whole copies of the partitions.
-pub(super) async fn count_own<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn count_own(
+    base: &Base,
     cursor: Bytes,
 ) -> Result<pb::CountKeyspacesResponse, ReplicaError> {
     base.blocking.run(async { count_part(base, cursor) }).await
 }
 
-fn count_part<T: Transport>(
-    base: &Base<T>,
-    cursor: Bytes,
-) -> Result<pb::CountKeyspacesResponse, ReplicaError> {
+fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, ReplicaError> {
     let first = Cursor::decode(cursor).map_err(|error| ReplicaError::Failed(error.to_string()))?;
     let (view, snapshot) = (base.cluster.view(), base.store.snapshot());
     let (mut sums, mut work, mut next) = (BTreeMap::<String, Usage>::new(), 0, Some(first.clone()));

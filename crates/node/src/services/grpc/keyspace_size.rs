@@ -9,7 +9,6 @@ use dynamokv_storage::{Keyspace, ObjectKey, Usage};
 
 use super::admin_format::keyspace_named;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::cluster::quotas::counting::{walk_linearizable, walk_ordinary};
 
 /// Records that are read at most. Keys are spread evenly over the tokens, so the numbers for a part
@@ -19,8 +18,8 @@ const RECORDS_MAX: usize = 20_000;
 const STEP_RECORDS: usize = 1_000;
 
 /// Reads partitions that this node owns, and multiplies what they have by their share of the ring.
-pub(super) async fn estimate<T: Transport>(
-    base: &Base<T>,
+pub(super) async fn estimate(
+    base: &Base,
     keyspace: &str,
 ) -> Result<pb::KeyspaceSizeResponse, AdminError> {
     let keyspace = base.keyspaces.present(&keyspace_named(keyspace)?);
@@ -58,9 +57,9 @@ struct Sample {
 const ALL_TOKENS: u128 = 1 << u64::BITS;
 
 impl Sample {
-    fn read<T: Transport>(
+    fn read(
         &mut self,
-        base: &Base<T>,
+        base: &Base,
         range: TokenRange,
         keyspace: &Keyspace,
     ) -> Result<(), dynamokv_storage::Error> {

@@ -24,16 +24,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
-use dynamokv_api::{Caller, Outcomes, Request, Store};
 use dynamokv_coordinator::Error;
 use dynamokv_rpc::{Health, KvFrontEnd, Listener, RunningServer, ServerBuilder};
 use dynamokv_security::Guard;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::Worker;
 use crate::membership::rebalance::stream_in::StreamInStatus;
 use crate::repair::anti_entropy::AntiEntropy;
@@ -44,13 +42,13 @@ use crate::services::activity::Activity;
 use crate::services::health::{self, HealthChecks, file_descriptors};
 
 /// The services of one node.
-pub struct Service<T> {
-    pub(crate) core: Arc<DataPath<T>>,
-    pub(crate) gate: Arc<Gate<T>>,
+pub(crate) struct Services {
+    pub(crate) core: Arc<DataPath>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) hints: Arc<Hints>,
-    pub(crate) anti_entropy: Arc<AntiEntropy<T>>,
-    pub(crate) tombstone_gc: TombstoneGc<T>,
-    pub(crate) health: HealthChecks<T>,
+    pub(crate) anti_entropy: Arc<AntiEntropy>,
+    pub(crate) tombstone_gc: TombstoneGc,
+    pub(crate) health: HealthChecks,
     pub(crate) activity: Activity,
     pub(crate) drops: admin_settings::RecentDrops,
     pub(crate) cursors: Mutex<cursors::Cursors>,
@@ -64,9 +62,9 @@ pub struct Service<T> {
     pub(crate) topology: ArcSwap<topology::CachedTopology>,
 }
 
-impl<T: Transport> Service<T> {
-    /// Returns the gRPC service `Kv` of this node, for a server or a network of the caller.
-    pub fn front_end(self: &Arc<Self>) -> KvFrontEnd {
+impl Services {
+    /// Returns the gRPC service `Kv` of this node.
+    pub(crate) fn front_end(self: &Arc<Self>) -> KvFrontEnd {
         let service = Arc::clone(self);
         let topology = move || {
             service
@@ -79,6 +77,13 @@ impl<T: Transport> Service<T> {
     /// Serves all services on one listener. The health service reports the node healthy while it
     /// serves reads and writes.
     pub(crate) fn serve(self: Arc<Self>, listener: impl Listener, guard: Guard) -> RunningServer {
+        let (builder, readiness) = self.server(guard);
+        RunningServer::spawn(builder, listener, readiness)
+    }
+
+    /// Returns the server, and the task that keeps its health service current. Not generic over the
+    /// listener, so that it is compiled once.
+    fn server(self: Arc<Self>, guard: Guard) -> (ServerBuilder, BoxFuture<'static, ()>) {
         let guard = Arc::new(guard.with_tokens(Arc::clone(&self.core.features.tokens.valid)));
         let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
         let workers = self.workers.lock().clone();
@@ -94,17 +99,11 @@ impl<T: Transport> Service<T> {
             .monitor(Arc::clone(&self))
             .workers(move || workers.iter().map(|worker| worker.report()).collect());
         let readiness = follow_health(self, builder.health());
-        RunningServer::spawn(builder, listener, readiness)
+        (builder, Box::pin(readiness))
     }
 }
 
-impl<T: Transport> Store for Service<T> {
-    fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
-        self.gate.call(caller, requests)
-    }
-}
-
-async fn follow_health<T: Transport>(service: Arc<Service<T>>, health: Health) {
+async fn follow_health(service: Arc<Services>, health: Health) {
     let checks = &service.health;
     let memory = checks.memory.get();
     let value_bytes_max = checks.config.value_bytes_max;
@@ -115,7 +114,7 @@ async fn follow_health<T: Transport>(service: Arc<Service<T>>, health: Health) {
     );
 }
 
-async fn follow_readiness<T: Transport>(checks: &HealthChecks<T>, health: &Health) {
+async fn follow_readiness(checks: &HealthChecks, health: &Health) {
     let mut changes = checks.cluster.changes();
     loop {
         health.set_ready(health::not_ready(checks).is_empty());

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use dynamokv_rpc::{AdminError, MonitorService, pb, values};
 use tokio::time::Instant;
 
-use super::Service;
+use super::Services;
 use super::admin_format::{object_key, problem, transfers};
-use crate::base::transport::Transport;
 use crate::cluster::settings::backups;
 use crate::services::activity::orders;
 use crate::services::health;
@@ -15,7 +14,7 @@ use crate::services::health;
 /// Enough to tell values apart at a glance.
 const VALUE_START_BYTES: usize = 256;
 
-impl<T: Transport> MonitorService for Service<T> {
+impl MonitorService for Services {
     fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
         let (core, activity) = (&self.core, &self.activity);
         let mut transfers = transfers(self.streaming.borrow().as_ref(), &core.config.transfer());
@@ -113,7 +112,7 @@ impl<T: Transport> MonitorService for Service<T> {
     }
 }
 
-impl<T: Transport> Service<T> {
+impl Services {
     /// Returns the keys with the most requests, the hottest first.
     pub(crate) fn hottest(&self) -> Vec<pb::RankedKey> {
         let seconds = self.activity.history.lock().recent_seconds(Instant::now());

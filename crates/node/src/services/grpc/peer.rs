@@ -19,8 +19,7 @@ use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
 use prost::Message as _;
 
-use super::{Service, keyspace_count};
-use crate::base::transport::Transport;
+use super::{Services, keyspace_count};
 use crate::base::{keyspaces, relayed};
 use crate::cluster::catalog::Question;
 use crate::membership::rebalance::stream_out::{self, Wanted};
@@ -46,7 +45,7 @@ fn key_of(write: &ReplicaWrite) -> &ObjectKey {
     &write.key
 }
 
-impl<T: Transport> PeerService for Service<T> {
+impl PeerService for Services {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
         self.core.prefetch([&write.key]).await;
         self.admit_once_started().await?;
@@ -296,7 +295,7 @@ impl<T: Transport> PeerService for Service<T> {
     }
 }
 
-impl<T: Transport> Service<T> {
+impl Services {
     /// Waits while this node starts. Refuses the request if the quarantine takes longer.
     async fn admit_once_started(&self) -> Result<(), ReplicaError> {
         if self.gate.await_start().await.is_ok() {

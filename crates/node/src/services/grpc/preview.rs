@@ -12,13 +12,12 @@ use dynamokv_storage::ObjectStore;
 use super::admin::{node_id, weight, zone};
 use super::admin_format::{count, names};
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::local::config::Quorums;
 
 /// Previews the requested change, or the next planned one if the request is empty, after the open
 /// change.
-pub(super) fn preview<T: Transport>(
-    base: &Base<T>,
+pub(super) fn preview(
+    base: &Base,
     request: &pb::PreviewChangeRequest,
 ) -> Result<pb::PreviewChangeResponse, AdminError> {
     let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
@@ -219,8 +218,8 @@ fn postponed(target: &RingMembers, request: &pb::PreviewChangeRequest) -> Option
 }
 
 /// Warns if the requested removals, together with earlier ones, leave no majority of the members.
-fn minority<T: Transport>(
-    base: &Base<T>,
+fn minority(
+    base: &Base,
     current: &RingMembers,
     request: &pb::PreviewChangeRequest,
 ) -> Result<Option<String>, AdminError> {

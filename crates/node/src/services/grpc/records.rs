@@ -10,8 +10,7 @@ use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Service;
-use crate::base::transport::Transport;
+use super::Services;
 use crate::cluster::catalog::{Question, fetch};
 use crate::cluster::settings::orders::has_most_owners;
 use crate::cluster::settings::{ORDER_WAIT, backups, token_orders};
@@ -20,7 +19,7 @@ use crate::requests::records::{self, Mode};
 
 const PAGE_TOKENS: usize = 1_024;
 
-impl<T: Transport> RecordService for Service<T> {
+impl RecordService for Services {
     async fn read_records(
         &self,
         caller: &dyn Caller,

@@ -7,9 +7,8 @@ use dynamokv_gossip::{Gossip, GossipHandle, Status};
 use dynamokv_ring::Member;
 use dynamokv_rpc::{Topology, pb};
 
-use super::Service;
+use super::Services;
 use super::admin_format::count;
-use crate::base::transport::Transport;
 
 /// The topology of the view with this `phase`.
 #[derive(Default)]
@@ -18,7 +17,7 @@ pub(crate) struct CachedTopology {
     topology: Option<Arc<Topology>>,
 }
 
-impl<T: Transport> Service<T> {
+impl Services {
     /// Returns `None` while this node is no member. Rebuilt only when the view has changed.
     pub(crate) fn current_topology(&self) -> Option<Arc<Topology>> {
         let view = self.core.cluster.view();

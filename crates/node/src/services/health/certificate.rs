@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::HealthChecks;
-use crate::base::transport::Transport;
 
 /// The certificate that new connections use.
 pub(crate) struct InUse {
@@ -13,7 +12,7 @@ pub(crate) struct InUse {
 }
 
 /// Returns the certificate in use; `None` without TLS.
-pub(crate) fn in_use<T>(health: &HealthChecks<T>) -> Option<InUse> {
+pub(crate) fn in_use(health: &HealthChecks) -> Option<InUse> {
     let credentials = health.guard.get()?.credentials.as_ref()?;
     let identity = credentials.identity();
     Some(InUse {
@@ -23,17 +22,17 @@ pub(crate) fn in_use<T>(health: &HealthChecks<T>) -> Option<InUse> {
 }
 
 /// Returns what an operator must do about the certificate.
-pub(super) fn problem<T>(health: &HealthChecks<T>) -> Option<String> {
+pub(super) fn problem(health: &HealthChecks) -> Option<String> {
     health.guard.get()?.credentials.as_ref()?.problem()
 }
 
 /// Returns whether no caller can make a connection with TLS.
-pub(super) fn has_expired<T>(health: &HealthChecks<T>) -> bool {
+pub(super) fn has_expired(health: &HealthChecks) -> bool {
     health.guard.get().is_some_and(|guard| guard.has_expired())
 }
 
 /// Returns whether callers refuse the certificate as that of a server.
-pub(super) fn lacks_server_auth<T>(health: &HealthChecks<T>) -> bool {
+pub(super) fn lacks_server_auth(health: &HealthChecks) -> bool {
     health
         .guard
         .get()
@@ -41,7 +40,7 @@ pub(super) fn lacks_server_auth<T>(health: &HealthChecks<T>) -> bool {
 }
 
 /// Returns the ports that other machines reach, and that do not ask who calls.
-pub(super) fn open_ports<T: Transport>(health: &HealthChecks<T>) -> Vec<(&'static str, String)> {
+pub(super) fn open_ports(health: &HealthChecks) -> Vec<(&'static str, String)> {
     let config = &health.config;
     let Some(guard) = health.guard.get().filter(|_| !config.insecure) else {
         return Vec::new();

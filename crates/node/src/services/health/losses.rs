@@ -16,7 +16,7 @@ const ENTRIES: &str = "lost entries";
 const NAMED_MAX: usize = 3;
 
 /// Checks the engine. O(losses).
-pub(super) fn check<T>(health: &HealthChecks<T>, view: &View) {
+pub(super) fn check(health: &HealthChecks, view: &View) {
     let (engine, problems) = (health.store.engine(), &health.problems);
     let has_only_copies = lost::has_only_copies(view);
     health.registers.acceptor.keep_damaged(has_only_copies);

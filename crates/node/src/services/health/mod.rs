@@ -29,7 +29,6 @@ use tokio::time::Instant;
 use self::store_probe::StoreProbe;
 use crate::NodeConfig;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::probes::reach;
@@ -55,12 +54,12 @@ const CONFLICT_WINDOW: u32 = 40;
 const GROWTH_WINDOW: u32 = 60;
 
 /// The parts whose state is checked, and what the checks keep.
-pub(crate) struct HealthChecks<T> {
-    pub(crate) base: Arc<Base<T>>,
+pub(crate) struct HealthChecks {
+    pub(crate) base: Arc<Base>,
     pub(crate) bootstrap: Arc<Bootstrap>,
-    pub(crate) quarantine: Arc<Quarantine<T>>,
+    pub(crate) quarantine: Arc<Quarantine>,
     pub(crate) features: Arc<Features>,
-    pub(crate) registers: Arc<Registers<T>>,
+    pub(crate) registers: Arc<Registers>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) delays: Arc<Delays>,
     pub(crate) refusals: Arc<Refusals>,
@@ -78,7 +77,7 @@ pub(crate) struct HealthChecks<T> {
 deref_to_base!(HealthChecks);
 
 /// Checks for as long as the node runs. Logs problems and gossips their kinds.
-pub(crate) async fn run<T: Transport>(health: &HealthChecks<T>, worker: &Worker) -> Ended {
+pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
     loop {
         check(health);
         health.problems.log();
@@ -102,14 +101,14 @@ fn own_kinds(problems: &[Problem]) -> String {
 }
 
 /// Returns the reasons why this node does not serve reads and writes; none if it does.
-pub(crate) fn not_ready<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
+pub(crate) fn not_ready(health: &HealthChecks) -> Vec<Problem> {
     check(health);
     health.problems.not_ready()
 }
 
 /// Returns the problems to show to operators, the worst first: those that make the node not ready
 /// at once, and the others after their grace time.
-pub(crate) fn report<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
+pub(crate) fn report(health: &HealthChecks) -> Vec<Problem> {
     let mut report = not_ready(health);
     let all = health.problems.all().into_iter();
     report.extend(all.filter(|problem| !problem.is_not_ready()));
@@ -117,7 +116,7 @@ pub(crate) fn report<T: Transport>(health: &HealthChecks<T>) -> Vec<Problem> {
 }
 
 /// Makes all checks that need no I/O. O(members).
-pub(crate) fn check<T: Transport>(health: &HealthChecks<T>) {
+pub(crate) fn check(health: &HealthChecks) {
     let view = health.cluster.view();
     membership(health, &view);
     store(health);
@@ -144,7 +143,7 @@ fn own<R>(reason: Option<R>) -> Option<(&'static str, R)> {
 }
 
 /// Checks the node's place in the cluster.
-fn membership<T: Transport>(health: &HealthChecks<T>, view: &View) {
+fn membership(health: &HealthChecks, view: &View) {
     let problems = &health.problems;
     let (member, conflict) = (view.has_member(health.me), health.quarantine.is_conflict());
     let starting = member && health.cluster.is_quarantined() && !conflict;
@@ -237,7 +236,7 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
 }
 
 /// Checks whether the catalog is nine tenths full.
-fn room<T: Transport>(health: &HealthChecks<T>) {
+fn room(health: &HealthChecks) {
     let (keyspaces, tokens) = (KEYSPACES_MAX / 10 * 9, TOKENS_MAX / 10 * 9);
     let table = health.keyspaces.table();
     let now_s = health.clock.machine_ms() / 1_000;
@@ -262,7 +261,7 @@ fn room<T: Transport>(health: &HealthChecks<T>) {
 }
 
 /// Checks whether the store can be written and read.
-fn store<T: Transport>(health: &HealthChecks<T>) {
+fn store(health: &HealthChecks) {
     let (store, probe, problems) = (&health.store, &health.probe, &health.problems);
     let stalled = probe.stalled();
     let mut failure = stalled.map(|took| format!("a write has taken {} s", took.as_secs()));
@@ -283,7 +282,7 @@ fn store<T: Transport>(health: &HealthChecks<T>) {
 }
 
 /// Checks counters of the store that have grown recently.
-fn counts<T: Transport>(health: &HealthChecks<T>, view: &View) {
+fn counts(health: &HealthChecks, view: &View) {
     let counters = health.store.counters();
     let interval = health
         .cluster
@@ -312,7 +311,7 @@ fn counts<T: Transport>(health: &HealthChecks<T>, view: &View) {
 }
 
 /// Checks the other nodes, and what waits for them.
-fn others<T: Transport>(health: &HealthChecks<T>, view: &View) {
+fn others(health: &HealthChecks, view: &View) {
     let gossip = health.cluster.gossip();
     let (seeds, unreached, down, id_conflicts, blockers, pending) = gossip.with(|gossip| {
         (

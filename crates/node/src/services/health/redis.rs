@@ -12,7 +12,7 @@ use crate::requests::refusals::Refusals;
 /// Gossip key for the refusals that a node knows. A gateway tells any node, so each reports all.
 const KEY_REFUSALS: &str = "redis-refusals";
 
-pub(super) fn check<T>(health: &HealthChecks<T>) {
+pub(super) fn check(health: &HealthChecks) {
     let own = health.refusals.encode();
     let mut all = health.cluster.gossip().with(|gossip| {
         // The value is short, so this cannot fail.

@@ -12,13 +12,12 @@ use tokio::time::Instant;
 
 use crate::base::Base;
 use crate::base::hints::Hints;
-use crate::base::transport::Transport;
 use crate::cluster::settings::backups;
 use crate::local::metrics::catalogue as metric;
 use crate::repair::anti_entropy::{AntiEntropy, led_pairs};
-use crate::services::grpc::Service;
+use crate::services::grpc::Services;
 
-pub(super) fn write<T: Transport>(page: &mut Page<'_>, service: &Service<T>) -> fmt::Result {
+pub(super) fn write(page: &mut Page<'_>, service: &Services) -> fmt::Result {
     let base = &service.core;
     gossip(page, base)?;
     wall_clock(page, base)?;
@@ -44,7 +43,7 @@ pub(super) fn write<T: Transport>(page: &mut Page<'_>, service: &Service<T>) -> 
     exchange(page, &service.anti_entropy)
 }
 
-fn gossip<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+fn gossip(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let gossip = base.cluster.gossip();
     let (known, live) = gossip.with(|gossip| (gossip.members().count(), gossip.live_count()));
     page.gauge(&metric::NODES_KNOWN, known)?;
@@ -75,7 +74,7 @@ fn gossip<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
     page.counter(&metric::NODES_UP, counts.ups)
 }
 
-fn wall_clock<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+fn wall_clock(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let check = base.clock.check();
     page.gauge(&metric::CLOCK_AGREES, u32::from(check.agrees()))?;
     let (reading, confirmed) = (base.clock.read(), base.clock.confirmed_ms());
@@ -87,7 +86,7 @@ fn wall_clock<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result 
     page.gauge(&metric::CLOCK_AHEAD, check.ahead_ms as f64 / 1_000.0)
 }
 
-fn ring<T: Transport>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+fn ring(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let view = base.cluster.view();
     let ring = view.current.as_ref();
     let owned = ring.partition_ids().filter(|id| ring.owns(base.me, *id));
@@ -124,7 +123,7 @@ fn hints(page: &mut Page<'_>, hints: &Hints) -> fmt::Result {
     )
 }
 
-fn exchange<T: Transport>(page: &mut Page<'_>, part: &AntiEntropy<T>) -> fmt::Result {
+fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
     let (rows, now) = (led_pairs(part), Instant::now());
     let longest =
         |times: &mut dyn Iterator<Item = Duration>| times.max().unwrap_or_default().as_secs_f64();

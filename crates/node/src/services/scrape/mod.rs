@@ -11,21 +11,20 @@ use dynamokv_http::{AdminTarget, Page};
 use dynamokv_rpc::{Health, Load, Usage};
 use dynamokv_serve::{Budget, Limit};
 
-use crate::base::transport::Transport;
 use crate::local::metrics::catalogue as metric;
 use crate::local::problems::{Kind, Problem};
-use crate::services::grpc::Service;
+use crate::services::grpc::Services;
 use crate::services::health;
 
 /// Everything that a scrape reads.
-pub(crate) struct Scrape<T> {
-    pub(crate) service: Arc<Service<T>>,
+pub(crate) struct Scrape {
+    pub(crate) service: Arc<Services>,
     pub(crate) load: Load,
     pub(crate) redis_connections: Option<Limit>,
     pub(crate) health: Health,
 }
 
-impl<T: Transport> AdminTarget for Scrape<T> {
+impl AdminTarget for Scrape {
     async fn ready(&self) -> Result<(), String> {
         let reasons = health::not_ready(&self.service.health);
         if !reasons.is_empty() {
@@ -63,7 +62,7 @@ impl<T: Transport> AdminTarget for Scrape<T> {
     }
 }
 
-impl<T: Transport> Scrape<T> {
+impl Scrape {
     fn node(&self, page: &mut Page<'_>) -> fmt::Result {
         let (config, me) = (&self.service.core.config, self.service.core.me.to_string());
         let labels = [
@@ -148,7 +147,7 @@ fn problems(page: &mut Page<'_>, report: &[Problem]) -> fmt::Result {
     page.gauges(&metric::PROBLEMS_OLDEST, each(oldest))
 }
 
-impl<T> Clone for Scrape<T> {
+impl Clone for Scrape {
     fn clone(&self) -> Self {
         Self {
             service: Arc::clone(&self.service),

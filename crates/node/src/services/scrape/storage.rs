@@ -8,7 +8,7 @@ use crate::base::Base;
 use crate::local::metrics::catalogue as metric;
 use crate::local::problems::Kind;
 
-pub(super) fn write<T>(page: &mut Page<'_>, base: &Base<T>) -> fmt::Result {
+pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let store = &base.store;
     let problems = base.problems.all();
     let is_full = problems

@@ -20,7 +20,6 @@ use tokio::time::Instant;
 
 use self::scrub::Scrub;
 use crate::base::Base;
-use crate::base::transport::Transport;
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
@@ -75,8 +74,8 @@ const PAUSES: Backoff = Backoff {
 };
 
 /// Rebuilds the trees that need it, and scrubs the store slowly, for as long as the node runs.
-pub(crate) async fn maintain<T: Transport>(
-    base: &Base<T>,
+pub(crate) async fn maintain(
+    base: &Base,
     trees: &HashTrees,
     acceptor: &Acceptor,
     worker: &Worker,
@@ -163,7 +162,7 @@ fn fitting(buckets: usize, bytes: u64) -> usize {
 }
 
 /// Makes the trees deep enough that the partitions of the ring end between leaves.
-fn ensure_partition_depth<T: Transport>(base: &Base<T>, trees: &HashTrees) {
+fn ensure_partition_depth(base: &Base, trees: &HashTrees) {
     let view = base.cluster.view();
     let ring: &dyn Placement = view.current.as_ref();
     trees.ensure_depth(ring.partitions().ilog2() as u8);
