@@ -127,7 +127,8 @@ fn compare(c: &mut Criterion) {
         group.bench_function(format!("dynamokv, {differing} keys differ"), |b| {
             b.iter(|| descend(&ours, &theirs));
         });
-        let (mut one, mut other) = (peer(|_| 0), peer(version));
+        let mut one = peer(|_| 0);
+        let mut other = peer(version);
         one.root_hash();
         other.root_hash();
         group.bench_function(

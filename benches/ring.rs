@@ -190,10 +190,8 @@ fn ranking(c: &mut Criterion) {
 /// No measurement: shows who answers with three distinct nodes when asked for three replicas. Ours must.
 fn replicas_of_all(_: &mut Criterion) {
     let (nodes, partitions) = SIZES[0];
-    let (ring, classic) = (
-        successive(nodes, partitions),
-        TokenRing::new(VNODES, REPLICAS, members(nodes)).unwrap(),
-    );
+    let ring = successive(nodes, partitions);
+    let classic = TokenRing::new(VNODES, REPLICAS, members(nodes)).unwrap();
     assert_eq!(wrong(|key| ring.owners(Token::of(b"", key)).to_vec()), 0);
     assert_eq!(wrong(|key| classic.owners(Token::of(b"", key)).to_vec()), 0);
     let peer = consistent_hash_ring(nodes);

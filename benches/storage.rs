@@ -100,7 +100,8 @@ fn join(c: &mut Criterion) {
             let opened = opened.filled(&keys, size);
             let mut seen: Vec<CausalContext> =
                 keys.iter().map(|key| context(&opened.store, key)).collect();
-            let (mut at, mut counter) = (0, 0);
+            let mut at = 0;
+            let mut counter = 0;
             let mut next_delta = || {
                 at = (at + 1) % keys.len();
                 counter += 1;
@@ -219,8 +220,10 @@ async fn by_tasks(store: &Arc<ObjectStore>, keys: &[ObjectKey], writes: u64) -> 
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
     for key in keys {
-        let (store, left) = (Arc::clone(store), Arc::clone(&left));
-        let (key, body) = (key.clone(), body.clone());
+        let store = Arc::clone(store);
+        let left = Arc::clone(&left);
+        let key = key.clone();
+        let body = body.clone();
         tasks.spawn(async move {
             let mut seen = context(&store, &key);
             while take_one(&left) {

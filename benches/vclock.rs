@@ -42,7 +42,8 @@ criterion_main!(benches);
 fn compare(c: &mut Criterion) {
     let mut compared = |name, left: fn(u64) -> Counts, right: fn(u64) -> Counts| {
         for_each_size(c, name, |group, actors| {
-            let (l, r) = (Clocks::of(&left(actors)), Clocks::of(&right(actors)));
+            let l = Clocks::of(&left(actors));
+            let r = Clocks::of(&right(actors));
             group.bench_function(ours(actors), |b| {
                 b.iter(|| black_box(&l.ours).partial_cmp(black_box(&r.ours)));
             });
@@ -62,7 +63,8 @@ fn compare(c: &mut Criterion) {
 fn merge(c: &mut Criterion) {
     let mut merged = |name, left: fn(u64) -> Counts, right: fn(u64) -> Counts| {
         for_each_size(c, name, |group, actors| {
-            let (l, r) = (Clocks::of(&left(actors)), Clocks::of(&right(actors)));
+            let l = Clocks::of(&left(actors));
+            let r = Clocks::of(&right(actors));
             group.bench_function(ours(actors), |b| {
                 b.iter_batched_ref(
                     || clones_of(&l.ours, &r.ours),
@@ -116,7 +118,8 @@ fn sibling_join(c: &mut Criterion) {
     let mut joined = |name, sees_it: bool| {
         for_each_size(c, name, |group, actors| {
             let seen = Clocks::of(&counts(actors));
-            let (first, second) = (actor(0), actor(actors - 1));
+            let first = actor(0);
+            let second = actor(actors - 1);
 
             let known = CausalContext::from(seen.ours);
             let state = Siblings::delta(Dot::new(first, 8), 1_u64, &known);

@@ -23,7 +23,8 @@ fn row(stage: Option<Stage>) -> String {
     let before = stage
         .before()
         .map_or(String::new(), |before| before.to_string());
-    let (duty, invariant) = (stage.duty(), stage.invariant());
+    let duty = stage.duty();
+    let invariant = stage.invariant();
     format!("| {stage} | {duty} | {writes} | {reads} | {before} | {invariant} |")
 }
 

@@ -152,7 +152,9 @@ fn synced(
     items: &[(Vec<u8>, Vec<u8>)],
     writers: usize,
 ) -> Result<Duration, Failure> {
-    let (next, written, durable) = (AtomicUsize::new(0), AtomicUsize::new(0), Mutex::new(0));
+    let next = AtomicUsize::new(0);
+    let written = AtomicUsize::new(0);
+    let durable = Mutex::new(0);
     let write = || -> Result<(), Failure> {
         while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
             engine.write(std::slice::from_ref(item))?;

@@ -90,7 +90,8 @@ impl Stage {
             wait_for_enter().await;
         }
         if let Some(scene) = self.scenes.iter_mut().find(|scene| scene.title == title) {
-            (scene.begun, scene.verdict) = (Some(Instant::now()), Verdict::Playing);
+            scene.begun = Some(Instant::now());
+            scene.verdict = Verdict::Playing;
         }
         let at = self
             .scenes

@@ -74,7 +74,8 @@ impl Load {
         let began = Instant::now();
         let workers = (0..under_way).map(|worker| {
             let mut client = self.clients[worker % self.clients.len()].clone();
-            let (outcome, keys) = (&outcome, &keys);
+            let outcome = &outcome;
+            let keys = &keys;
             async move {
                 while began.elapsed() < time {
                     let request = keys.borrow_mut().next();
@@ -94,7 +95,8 @@ impl Load {
     /// that a slow load generator is visible.
     pub(crate) async fn open(&self, rate: f64, time: Duration) -> Fallible<Outcome> {
         let outcome = Rc::new(RefCell::new(Outcome::new()?));
-        let (tasks, mut keys) = (LocalSet::new(), Keys::default());
+        let tasks = LocalSet::new();
+        let mut keys = Keys::default();
         let began = Instant::now();
         let sending = async {
             let mut due = Duration::ZERO;
@@ -112,7 +114,8 @@ impl Load {
                     tokio::task::yield_now().await;
                 }
                 let mut client = self.clients[turn % self.clients.len()].clone();
-                let (outcome, request) = (Rc::clone(&outcome), keys.next());
+                let outcome = Rc::clone(&outcome);
+                let request = keys.next();
                 tokio::task::spawn_local(async move {
                     let code = put(&mut client, request).await;
                     outcome.borrow_mut().note(code, due.elapsed());

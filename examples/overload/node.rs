@@ -14,7 +14,9 @@ use crate::Fallible;
 pub(crate) async fn run(limit: usize, sync_every: Duration) -> Fallible<()> {
     let mut config = loopback("overloaded", None);
     config.engine = EngineKind::Memory;
-    (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
+    config.replicas = 1;
+    config.read_quorum = 1;
+    config.write_quorum = 1;
     config.in_flight_max = limit;
     let node = Node::builder(config)
         .engine(Arc::new(FaultEngine::new(Family::CLUSTER)))

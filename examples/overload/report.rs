@@ -17,7 +17,8 @@ impl Report {
     /// Returns each goal with its result.
     fn goals(&self) -> [(String, bool); 3] {
         let part = self.over.admitted_per_second() / self.peak.admitted_per_second();
-        let (over, most) = (p99(&self.over.admitted), p99(&self.most.admitted));
+        let over = p99(&self.over.admitted);
+        let most = p99(&self.most.admitted);
         let times = over / most;
         let refused = p99(&self.over.refused);
         [

@@ -53,8 +53,10 @@ fn clients(addresses: &[String]) -> Fallible<Vec<KvClient<Channel>>> {
 
 /// Returns the requests per second if every client waits for its answer.
 pub(crate) async fn saturate(addresses: &[String], keys: u64, time: Duration) -> Fallible<f64> {
-    let (clients, answered) = (clients(addresses)?, Arc::new(AtomicU64::new(0)));
-    let (mut tasks, began) = (JoinSet::new(), Instant::now());
+    let clients = clients(addresses)?;
+    let answered = Arc::new(AtomicU64::new(0));
+    let mut tasks = JoinSet::new();
+    let began = Instant::now();
     for client in 0..CLIENTS {
         let kv = clients[client as usize % clients.len()].clone();
         let answered = Arc::clone(&answered);
@@ -79,14 +81,16 @@ impl Load {
     /// milliseconds.
     pub(crate) async fn run(&self, time: Duration) -> Fallible<f64> {
         let clients = clients(&self.addresses)?;
-        let (mut tasks, began) = (JoinSet::new(), Instant::now());
+        let mut tasks = JoinSet::new();
+        let began = Instant::now();
         let every = Duration::from_secs_f64(1.0 / self.a_second);
         let mut number = 0_u32;
         while every * number < time {
             let due = began + every * number;
             tokio::time::sleep_until(due).await;
             let kv = clients[number as usize % clients.len()].clone();
-            let (keys, nth) = (self.keys, u64::from(number));
+            let keys = self.keys;
+            let nth = u64::from(number);
             tasks.spawn(async move {
                 request(kv, nth, keys).await?;
                 Fallible::Ok(due.elapsed())

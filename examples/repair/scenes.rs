@@ -26,7 +26,8 @@ pub(crate) async fn idle(cluster: &mut Cluster, seconds: u64) -> Fallible<()> {
 /// Returns the traffic of a node in bytes per second, both directions together.
 async fn quiet_traffic(cluster: &Cluster, seconds: u64) -> Fallible<f64> {
     cluster.calm().await?;
-    let (before, began) = (cluster.bytes_on_the_wire(), Instant::now());
+    let before = cluster.bytes_on_the_wire();
+    let began = Instant::now();
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let bytes = cluster.bytes_on_the_wire() - before;
     // Each byte leaves one node and enters another.
@@ -77,7 +78,8 @@ fn plant(cluster: &Cluster, nodes: &[usize], keys: &[u64], version: u64) -> Fall
 async fn mend(cluster: &mut Cluster, keys: &[u64], version: u64) -> Fallible<Duration> {
     cluster.start_node(2).await?;
     eventually("the node sees the others", async || cluster.sees_all(2)).await;
-    let (met, before) = (Instant::now(), cluster.bytes_on_the_wire());
+    let met = Instant::now();
+    let before = cluster.bytes_on_the_wire();
     let mut lacking = None;
     let mut left: Vec<(usize, u64)> = (0..3)
         .flat_map(|n| keys.iter().map(move |key| (n, *key)))
@@ -146,7 +148,9 @@ pub(crate) async fn latency(cluster: &Cluster, seconds: u64, rounds: usize) -> F
         a_second: most / 2.0,
     };
     println!("| load that saturates, half reads and half writes of 1 KiB | {most:.0} /s |");
-    let (mut with, mut without, mut speeds) = (Vec::new(), Vec::new(), Vec::new());
+    let mut with = Vec::new();
+    let mut without = Vec::new();
+    let mut speeds = Vec::new();
     for _ in 0..rounds {
         without.push(half.run(time).await?);
         let (p99, took) = tokio::join!(half.run(time), refill_once(cluster));
@@ -154,7 +158,8 @@ pub(crate) async fn latency(cluster: &Cluster, seconds: u64, rounds: usize) -> F
         speeds.push(cluster.keys as f64 * cluster.bytes as f64 / 1e6 / took?.as_secs_f64());
         cluster.met().await;
     }
-    let (with, without) = (median(with), median(without));
+    let with = median(with);
+    let without = median(without);
     println!("| half load: 99th percentile, median of {rounds} | {without:.2} ms |");
     println!("| ... during a refill | {with:.2} ms |");
     println!("| ... rise | {:.0} % |", 100.0 * (with / without - 1.0));

@@ -49,7 +49,8 @@ const FUNCTIONS: [(&str, &str); 9] = [
 
 fn main() -> io::Result<()> {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    let (decode, record) = (corpus.join("decode"), corpus.join("record"));
+    let decode = corpus.join("decode");
+    let record = corpus.join("record");
     fs::create_dir_all(&decode)?;
     fs::create_dir_all(&record)?;
     for actors in [0, 1, 3, 6] {
@@ -114,7 +115,9 @@ fn calls() -> impl Iterator<Item = Vec<u8>> {
 
 /// Encodes the context in each form that a decoder reads.
 fn kinds(context: &CausalContext) -> [(&'static str, Vec<u8>); 5] {
-    let (mut vector, mut bare, mut siblings) = (Vec::new(), Vec::new(), Vec::new());
+    let mut vector = Vec::new();
+    let mut bare = Vec::new();
+    let mut siblings = Vec::new();
     context.vector().encode(&mut vector);
     context.encode(&mut bare);
     let dot = Dot::new(ActorId::new(9, Epoch(1)), 1);

@@ -62,7 +62,8 @@ fn token_holds(context: &CausalContext) {
 
 /// The values are `()`, since states with different values for one dot cannot be joined.
 fn joins_alike(a: &Siblings<()>, b: &Siblings<()>) {
-    let (mut left, mut right) = (a.clone(), b.clone());
+    let mut left = a.clone();
+    let mut right = b.clone();
     let changed = left.join_ref(b);
     assert_eq!(changed, left != *a);
     right.join(a.clone());

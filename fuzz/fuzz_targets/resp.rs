@@ -14,7 +14,8 @@ fuzz_target!(|input: &[u8]| {
     let requests = received(input, input.len().max(1));
     assert_eq!(requests, received(input, 1 + input.len() % 7));
     let _ = Program::decode(Bytes::copy_from_slice(input));
-    let (mut entry, mut context) = (None, Context::at(1 << 40));
+    let mut entry = None;
+    let mut context = Context::at(1 << 40);
     context.value_bytes_max = BYTES_MAX;
     for request in requests {
         let Received::Words(words) = request else {
@@ -41,7 +42,9 @@ fuzz_target!(|input: &[u8]| {
 });
 
 fn received(input: &[u8], piece: usize) -> Vec<Received> {
-    let (mut parser, mut buffer, mut all) = (Parser::default(), BytesMut::new(), Vec::new());
+    let mut parser = Parser::default();
+    let mut buffer = BytesMut::new();
+    let mut all = Vec::new();
     for piece in input.chunks(piece) {
         buffer.extend_from_slice(piece);
         while let Some(next) = parser.next(&mut buffer, BYTES_MAX) {

@@ -27,7 +27,8 @@ async fn main() -> std::io::Result<()> {
     let driver = Arc::new(Driver::default());
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let (step, driver): (Json, _) = (serde_json::from_str(&line)?, driver.clone());
+        let step: Json = serde_json::from_str(&line)?;
+        let driver = driver.clone();
         tokio::spawn(async move {
             let mut answer = driver.answer(&step).await.unwrap_or_else(|error| {
                 if matches!(error, Error::Unknown(_)) {
@@ -62,7 +63,8 @@ impl Driver {
     }
 
     async fn client(&self, step: &Json) -> Result<Client> {
-        let (connect, mut clients) = (&step["connect"], self.clients.lock().await);
+        let connect = &step["connect"];
+        let mut clients = self.clients.lock().await;
         let mut client = match clients.get(&connect.to_string()) {
             Some(client) => client.clone(),
             None => connected(connect).await?,
@@ -89,14 +91,16 @@ impl Driver {
     async fn perform(&self, mut client: Client, step: &Json) -> Result<Json> {
         let mut key = bytes(&step["key"]);
         if !step["sort"].is_null() {
-            (client, key) = (client.items_of(key), bytes(&step["sort"]));
+            client = client.items_of(key);
+            key = bytes(&step["sort"]);
         }
         let range = ItemRange {
             from: bytes(&step["from"]),
             to: bytes(&step["to"]),
             reverse: step["reverse"] == true,
         };
-        let (version, has_context) = (step["if_version"].as_u64(), step["context"].is_string());
+        let version = step["if_version"].as_u64();
+        let has_context = step["context"].is_string();
         Ok(match (text(&step["do"]), version) {
             ("get", _) => read(&client.get(key).await?),
             (op @ ("put" | "delete"), Some(version)) => {
@@ -115,7 +119,8 @@ impl Driver {
             ("increment", _) => {
                 let by = step["by"].as_i64().or(text(&step["by"]).parse().ok());
                 let mut increment = Increment::by(by.unwrap_or(1));
-                (increment.min, increment.max) = (step["min"].as_i64(), step["max"].as_i64());
+                increment.min = step["min"].as_i64();
+                increment.max = step["max"].as_i64();
                 json!({"number": client.increment(key, increment).await?.value})
             }
             ("update", _) => {

@@ -114,7 +114,8 @@ fn ring(nodes: u64) -> Result<PartitionRing> {
 }
 
 fn ring_look_up() -> Result {
-    let (ring, key) = (ring(10)?, key()?);
+    let ring = ring(10)?;
+    let key = key()?;
     rounds(|| Ok(ring.owners(black_box(&key).token()).to_vec()))
 }
 
@@ -132,7 +133,8 @@ const FENCE: Fence = Fence {
 };
 
 fn put_step() -> Result {
-    let (view, token) = (view()?, key()?.token());
+    let view = view()?;
+    let token = key()?.token();
     rounds(|| {
         let plan = WritePlan::of(black_box(&view), token, &[2; 2], QuorumMode::Sloppy)?;
         let mut put = PutOp::new(plan);
@@ -148,7 +150,8 @@ fn put_step() -> Result {
 }
 
 fn get_step() -> Result {
-    let (view, token) = (view()?, key()?.token());
+    let view = view()?;
+    let token = key()?.token();
     let own = ReplicaAnswer::Copy(ReplicaState {
         state: state(),
         marked: false,
@@ -225,7 +228,8 @@ fn store() -> Result<Arc<ObjectStore>> {
 }
 
 fn store_put() -> Result {
-    let (store, key) = (store()?, key()?);
+    let store = store()?;
+    let key = key()?;
     // As most writers, this one has seen what it replaces.
     let known = store.get(&key)?.unwrap_or_default();
     let mut seen = known.context().clone();
@@ -237,6 +241,7 @@ fn store_put() -> Result {
 }
 
 fn store_get() -> Result {
-    let (store, key) = (store()?, key()?);
+    let store = store()?;
+    let key = key()?;
     rounds(|| Ok(store.get(black_box(&key))?))
 }

@@ -319,7 +319,8 @@ impl HashTrees {
     }
 
     fn buckets_in(&self, range: TokenRange) -> impl Iterator<Item = (usize, &Bucket)> {
-        let (first, last) = (bucket_of(range.first), bucket_of(range.last));
+        let first = bucket_of(range.first);
+        let last = bucket_of(range.last);
         let buckets = self.buckets.get(first..=last).unwrap_or_default();
         (first..).zip(buckets)
     }

@@ -214,7 +214,9 @@ proptest! {
         for (token, state) in shared.into_iter().chain(mine).chain(theirs).chain(written.iter().cloned()) {
             union.entry(token).or_default().extend(state);
         }
-        let (mut losses, mut leaders, mut written) = (losses.into_iter(), leaders.into_iter().cycle(), written.into_iter());
+        let mut losses = losses.into_iter();
+        let mut leaders = leaders.into_iter().cycle();
+        let mut written = written.into_iter();
         let mut lost = || losses.next().unwrap_or(false);
         let mut network = Network { lost: &mut lost, cost: Cost::default() };
         let mut rounds = 0;
@@ -236,7 +238,9 @@ proptest! {
     #[test]
     fn exactly_one_of_two_owners_leads(a in any::<u64>(), b in any::<u64>(), partition in any::<u32>()) {
         prop_assume!(a != b);
-        let (a, b, partition) = (NodeId(a), NodeId(b), PartitionId(partition));
+        let a = NodeId(a);
+        let b = NodeId(b);
+        let partition = PartitionId(partition);
         prop_assert_ne!(leads(a, b, partition), leads(b, a, partition));
         prop_assert_ne!(leads(a, b, partition), leads(a, b, PartitionId(partition.0 ^ 1)));
     }
@@ -253,7 +257,8 @@ proptest! {
             last: Token(first + length - 1),
         });
         let union = Ranges::union(ranges.collect());
-        let (head, tail) = (union.up_to(Token(cut)), union.behind(Token(cut)));
+        let head = union.up_to(Token(cut));
+        let tail = union.behind(Token(cut));
         for n in 0..70 {
             prop_assert_eq!(union.contains(Token(n)), in_parts(n));
             prop_assert_eq!(head.contains(Token(n)), in_parts(n) && n <= cut);

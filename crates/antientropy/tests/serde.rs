@@ -88,10 +88,8 @@ fn invalid_messages_are_refused() {
     assert_eq!(prefix(r#"["8000000000000000", 1]"#), Some(1));
     assert_eq!(prefix(r#"["8000000000000001", 1]"#), None);
     assert_eq!(prefix(r#"["0000000000000000", 25]"#), None);
-    let (low, high) = (
-        r#"{"first":"0000000000000001","last":"0000000000000002"}"#,
-        r#"{"first":"0000000000000005","last":"0000000000000006"}"#,
-    );
+    let low = r#"{"first":"0000000000000001","last":"0000000000000002"}"#;
+    let high = r#"{"first":"0000000000000005","last":"0000000000000006"}"#;
     let ranges = |text: String| {
         serde_json::from_str::<Ranges>(&text)
             .map(|ranges| ranges.len())

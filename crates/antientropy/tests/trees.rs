@@ -276,7 +276,9 @@ proptest! {
 
     #[test]
     fn every_unfit_bucket_is_found(steps in vec(resize(), 1..30)) {
-        let (trees, mut disk, mut floor) = (HashTrees::new(true), Disk::new(), 0);
+        let trees = HashTrees::new(true);
+        let mut disk = Disk::new();
+        let mut floor = 0;
         for step in steps {
             if let Resize::Floor(bits) = step {
                 floor = floor.max(bits);
@@ -309,7 +311,8 @@ fn no_unfit_bucket_is_missed_while_threads_add_keys() {
         let running = AtomicU64::new(THREADS);
         std::thread::scope(|scope| {
             for thread in 0..THREADS {
-                let (trees, running) = (&trees, &running);
+                let trees = &trees;
+                let running = &running;
                 scope.spawn(move || {
                     // A single leaf is too few for 17 keys: one round in three stays below.
                     for n in 0..5 + round % 3 {
@@ -339,7 +342,8 @@ fn concurrent_changes_add_up_during_rebuilds() {
     let disk = Mutex::new(Disk::new());
     std::thread::scope(|scope| {
         for thread in 0..4_u64 {
-            let (trees, disk) = (&trees, &disk);
+            let trees = &trees;
+            let disk = &disk;
             scope.spawn(move || {
                 for n in 0..KEYS {
                     let token = Token((n % 5_000).wrapping_mul(0x9e37_79b9_7f4a_7c15));

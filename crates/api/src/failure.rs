@@ -211,7 +211,8 @@ impl From<&Error> for Failure {
         let message = match error {
             // Clients know the field by this name.
             Error::Timeout { value, limit } => {
-                let (value, limit) = (value.as_millis(), limit.as_millis());
+                let value = value.as_millis();
+                let limit = limit.as_millis();
                 format!("timeout_ms: {value}, but must be 1 to {limit}")
             }
             // The store knows neither the cluster settings nor the other members.

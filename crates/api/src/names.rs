@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn only_whole_ids_are_replaced() {
-        let (id, other) = (NodeId(0xa1), NodeId(0xa2));
+        let id = NodeId(0xa1);
+        let other = NodeId(0xa2);
         let names = NodeNames::new([(id, "n1", false)]);
         let text = format!("{id}é4/{id}.1@2, {other} 0{id} a1 \x1b[0m{id}");
         let expected = format!("n1é4/n1.1@2, {other} 0{id} a1 \x1b[0mn1");

@@ -327,7 +327,8 @@ impl Write {
     /// # Errors
     /// Its length and the limit.
     pub fn check_program(program: &[u8], value_bytes_max: usize) -> Result<(), Failure> {
-        let (bytes, limit) = (program.len(), value_bytes_max + (128 << 10));
+        let bytes = program.len();
+        let limit = value_bytes_max + (128 << 10);
         if bytes <= limit {
             return Ok(());
         }
@@ -380,10 +381,8 @@ impl Method {
     /// # Errors
     /// [`Error::Timeout`] for zero, and for another request above the limit.
     pub fn timeout(self, asked: Option<Duration>) -> Result<Option<Duration>, Error> {
-        let (limit, is_paged) = (
-            Self::TIMEOUT_MAX,
-            matches!(self, Self::Range | Self::ListKeys | Self::DeleteRange),
-        );
+        let limit = Self::TIMEOUT_MAX;
+        let is_paged = matches!(self, Self::Range | Self::ListKeys | Self::DeleteRange);
         match asked {
             Some(value) if value > limit && is_paged => Ok(Some(limit)),
             Some(value) if value > limit || value.is_zero() => Err(Error::Timeout { value, limit }),

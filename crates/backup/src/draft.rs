@@ -72,7 +72,8 @@ impl Draft {
     /// A file cannot be written, or files were deleted meanwhile.
     pub async fn finish(self, shards: [Shard; SHARDS as usize], now_ms: u64) -> Result<Manifest> {
         let mut manifest = self.manifest;
-        (manifest.shards, manifest.ended_ms) = (shards.into(), now_ms);
+        manifest.shards = shards.into();
+        manifest.ended_ms = now_ms;
         let backup = Backup {
             place: self.place,
             manifest: manifest.into(),

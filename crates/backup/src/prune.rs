@@ -18,7 +18,8 @@ impl Repository {
     /// # Errors
     /// [`Error::LaterFormat`]: such a backup may need any other.
     pub fn obsolete(&self, keep: NonZeroUsize, active_since_ms: u64) -> Result<Vec<String>> {
-        let (mut usable, mut bases) = (Vec::<&Manifest>::new(), BTreeSet::new());
+        let mut usable = Vec::<&Manifest>::new();
+        let mut bases = BTreeSet::new();
         let mut obsolete = Vec::new();
         for (name, found) in self.all().into_iter().rev() {
             let later = |of: &Manifest| {

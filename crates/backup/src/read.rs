@@ -53,7 +53,8 @@ impl Backup {
     /// [`Error::Damaged`](crate::Error::Damaged) names what is missing or cut.
     pub async fn check_files(&self) -> Result<()> {
         for backup in self.with_base() {
-            let (place, manifest) = (&backup.place, &backup.manifest);
+            let place = &backup.place;
+            let manifest = &backup.manifest;
             let present = place.list().await?.files;
             for (number, shard) in (0..).zip(&manifest.shards) {
                 let size = |name: String| {

@@ -36,7 +36,8 @@ impl Repository {
     /// # Errors
     /// [`Error::Access`]
     pub async fn open(mut place: Place) -> Result<(Self, Option<String>)> {
-        let (mut listing, mut named) = (place.list().await?, None);
+        let mut listing = place.list().await?;
+        let mut named = None;
         let is_backup = [MANIFEST, PLAN]
             .iter()
             .any(|name| listing.files.contains_key(*name));
@@ -45,9 +46,11 @@ impl Repository {
             .filter(|(_, name)| is_backup || is_name(name));
         if let Some((parent, name)) = parent {
             listing = parent.list().await?;
-            (place, named) = (parent, Some(name));
+            place = parent;
+            named = Some(name);
         }
-        let (mut found, mut pruned) = (BTreeMap::new(), Vec::new());
+        let mut found = BTreeMap::new();
+        let mut pruned = Vec::new();
         for name in listing.folders {
             if is_name(&name) || Some(&name) == named.as_ref() {
                 match look(&place.child(&name)).await {
@@ -198,7 +201,8 @@ impl Repository {
                 "{place} has no unfinished backup {name:?}"
             )));
         };
-        let (place, base) = (self.place.child(name), self.base_of(plan)?);
+        let place = self.place.child(name);
+        let base = self.base_of(plan)?;
         let saved = (Manifest::clone(plan), progress(&place).await?);
         Ok(Draft::new(place, saved, base, random))
     }

@@ -163,15 +163,14 @@ impl<'a> ShardWriter<'a> {
         if self.data.is_empty() {
             return Ok(());
         }
-        let (draft, shard) = (self.draft, &mut self.progress.shard);
+        let draft = self.draft;
+        let shard = &mut self.progress.shard;
         let run = shard.runs.pop_if(|run| run.name == draft.run);
         let number = run.map_or(0, |run| run.files);
         for (kind, records) in [(Kind::Data, &mut self.data), (Kind::Keys, &mut self.keys)] {
             if !records.is_empty() {
-                let (name, records) = (
-                    kind.name(self.number, &draft.run, number),
-                    std::mem::take(records),
-                );
+                let name = kind.name(self.number, &draft.run, number);
+                let records = std::mem::take(records);
                 shard.stored_bytes +=
                     file::save(&draft.place, &draft.manifest.name, &name, records).await?;
             }

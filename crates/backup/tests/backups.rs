@@ -16,7 +16,9 @@ type Cluster = BTreeMap<(u32, bool, ObjectKey), Record>;
 /// Writes or deletes some keys, items and registers.
 fn change(cluster: &mut Cluster, rng: &mut Rng, count: usize) {
     for _ in 0..count {
-        let (kind, name, number) = (rng.u8(..3), format!("k{}", rng.u8(..40)), rng.u64(1..));
+        let kind = rng.u8(..3);
+        let name = format!("k{}", rng.u8(..40));
+        let number = rng.u64(1..);
         let mut record = Record {
             keyspace: ["plain", "items", "locks"][usize::from(kind)].to_owned(),
             key: name.into(),
@@ -28,7 +30,8 @@ fn change(cluster: &mut Cluster, rng: &mut Rng, count: usize) {
             key = key.with_sort(record.sort.clone()).unwrap();
         }
         if kind == 2 {
-            (record.version, record.values) = (number, vec![RecordValue::default()]);
+            record.version = number;
+            record.values = vec![RecordValue::default()];
         } else {
             let dot = Dot::new(ActorId::new(number, Epoch(1)), 1);
             let state = State::delta(dot, Value::new(HybridTime(1), "v"), &CausalContext::new());
@@ -49,7 +52,8 @@ async fn open(folder: &Path) -> Repository {
 
 /// Begins a backup at this second, with the base of that name.
 async fn begin(folder: &Path, second: u64, base: Option<&str>) -> Draft {
-    let (repository, mut plan) = (open(folder).await, Manifest::default());
+    let repository = open(folder).await;
+    let mut plan = Manifest::default();
     plan.began_ms = second * 1_000;
     let base = base.map(|name| repository.choose(Some(name)).unwrap());
     repository.begin(plan, base, 0).await.unwrap()
@@ -58,13 +62,15 @@ async fn begin(folder: &Path, second: u64, base: Option<&str>) -> Draft {
 /// Copies pages of two records. Returns `None` if `pages` are too few. Some pages take long, and so
 /// are saved.
 async fn copy(draft: &Draft, cluster: &Cluster, mut pages: usize) -> Option<[Shard; 16]> {
-    let (mut shards, mut now_ms) = (Vec::new(), draft.plan().began_ms);
+    let mut shards = Vec::new();
+    let mut now_ms = draft.plan().began_ms;
     for number in 0..SHARDS {
         let all = cluster.iter().filter(|(at, _)| at.0 == number);
         let all: Vec<&Record> = all.map(|(_, record)| record).collect();
         let mut writer = draft.shard(number, now_ms).await.unwrap();
         while let Some(cursor) = writer.cursor() {
-            (pages, now_ms) = (pages.checked_sub(1)?, now_ms + 3_000);
+            pages = pages.checked_sub(1)?;
+            now_ms = now_ms + 3_000;
             let first = cursor.first().map_or(0, |first| usize::from(*first));
             let page = ReadRecordsResponse {
                 records: all
@@ -93,7 +99,8 @@ async fn back_up(folder: &Path, cluster: &Cluster, second: u64, base: Option<&st
 }
 
 async fn restored(folder: &Path, name: Option<&str>) -> Result<Vec<Record>, Error> {
-    let (backup, mut all) = (open(folder).await.choose(name)?, Vec::new());
+    let backup = open(folder).await.choose(name)?;
+    let mut all = Vec::new();
     backup.verify(|_| ()).await?;
     for shard in 0..SHARDS {
         let mut records = backup.records(shard);
@@ -118,8 +125,11 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn each_backup_has_its_cluster_however_it_was_interrupted() {
     for seed in 0..4 {
-        let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(seed));
-        let (folder, mut cluster, mut made) = (folder.path(), Cluster::new(), Vec::new());
+        let folder = tempfile::tempdir().unwrap();
+        let mut rng = Rng::with_seed(seed);
+        let folder = folder.path();
+        let mut cluster = Cluster::new();
+        let mut made = Vec::new();
         for second in 1..4 {
             let count = rng.usize(..300);
             change(&mut cluster, &mut rng, count);
@@ -145,8 +155,10 @@ async fn each_backup_has_its_cluster_however_it_was_interrupted() {
 
 #[tokio::test]
 async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
-    let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(1));
-    let (folder, mut cluster) = (folder.path(), Cluster::new());
+    let folder = tempfile::tempdir().unwrap();
+    let mut rng = Rng::with_seed(1);
+    let folder = folder.path();
+    let mut cluster = Cluster::new();
     change(&mut cluster, &mut rng, 200);
     let first = begin(folder, 1, None).await;
     let second = open(folder)
@@ -154,7 +166,8 @@ async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
         .resume(&first.plan().name, 7)
         .await
         .unwrap();
-    let (shards, expected) = (copy(&first, &cluster, usize::MAX).await, records(&cluster));
+    let shards = copy(&first, &cluster, usize::MAX).await;
+    let expected = records(&cluster);
     change(&mut cluster, &mut rng, 200);
     let others = copy(&second, &cluster, usize::MAX).await;
     let manifest = first.finish(shards.unwrap(), 1).await;
@@ -164,7 +177,8 @@ async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
 
 #[tokio::test]
 async fn an_unchanged_cluster_needs_no_file() {
-    let (folder, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::new());
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new();
     change(&mut cluster, &mut Rng::with_seed(1), 200);
     let full = back_up(folder.path(), &cluster, 1, None).await;
     let later = back_up(folder.path(), &cluster, 2, Some(&full.name)).await;
@@ -174,8 +188,10 @@ async fn an_unchanged_cluster_needs_no_file() {
 
 #[tokio::test]
 async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
-    let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::with_seed(2));
-    let (folder, mut cluster) = (folder.path(), Cluster::new());
+    let folder = tempfile::tempdir().unwrap();
+    let mut rng = Rng::with_seed(2);
+    let folder = folder.path();
+    let mut cluster = Cluster::new();
     change(&mut cluster, &mut rng, 6);
     let full = back_up(folder, &cluster, 1, None).await;
     change(&mut cluster, &mut rng, 4);
@@ -238,8 +254,10 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
 
 #[tokio::test]
 async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
-    let (folder, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::new());
-    let (folder, mut names) = (folder.path(), Vec::<String>::new());
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new();
+    let folder = folder.path();
+    let mut names = Vec::<String>::new();
     change(&mut cluster, &mut Rng::with_seed(1), 10);
     for (second, base) in [
         (1, None),

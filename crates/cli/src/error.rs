@@ -122,7 +122,8 @@ impl Error {
 
     /// Returns the same error with another hint.
     pub(crate) fn with_hint(self, advice: impl Into<Cow<'static, str>>) -> Self {
-        let (cause, advice) = (Box::new(self), advice.into());
+        let cause = Box::new(self);
+        let advice = advice.into();
         Self::WithHint { cause, advice }
     }
 

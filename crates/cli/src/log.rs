@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn writing_never_blocks_and_dropped_lines_are_counted() {
         let (lines, queue) = Lines::new();
-        let (count, pipe) = (Arc::clone(&lines.count), Pipe::default());
+        let count = Arc::clone(&lines.count);
+        let pipe = Pipe::default();
         let log = Log {
             count: Arc::clone(&count),
             names: SharedNames::default(),

@@ -316,7 +316,8 @@ impl Admin {
 
     /// Counts the keys and bytes of all keyspaces that have any. O(data).
     pub(crate) async fn count_keyspaces(&self) -> Result<BTreeMap<String, (u64, u64)>> {
-        let (mut sums, mut request) = (BTreeMap::new(), CountKeyspacesRequest::default());
+        let mut sums = BTreeMap::new();
+        let mut request = CountKeyspacesRequest::default();
         loop {
             let call = async |_, request| {
                 KeyspacesClient::new(self.channel())
@@ -326,7 +327,8 @@ impl Admin {
             let part = self.query(request, call).await?;
             for counted in part.keyspaces {
                 let (keys, bytes) = sums.entry(counted.name).or_default();
-                (*keys, *bytes) = (*keys + counted.keys, *bytes + counted.bytes);
+                *keys = *keys + counted.keys;
+                *bytes = *bytes + counted.bytes;
             }
             if part.next.is_empty() {
                 return Ok(sums);

@@ -60,7 +60,8 @@ fn keeps(list: &str, lines: &Lines) {
         "programs may rely on what is gone or has changed (see CONTRIBUTING.md):\n{lost}"
     );
 
-    let (path, added) = (unreleased().join(list), lines - &released);
+    let path = unreleased().join(list);
+    let added = lines - &released;
     if std::env::var_os("ACCEPT_ADDITIONS").is_some() {
         if !added.is_empty() {
             std::fs::create_dir_all(unreleased()).unwrap();
@@ -114,7 +115,9 @@ fn add_message(lines: &mut Lines, message: &DescriptorProto) {
             (_, Some(choice)) => format!("oneof {} ", choice.name()),
             _ => String::new(),
         };
-        let (of, name, number) = (message.name(), field.name(), field.number());
+        let of = message.name();
+        let name = field.name();
+        let number = field.number();
         lines.insert(format!("message {of}: {how}{kind} {name} = {number}"));
     }
     message
@@ -392,7 +395,8 @@ fn metrics_stay() {
         }
         if let Some(row) = line.strip_prefix("| `") {
             let mut nodes = row.split(" | ");
-            let (name, kind) = (nodes.next().unwrap(), nodes.next().unwrap());
+            let name = nodes.next().unwrap();
+            let kind = nodes.next().unwrap();
             lines.insert(format!("{of}: {} {kind}", name.trim_end_matches('`')));
         }
     }

@@ -18,7 +18,9 @@ async fn snapshot(folder: &Path) -> String {
     let disk: Arc<dyn Engine> = Arc::new(disk);
     let mut alone = config("n1");
     alone.bootstrap = true;
-    (alone.replicas, alone.read_quorum, alone.write_quorum) = (1, 1, 1);
+    alone.replicas = 1;
+    alone.read_quorum = 1;
+    alone.write_quorum = 1;
     let node = TestNode::try_start(alone, Arc::clone(&disk)).await.unwrap();
     for n in 0..100 {
         let key = format!("key-{n}");

@@ -52,7 +52,8 @@ impl Operation {
 
     /// Writes a key; replaces the values that the context covers.
     pub fn put(key: impl Into<Bytes>, value: impl Into<NewValue>, context: Context) -> Self {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         Self::Put {
             key,
             value,

@@ -57,7 +57,8 @@ mod tests {
             burst in 0..20_u32,
         ) {
             let mut budget = Budget::new(ratio as f64 / 1_000.0, burst);
-            let (mut requests, mut extra) = (0_u64, 0_u64);
+            let mut requests = 0_u64;
+            let mut extra = 0_u64;
             for spend in spends {
                 if spend {
                     extra += u64::from(budget.spend());

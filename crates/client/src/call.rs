@@ -88,10 +88,13 @@ impl<T: Transport> Shared<T> {
     ) -> Started {
         prepared.protect_condition();
 
-        let (mut kind, mut ticket) = (prepared.kind, None);
-        let (mut age, mut is_repeat) = (Age::new(None, now), false);
+        let mut kind = prepared.kind;
+        let mut ticket = None;
+        let mut age = Age::new(None, now);
+        let mut is_repeat = false;
         if let Some(identity) = prepared.request.identity() {
-            (age, is_repeat) = (identity.age(now), identity.is_repeat());
+            age = identity.age(now);
+            is_repeat = identity.is_repeat();
             if kind == (Kind::Write { repeatable: true }) && identity.needs_key() {
                 *identity.idempotency_key = ticket.insert(self.slots.take()).key();
             } else if identity.idempotency_key.is_empty() {
@@ -113,7 +116,8 @@ impl<T: Transport> Shared<T> {
             });
         }
         let timeout = options.timeout.unwrap_or(self.config.timeout);
-        let (seed, random) = (state.random.u64(..), state.random.u64(..));
+        let seed = state.random.u64(..);
+        let random = state.random.u64(..);
         // The writes of a key go to one owner of the zone, which saves a linearizable key a round trip.
         let random = if kind != Kind::Read || follows_writes {
             prepared.token.0
@@ -328,7 +332,8 @@ impl<T: Transport> Shared<T> {
         let node = again.or_else(|| {
             let state = self.state.lock();
             let health = |node| state.breakers.health(node);
-            let (zone, tried) = (state.zone.as_ref(), started.operation.tried());
+            let zone = state.zone.as_ref();
+            let tried = started.operation.tried();
             let next = route::next(topology, token, zone, tried, health, started.random)?;
             // A silent node would leave a write unknown, so those that answer are asked again.
             let is_silent = |node| health(node) >= PeerHealth::Silent;

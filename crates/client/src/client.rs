@@ -220,7 +220,8 @@ impl<T: Transport> Client<T> {
     /// # Errors
     /// As for [`get`](Self::get).
     pub async fn seen(&self, key: impl Into<Bytes>) -> Result<Seen> {
-        let (key, mut seen) = (key.into(), Seen::default());
+        let key = key.into();
+        let mut seen = Seen::default();
         loop {
             let page = self.read_page(key.clone(), &seen.context).await?;
             seen.values += page.values.len();

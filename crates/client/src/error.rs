@@ -176,12 +176,14 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let mut failure = Self::new(error.kind(), Reason::Other, error.to_string());
         if let Some(details) = error.details() {
-            (failure.reason, failure.limit) = (details.reason, details.limit);
+            failure.reason = details.reason;
+            failure.limit = details.limit;
             failure.present_version = details.present_version;
             failure.clock_ms = details.clock_ms;
             failure.answers.clone_from(&details.answers);
         } else if let Error::VersionDiffers { present } = error {
-            (failure.reason, failure.present_version) = (Reason::VersionDiffers, Some(present));
+            failure.reason = Reason::VersionDiffers;
+            failure.present_version = Some(present);
         }
         failure
     }
@@ -200,7 +202,9 @@ impl Details {
 
     /// Removes the cause of the last failure, which would claim that nothing was done.
     pub(crate) fn clear_cause(&mut self) {
-        (self.reason, self.limit, self.present_version) = (Reason::Other, None, None);
+        self.reason = Reason::Other;
+        self.limit = None;
+        self.present_version = None;
         self.clock_ms = None;
     }
 

@@ -144,7 +144,8 @@ impl Grpc {
             return None;
         }
         let slot = connection.lone.lock().slot(|| {
-            let (channel, security) = (connection.channel.clone(), self.security.clone());
+            let channel = connection.channel.clone();
+            let security = self.security.clone();
             LoneStream::open(channel, security, self.message_bytes_max)
         })?;
         LoneStream::attempt(&slot, call, timeout).await

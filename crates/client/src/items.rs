@@ -118,7 +118,8 @@ impl<T: Transport> Client<T> {
                 let rest = self.read(item.sort.clone(), &item.context).await?;
                 item.values.extend(rest.values);
                 item.degraded |= rest.degraded;
-                (item.context, item.more) = (rest.context, rest.more);
+                item.context = rest.context;
+                item.more = rest.more;
             }
             item.values = resolve_siblings(self.resolver.as_ref(), item.values);
             items.push(item);
@@ -168,7 +169,8 @@ impl<T: Transport> Client<T> {
     /// can be repeated.
     pub async fn delete_range(&self, range: ItemRange) -> Result<u64> {
         let key = self.partition_key.clone().unwrap_or_default();
-        let (mut from, mut count) = (range.from, 0);
+        let mut from = range.from;
+        let mut count = 0;
         loop {
             let prepared = Prepared {
                 token: self.token(&key),
@@ -188,7 +190,8 @@ impl<T: Transport> Client<T> {
             let Reply::DeleteRange(done) = completed.reply else {
                 return Err(mismatched_response(completed.attempts));
             };
-            (from, count) = (done.next, count + done.deleted);
+            from = done.next;
+            count = count + done.deleted;
             if from.is_empty() {
                 return Ok(count);
             }

@@ -211,7 +211,8 @@ async fn collect(
         // Operations that other tasks are about to submit join the message; this takes no time.
         tokio::task::yield_now().await;
     }
-    let (mut operations, mut bytes) = (Vec::new(), 0);
+    let mut operations = Vec::new();
+    let mut bytes = 0;
     let mut job = first.take();
     while let Some(Queued { mut call, answer }) = job.take() {
         call.id = *next_id;

@@ -72,7 +72,8 @@ mod tests {
 
         #[test]
         fn stays_within_its_bounds(samples in prop::collection::vec(0..10_000_000_u64, 0..500)) {
-            let (least, greatest) = (Duration::from_millis(5), Duration::from_millis(200));
+            let least = Duration::from_millis(5);
+            let greatest = Duration::from_millis(200);
             let mut percentile = Percentile::new(least, greatest);
             prop_assert_eq!(percentile.get(), greatest);
             for micros in samples {

@@ -57,7 +57,8 @@ impl Lock {
         holder: impl Into<NewValue>,
         ttl: Duration,
     ) -> Result<Self> {
-        let (key, holder) = (key.into(), holder.into());
+        let key = key.into();
+        let holder = holder.into();
         loop {
             match Self::try_acquire(client, key.clone(), holder.clone(), ttl).await {
                 Ok(Some(lock)) => return Ok(lock),

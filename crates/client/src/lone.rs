@@ -64,7 +64,8 @@ impl LoneCalls {
         }
         self.calls += 1;
         if self.calls == CALLS_MIN {
-            let (slot, opened) = (Arc::<Slot>::default(), open());
+            let slot = Arc::<Slot>::default();
+            let opened = open();
             self.slot = Arc::downgrade(&slot);
             tokio::spawn(timeout(LIFETIME, async move {
                 let stream = opened.await;
@@ -144,7 +145,8 @@ mod tests {
 
     /// Returns how many streams are opened for these calls, none of them successfully.
     async fn opened(calls: u32, pause: Duration) -> u32 {
-        let (mut lone, mut opened) = (LoneCalls::new(), 0);
+        let mut lone = LoneCalls::new();
+        let mut opened = 0;
         for _ in 0..calls {
             lone.slot(|| {
                 opened += 1;

@@ -138,7 +138,8 @@ impl<T: Transport> Client<T> {
         match self.partition_key.clone() {
             None => (key, None),
             Some(partition_key) => {
-                let (key, sort) = (partition_key, key);
+                let sort = key;
+                let key = partition_key;
                 (Bytes::new(), Some(pb::ItemKey { key, sort }))
             }
         }

@@ -130,7 +130,8 @@ mod tests {
             "all"
         };
         assert_eq!(progress.unless_silent(second, slow).await, Some("all"));
-        let (progress, start) = (Progress::new(), Instant::now());
+        let progress = Progress::new();
+        let start = Instant::now();
         let stuck = async {
             sleep(second / 2).await;
             progress.record();

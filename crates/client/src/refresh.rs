@@ -28,7 +28,8 @@ pub(crate) async fn fetch_first<T: Transport>(
         let asked = seeds
             .iter()
             .map(|seed| fetch(transport, seed, None, seeds, config));
-        let (mut known, mut reasons) = (None::<Topology>, Vec::new());
+        let mut known = None::<Topology>;
+        let mut reasons = Vec::new();
         let mut denied = 0;
         for (seed, received) in seeds.iter().zip(join_all(asked).await) {
             match received {

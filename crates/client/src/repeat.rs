@@ -53,7 +53,8 @@ impl<T: Transport> Client<T> {
     ) -> Result<Option<Written>> {
         let mut client = self.clone();
         client.options.idempotency = Idempotency::Key(idempotency_key.into());
-        (client.repeats, client.ttl) = (Some(Age::new(age, Instant::now())), None);
+        client.repeats = Some(Age::new(age, Instant::now()));
+        client.ttl = None;
         let prepared = client.prepare_valueless(key.into(), |put| put.settling_if(true));
         match self.shared.call(prepared, &self.options).await {
             Ok(completed) => written(completed.reply, completed.attempts).map(Some),
@@ -193,7 +194,8 @@ impl Request {
     /// Tells the nodes that an earlier attempt may have been applied.
     pub(crate) fn mark_repeated(&mut self, age: Age) {
         if let Some(identity) = self.identity() {
-            (*identity.repeated, *identity.age_ms) = (true, age.now().map(millis));
+            *identity.repeated = true;
+            *identity.age_ms = age.now().map(millis);
         }
     }
 }

@@ -65,7 +65,8 @@ pub(crate) fn resolve_siblings(resolver: &dyn Resolver, values: Vec<Value>) -> V
     };
     let latest = values.into_iter().max_by_key(|value| value.time);
     let merged = latest.map(|mut latest| {
-        (latest.bytes, latest.content_type) = (resolved.bytes, resolved.content_type);
+        latest.bytes = resolved.bytes;
+        latest.content_type = resolved.content_type;
         latest
     });
     merged.into_iter().collect()
@@ -93,7 +94,8 @@ mod tests {
         fn the_last_writer_does_not_depend_on_the_order(values in values(), turn in 0..6_usize) {
             let mut turned = values.clone();
             turned.rotate_left(turn % values.len().max(1));
-            let (resolved, again) = (resolve_siblings(&LastWriter, values.clone()), resolve_siblings(&LastWriter, turned));
+            let resolved = resolve_siblings(&LastWriter, values.clone());
+            let again = resolve_siblings(&LastWriter, turned);
             prop_assert_eq!(&resolved, &again);
             prop_assert_eq!(resolved.len(), values.len().min(1));
             for last in resolved {

@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn requests_are_spread_over_the_replicas() {
         let counts = |topology: &Topology, zone: Option<&str>| {
-            let (zone, mut counts) = (zone.map(Zone::from), BTreeMap::new());
+            let zone = zone.map(Zone::from);
+            let mut counts = BTreeMap::new();
             for random in 0..300 {
                 let node = next(
                     topology,

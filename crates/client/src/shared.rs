@@ -97,7 +97,8 @@ impl<T: Transport> Shared<T> {
         let Some(zone) = self.state.lock().zone.clone() else {
             return;
         };
-        let (topology, zone) = (self.topology(), zone.as_str());
+        let topology = self.topology();
+        let zone = zone.as_str();
         if !topology.has_zone(zone) {
             let help = "name a zone that `dynamokv ring` lists; gateways as seeds have none";
             tracing::warn!(zone, help, "no node in the zone");

@@ -140,8 +140,10 @@ impl Versions {
         self.attempts += page.attempts;
         self.degraded |= page.degraded;
         self.last_writer |= page.last_writer;
-        (self.context, self.more) = (page.context, page.more);
-        (self.answers, self.coordinator) = (page.answers, page.coordinator);
+        self.context = page.context;
+        self.more = page.more;
+        self.answers = page.answers;
+        self.coordinator = page.coordinator;
     }
 }
 

@@ -123,7 +123,8 @@ impl Cluster {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (addresses, mut failures) = (self.addresses.lock().clone(), Vec::new());
+        let addresses = self.addresses.lock().clone();
+        let mut failures = Vec::new();
         for address in addresses {
             match self.ask(&address, message.clone(), &call).await {
                 Err(Error::Unreachable(cause)) => failures.push(format!("{address}: {cause}")),
@@ -199,7 +200,8 @@ pub(crate) fn split<A>(
     members: &[Member],
     answers: Vec<Result<A, Error>>,
 ) -> (Vec<(&Member, A)>, Vec<Silent>) {
-    let (mut answered, mut silent) = (Vec::new(), Vec::new());
+    let mut answered = Vec::new();
+    let mut silent = Vec::new();
     for (member, answer) in members.iter().zip(answers) {
         match answer {
             Ok(answer) => answered.push((member, answer)),

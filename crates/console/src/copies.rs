@@ -22,7 +22,8 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
         cluster.ask_any(pb::RingRequest { locate }, method!(AdminClient::ring)),
         cluster.members(),
     );
-    let (place, members) = (ring?.location.unwrap_or_default(), members?);
+    let place = ring?.location.unwrap_or_default();
+    let members = members?;
     let roles = [
         ("owner", &place.owners[..]),
         ("next owner", &place.next_owners),
@@ -31,7 +32,8 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
             &place.fallbacks[..place.fallbacks.len().min(2 * place.owners.len())],
         ),
     ];
-    let (mut asked, mut named) = (Vec::<Member>::new(), Vec::new());
+    let mut asked = Vec::<Member>::new();
+    let mut named = Vec::new();
     for (role, ids) in roles {
         for member in ids
             .iter()

@@ -76,7 +76,8 @@ pub(crate) fn seen_by(name: &str, events: Vec<ClusterEvent>) -> impl Iterator<It
 /// again with later ones.
 pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
     events.sort_by_key(|event| event.time_ms);
-    let (mut merged, mut last) = (Vec::<Event>::new(), HashMap::new());
+    let mut merged = Vec::<Event>::new();
+    let mut last = HashMap::new();
     for event in events {
         let state = match event.kind.as_str() {
             "start" | "down" | "back" => ("live", event.node.clone()),

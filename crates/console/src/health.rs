@@ -44,7 +44,8 @@ impl Findings<'_> {
     pub(crate) fn health(&self) -> Health {
         let (level, sentence, help) = if !self.cut_off.is_empty() {
             let down = (!self.down.is_empty()).then(|| format!(", and {} down", are(&self.down)));
-            let (cut_off, down) = (are(&self.cut_off), down.unwrap_or_default());
+            let cut_off = are(&self.cut_off);
+            let down = down.unwrap_or_default();
             let sentence = format!("{cut_off} running, but cut off from the other nodes{down}.");
             let help = "check the network between the nodes; `dynamokv status --all` shows whom each one misses";
             ("bad", sentence, Some(help.to_owned()))
@@ -58,10 +59,8 @@ impl Findings<'_> {
                 Some(help),
             )
         } else if let Some(worst) = self.problems.first() {
-            let (level, nodes) = (
-                if worst.not_ready { "bad" } else { "warn" },
-                list(&worst.nodes),
-            );
+            let level = if worst.not_ready { "bad" } else { "warn" };
+            let nodes = list(&worst.nodes);
             (
                 level,
                 format!("On {nodes}, {}.", worst.what),
@@ -83,7 +82,8 @@ impl Findings<'_> {
         } else if self.members == 1 {
             ("good", "The only node is up.".to_owned(), None)
         } else {
-            let (members, replicas) = (self.members, self.replicas);
+            let members = self.members;
+            let replicas = self.replicas;
             (
                 "good",
                 format!("All {members} nodes are up, and each key has {replicas} owners."),

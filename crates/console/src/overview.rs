@@ -121,7 +121,8 @@ impl Overview {
         if let Some(last) = answer.events.last() {
             seen.next.events_after = last.number;
         }
-        (self.now_ms, seen.answered_ms) = (answer.now_ms, answer.now_ms);
+        self.now_ms = answer.now_ms;
+        seen.answered_ms = answer.now_ms;
         self.curves
             .add(std::mem::take(&mut answer.samples), answer.now_ms);
         let new = events::seen_by(&member.name, std::mem::take(&mut answer.events));
@@ -146,7 +147,8 @@ impl Overview {
             .iter()
             .filter_map(|member| Some((member, self.answer(member)?)));
         let answers: Vec<_> = answers.collect();
-        let (cut_off, problems) = (cut_off(&answers), problems(&answers));
+        let cut_off = cut_off(&answers);
+        let problems = problems(&answers);
         let state = |member: &Member| match self.answer(member) {
             Some(_) if cut_off.contains(member.node.as_str()) => "cut",
             None if !member.live => "down",
@@ -288,7 +290,8 @@ fn problems(answers: &Answers<'_>) -> Vec<Problem> {
                 nodes: Vec::new(),
             };
             let (worst, known) = all.entry(&problem.what).or_insert_with(|| (rank, new()));
-            (*worst, known.lasts_ms) = (rank.max(*worst), problem.lasts_ms.max(known.lasts_ms));
+            *worst = rank.max(*worst);
+            known.lasts_ms = problem.lasts_ms.max(known.lasts_ms);
             known.nodes.push(member.name.clone());
         }
     }

@@ -78,14 +78,16 @@ impl Console {
     /// page takes that from its address, which ends with `#secret=` and the secret.
     #[must_use]
     pub fn acting_as(mut self, identity: Identity, secret: String) -> Self {
-        (self.identity, self.screen.secret) = (Some(identity), Some(secret));
+        self.identity = Some(identity);
+        self.screen.secret = Some(secret);
         self
     }
 
     /// Shows the buttons of a playground, which these routes answer under `/playground`.
     #[must_use]
     pub fn with_playground(mut self, routes: Router) -> Self {
-        (self.routes, self.is_playground) = (routes.fallback_service(self.routes), true);
+        self.routes = routes.fallback_service(self.routes);
+        self.is_playground = true;
         self
     }
 
@@ -219,7 +221,8 @@ async fn key(
         let bytes = BASE64_STANDARD.decode(text).map(Bytes::from);
         bytes.map_err(|_| Error::Refused(format!("{field}: must be base64")))
     };
-    let (key, sort) = (decode("key", &named.key)?, decode("sort", &named.sort)?);
+    let key = decode("key", &named.key)?;
+    let sort = decode("sort", &named.sort)?;
     let read = Request::new(named.keyspace, key.clone(), Get::default());
     access
         .authorize(&read)

@@ -179,7 +179,8 @@ mod tests {
             let given = given.filter(|(_, value)| !value.is_empty());
             let headers =
                 given.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-            let (headers, uri) = (HeaderMap::from_iter(headers), Uri::from_static("/api/top"));
+            let headers = HeaderMap::from_iter(headers);
+            let uri = Uri::from_static("/api/top");
             assert_eq!(
                 screen.answer(&Method::GET, &uri, &headers).is_none(),
                 passes,

@@ -46,12 +46,16 @@ pub(crate) fn add(sum: &mut Traffic, other: &Traffic) {
 
 /// Takes the durations in a bucket to be spread evenly, as Prometheus does.
 fn quantile_ms(buckets: &[f64], share: f64) -> Option<f64> {
-    let (mut left, mut from, mut to) = (buckets.iter().sum::<f64>() * share, 0.0, 0.1);
+    let mut left = buckets.iter().sum::<f64>() * share;
+    let mut from = 0.0;
+    let mut to = 0.1;
     for &count in buckets {
         if count > 0.0 && left <= count {
             return Some(from + (to - from) * left / count);
         }
-        (left, from, to) = (left - count, to, to * 2.0);
+        left = left - count;
+        from = to;
+        to = to * 2.0;
     }
     None
 }
@@ -62,11 +66,12 @@ mod tests {
 
     #[test]
     fn percentiles_are_those_of_all_requests() {
-        let (mut sum, traffic) = (Traffic::default(), |durations: &[f64]| Traffic {
+        let mut sum = Traffic::default();
+        let traffic = |durations: &[f64]| Traffic {
             reads: durations.iter().sum(),
             durations: durations.to_vec(),
             ..Traffic::default()
-        });
+        };
         assert_eq!(Rates::of(&sum).p50_ms, None);
         add(&mut sum, &traffic(&[0.0, 98.0]));
         add(&mut sum, &traffic(&[0.0, 0.0, 0.0, 0.0, 2.0]));

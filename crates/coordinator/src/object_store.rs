@@ -89,7 +89,8 @@ impl<H: HintSink> Objects<H> {
 
     /// Returns whether a write has replaced a damaged record of the key.
     pub(crate) fn may_lack_writes(&self, token: Token) -> bool {
-        let (first, last) = (token, token);
+        let first = token;
+        let last = token;
         self.store.may_lack_writes(TokenRange { first, last })
     }
 

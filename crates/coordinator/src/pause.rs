@@ -256,7 +256,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_running_process_has_no_pauses() {
         let pauses = Arc::new(PauseDetector::default());
-        let (first, noticed) = (pauses.period(), pauses.subscribe());
+        let first = pauses.period();
+        let noticed = pauses.subscribe();
         let running = Arc::clone(&pauses);
         let task = tokio::spawn(async move { running.run().await });
         for _ in 0..100 {

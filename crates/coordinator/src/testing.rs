@@ -21,7 +21,8 @@ pub async fn check_transport<M: Membership, H: HintSink>(
     replica: &Replica<M, H>,
     absent: NodeId,
 ) {
-    let (transport, replica) = (ObjectTransport(transport), &*replica.general);
+    let transport = ObjectTransport(transport);
+    let replica = &*replica.general;
     replication::testing::check_transport(&transport, replica, absent, &keys(), &objects()).await;
 }
 

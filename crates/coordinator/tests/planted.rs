@@ -86,7 +86,8 @@ fn replicas_drop_superseded_values_unless_the_delta_lacks_its_context() {
 async fn copy_after_a_write_and_a_repair() -> Vec<String> {
     let cluster = Cluster::new(3, &Config::default());
     let reader = cluster.coordinator(NodeId(1));
-    let (ahead, behind) = (cluster.replica(NodeId(1)), cluster.replica(NodeId(2)));
+    let ahead = cluster.replica(NodeId(1));
+    let behind = cluster.replica(NodeId(2));
     cluster.fault(NodeId(3), Some(Fault::Stalled));
     let write = |store: &ObjectStore, body: &'static str| {
         let value = Value::new(HybridTime(1), body);

@@ -110,9 +110,11 @@ impl Gateway {
         };
         let redis = match &config.redis_listen {
             Some(address) => {
-                let (store, random) = (Arc::new(upstream.clone()), RandomState::new().hash_one(0));
+                let store = Arc::new(upstream.clone());
+                let random = RandomState::new().hash_one(0);
                 let front_end = FrontEnd::new(store, config.redis()?, random);
-                let (max, guard) = (config.connections_max, Arc::clone(&guard));
+                let max = config.connections_max;
+                let guard = Arc::clone(&guard);
                 let server =
                     RedisServer::start(address, front_end, max, guard, Some(Arc::clone(&pauses)));
                 Some(server.await.map_err(|reason| listen(address, reason))?)
@@ -224,7 +226,8 @@ impl Grpc {
             .close_after_pauses(pauses)
             .http_address(Some(config.http_listen.clone()))
             .guard(Arc::clone(&guard));
-        let (store, known) = (Arc::new(upstream.clone()), upstream.clone());
+        let store = Arc::new(upstream.clone());
+        let known = upstream.clone();
         let builder = builder.store(KvFrontEnd::new(store, move || known.topology()));
         let health = builder.health();
         let server = RunningServer::spawn(builder, listener, async move {
@@ -263,7 +266,8 @@ async fn serve_http(
     pauses: Option<Arc<PauseDetector>>,
     (guard, config): (&Arc<Guard>, &GatewayConfig),
 ) -> Result<HttpServer, Error> {
-    let (guard, hosts) = (Arc::clone(guard), config.hosts()?);
+    let guard = Arc::clone(guard);
+    let hosts = config.hosts()?;
     let server =
         HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);
     server.await.map_err(|reason| listen(address, reason))

@@ -36,11 +36,14 @@ impl Upstream {
         config: &GatewayConfig,
         security: ClientSecurity,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
-        let (seeds, zone, config) = (config.seeds.clone(), config.zone.clone(), config.client());
+        let seeds = config.seeds.clone();
+        let zone = config.zone.clone();
+        let config = config.client();
         let (sender, client) = watch::channel(None);
         let connecting = async move {
             loop {
-                let (security, config) = (security.clone(), config.clone());
+                let security = security.clone();
+                let config = config.clone();
                 match Client::connect_secured(security, config, seeds.iter().cloned()).await {
                     Ok(mut client) => {
                         tracing::info!("connected to the cluster");
@@ -115,7 +118,8 @@ impl Upstream {
 impl Store for Upstream {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         concurrently(requests, |request| async move {
-            let (method, began) = (request.method(), Instant::now());
+            let method = request.method();
+            let began = Instant::now();
             let is_probe = Probe::of(&request).is_some();
             let outcome = async { self.client()?.client.send(caller, request).await }.await;
             // Each client learns the clock by such a refusal. The attempt that follows is counted.

@@ -263,7 +263,8 @@ fn phi_at(deviations: f64) -> f64 {
 
 /// Returns the deviations at which phi reaches `phi`, by bisection: phi is monotone.
 pub(crate) fn deviations_at(phi: f64) -> f64 {
-    let (mut low, mut high) = (0.0, 32.0);
+    let mut low = 0.0;
+    let mut high = 32.0;
     for _ in 0..60 {
         let middle = (low + high) / 2.0;
         if phi_at(middle) < phi {

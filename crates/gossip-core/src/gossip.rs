@@ -224,10 +224,8 @@ impl Gossip {
 
     /// Returns the states of all known nodes that have not left, including this one, by id.
     pub fn members(&self) -> impl Iterator<Item = &NodeState> {
-        let (before, after) = (
-            self.peers.range(..self.local.id),
-            self.peers.range(self.local.id..),
-        );
+        let before = self.peers.range(..self.local.id);
+        let after = self.peers.range(self.local.id..);
         before
             .map(|(_, peer)| peer.state.as_ref())
             .chain(std::iter::once(&self.local))
@@ -399,7 +397,8 @@ impl Gossip {
         self.generation_reported = None;
         let now = self.timestamp();
         let liveness = PeerLiveness::new(now, self.first_heartbeat, Some(now));
-        let (id, version) = (self.local.id, self.local.version);
+        let id = self.local.id;
+        let version = self.local.version;
         self.nodes.put(Row::new(id, generation, version, liveness));
         Ok(())
     }

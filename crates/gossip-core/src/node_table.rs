@@ -59,7 +59,8 @@ impl Row {
     /// Sets how much of the state is known. Returns whether that changed.
     pub(crate) fn set_known(&mut self, generation: u64, version: u64) -> bool {
         let news = (self.generation, self.version) != (generation, version);
-        (self.generation, self.version) = (generation, version);
+        self.generation = generation;
+        self.version = version;
         // The fields are hashed in a chain, so that swapped values give another hash.
         let nodes = mix(mix(self.key).wrapping_add(generation));
         let view = mix(mix(nodes).wrapping_add(version));

@@ -236,7 +236,8 @@ fn only_a_known_or_removed_node_can_be_replaced() {
         candidate(2, Status::Up, true),
         replacement(9, 7),
     ];
-    let (none, left) = (BTreeSet::new(), BTreeSet::from([NodeId(7)]));
+    let none = BTreeSet::new();
+    let left = BTreeSet::from([NodeId(7)]);
     let unknown = planner(&facts, &candidates, &none);
     let request = MembershipRequest::Replace(NodeId(7));
     assert_eq!(
@@ -379,7 +380,8 @@ proptest! {
             let others = members.iter().filter(|id| sides >> **id & 1 != of);
             others.map(|id| NodeId(*id)).collect()
         };
-        let (one, other) = (side(0), side(1));
+        let one = side(0);
+        let other = side(1);
         let may = [one, other].map(|removed| current.keeps_majority_without(&removed));
         // If the two groups include all nodes, exactly one may.
         prop_assert_eq!(may.iter().filter(|may| **may).count(), 1, "{:?}", may);

@@ -284,7 +284,8 @@ impl World {
 
     fn restart(&mut self, id: u64) {
         // No start ends the quarantine of a real node.
-        let (disk, quarantined) = (self.node(id).disk(), self.node(id).quarantined);
+        let disk = self.node(id).disk();
+        let quarantined = self.node(id).quarantined;
         self.start(id, disk);
         self.node(id).quarantined = quarantined;
     }

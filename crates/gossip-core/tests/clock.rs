@@ -135,7 +135,8 @@ proptest! {
                 measure(&mut nodes, pair, start + SECOND * nth as u32, delays);
             }
         }
-        let (now, noon) = (start + 40 * SECOND, NOON + 40_000);
+        let now = start + 40 * SECOND;
+        let noon = NOON + 40_000;
         let times = nodes.iter().zip(&ahead);
         let times = times.map(|(node, own)| node.cluster_time(now, (noon + own) as u64));
         let times: Vec<_> = times.collect();

@@ -370,7 +370,8 @@ fn a_change_runs_through_all_stages_in_every_interleaving() {
 fn a_change_that_supersedes_another_starts_at_the_first_stage() {
     let mut facts = bootstrapped(&[1, 2]);
     facts.open(change(2, &[1], &[])).unwrap();
-    let (view, stage) = (ChangeView::default(), Stage::Announced);
+    let view = ChangeView::default();
+    let stage = Stage::Announced;
     let mark = |proposer: u64| {
         let change = change(proposer, &[1], &[]).id();
         StageMark { change, stage }
@@ -467,7 +468,8 @@ fn a_change_opens_once_and_ends_as_itself() {
 fn a_new_node_drops_the_change_of_a_dead_proposer_unless_acknowledged() {
     // Node 1 sent its change only to the new node 4, and died; the members are about to remove node
     // 1.
-    let (newcomer, none) = (NodeId(4), BTreeSet::new());
+    let newcomer = NodeId(4);
+    let none = BTreeSet::new();
     let with = |change: Change| {
         let mut facts = bootstrapped(&[1, 2, 3]);
         facts.open(change).unwrap();

@@ -12,7 +12,8 @@ use support::*;
 /// Runs an exchange whose messages are encoded on their way.
 fn exchange_encoded(from: &mut Gossip, to: &mut Gossip, now: Instant) {
     let mut message = Some(syn_of(from, to.local().profile.address.clone(), now));
-    let (mut from, mut to) = (from, to);
+    let mut from = from;
+    let mut to = to;
     while let Some(sent) = message {
         let received = Message::decode(&sent.encode()).unwrap();
         message = to.handle(now, received).unwrap();
@@ -31,7 +32,8 @@ fn alone(node: &mut Gossip, now: &mut Instant, time: Duration) {
 #[test]
 fn ordinary_words_are_keys_of_the_program() {
     let now = Instant::now();
-    let (mut one, mut two) = (machine(1, &[], now), machine(2, &[1], now));
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
     let other = NodeId(1).to_string();
     let entries = [("stopping", "false"), ("remove", &other), ("change", "x")];
     for (key, value) in entries {
@@ -50,7 +52,8 @@ fn ordinary_words_are_keys_of_the_program() {
 #[test]
 fn deleted_keys_make_room_for_new_ones() {
     let now = Instant::now();
-    let (mut one, mut two) = (machine(1, &[], now), machine(2, &[1], now));
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
     for job in 0..1_000 {
         let key = format!("job{job}");
         two.set_kv(&key, "running").unwrap();
@@ -63,7 +66,8 @@ fn deleted_keys_make_room_for_new_ones() {
 #[test]
 fn a_dead_node_is_forgotten_after_a_day() {
     let mut now = Instant::now();
-    let (mut one, mut two) = (machine(1, &[], now), machine(2, &[1], now));
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
     exchange(&mut two, &mut one, now);
     alone(&mut one, &mut now, 23 * 3600 * SECOND);
     assert!(one.member(NodeId(2)).is_some());
@@ -100,7 +104,8 @@ fn a_table_full_of_live_nodes_is_an_event() {
 #[test]
 fn a_stop_is_announced_under_the_word_that_earlier_releases_know() {
     let now = Instant::now();
-    let (mut one, mut two) = (machine(1, &[], now), machine(2, &[1], now));
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
     two.announce_stop();
     let syn = syn_of(&mut two, address(1), now);
     let syn_ack = one.handle(now, syn).unwrap().unwrap();

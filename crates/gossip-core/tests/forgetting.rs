@@ -48,7 +48,8 @@ fn after_churn(visitors: u64) -> (i64, u64) {
 }
 
 fn churn_leaves_nothing(visitors: u64) {
-    let (fresh, used) = (after_churn(0), after_churn(visitors));
+    let fresh = after_churn(0);
+    let used = after_churn(visitors);
     println!("bytes of heap and of traffic: fresh {fresh:?}, used {used:?}");
     // The collection stays, and heartbeats are greater numbers.
     assert!(used.0 <= fresh.0 + 128 && used.1 <= fresh.1 + fresh.1 / 10);
@@ -75,7 +76,9 @@ fn entries(node: &Gossip, of: u64) -> Option<BTreeMap<String, String>> {
 fn nothing_returns_under_loss_partitions_pauses_and_restarts() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed);
-        (cluster.loss, cluster.doubled, cluster.refuses) = (15, 10, false);
+        cluster.loss = 15;
+        cluster.doubled = 10;
+        cluster.refuses = false;
         (1..=5).for_each(|id| start(&mut cluster, id, 1));
         cluster.run(20 * SECOND);
         cluster.crash(5);

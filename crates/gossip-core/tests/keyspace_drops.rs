@@ -204,7 +204,8 @@ fn a_member_that_cannot_read_a_quota_is_named() {
     let refused = set(&mut nodes[0], SESSIONS, "keys-max=5").unwrap_err();
     assert!(refused.to_string().contains("`keyspace-limits=on`"));
     let refused = set(&mut nodes[0], "keyspace-limits", "on").unwrap_err();
-    let (feature, node) = ("keyspace-limits", NodeId(3));
+    let feature = "keyspace-limits";
+    let node = NodeId(3);
     assert_eq!(refused, Error::FeatureUnknown { feature, node });
     set(&mut nodes[0], SESSIONS, "strict").unwrap();
 }

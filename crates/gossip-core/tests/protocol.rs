@@ -318,7 +318,8 @@ fn heartbeats_stay_within_the_allowed_limit() {
 #[test]
 fn an_older_heartbeat_of_unknown_age_is_ignored() {
     let mut now = Instant::now();
-    let (mut witness, mut node) = (machine(1, &[], now), machine(2, &[1], now));
+    let mut witness = machine(1, &[], now);
+    let mut node = machine(2, &[1], now);
     (0..60).for_each(|_| drop(node.tick(now)));
     exchange(&mut node, &mut witness, now);
     let known = witness.heartbeats(NodeId(2)).unwrap();
@@ -337,7 +338,8 @@ fn an_older_heartbeat_of_unknown_age_is_ignored() {
         |beat: &&mut Heartbeat| (beat.number, beat.age) == (known as u16, Heartbeat::TOO_OLD);
     let beat = beats.into_iter().find(of_node).unwrap();
     // It took a slow path, and seems younger because of that.
-    (beat.number, beat.age) = (beat.number - 5, 9);
+    beat.number = beat.number - 5;
+    beat.age = 9;
     late.handle(now, Message::Syn(syn)).unwrap();
     assert_eq!(late.heartbeats(NodeId(2)), Some(known));
 }
@@ -345,7 +347,8 @@ fn an_older_heartbeat_of_unknown_age_is_ignored() {
 #[test]
 fn a_message_delayed_for_hours_does_not_report_an_earlier_run() {
     let mut now = Instant::now();
-    let (mut node, mut other) = (machine(1, &[2], now), machine(2, &[1], now));
+    let mut node = machine(1, &[2], now);
+    let mut other = machine(2, &[1], now);
     exchange(&mut other, &mut node, now);
     let old = syn_of(&mut other, address(1), now);
     for _ in 0..40_000 {

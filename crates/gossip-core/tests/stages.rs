@@ -185,7 +185,8 @@ fn a_refusal_names_the_reason() {
         "{skipped}"
     );
     let early = error(Some(Stage::Announced), Stage::Double);
-    let (leaving, joining) = (LEAVING.to_string(), JOINING.to_string());
+    let leaving = LEAVING.to_string();
+    let joining = JOINING.to_string();
     assert!(
         early.contains(&leaving) && early.contains(&joining),
         "{early}"

@@ -39,7 +39,8 @@ impl Discovery {
     /// # Errors
     /// [`Error::TooLong`] for more than 254 keys; otherwise as for [`Gossip::set_kv`].
     pub fn set(&self, key: impl Into<String>, value: impl Into<String>) -> Result<()> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         let changed = self.handle.with(|gossip| {
             let own = gossip.local();
             let given = own.entries().count() + 1;

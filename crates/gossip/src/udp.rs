@@ -65,7 +65,8 @@ impl UdpTransport {
                 limit: "<= 60 KiB over UDP",
             });
         }
-        let (udp, handle) = (Arc::new(self), GossipHandle::new(gossip));
+        let udp = Arc::new(self);
+        let handle = GossipHandle::new(gossip);
         let running = handle.clone();
         let task = tokio::spawn(async move {
             tokio::select! {

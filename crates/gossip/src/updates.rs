@@ -126,7 +126,8 @@ impl Reader {
                 Ok(event @ (Event::TableFull { .. } | Event::Refused { .. })) => {
                     // Otherwise a steady flow of problems would hide all changes.
                     self.compare();
-                    let (diagnosis, now) = (&mut self.diagnosis, Instant::now());
+                    let diagnosis = &mut self.diagnosis;
+                    let now = Instant::now();
                     let problem = self
                         .handle
                         .with(|gossip| diagnosis.judge(gossip, event, now));

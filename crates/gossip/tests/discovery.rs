@@ -54,7 +54,8 @@ async fn a_node_restarts_under_its_name_at_the_same_address_and_at_another() {
 #[tokio::test]
 async fn a_slow_reader_reaches_the_present_state() {
     let seed = node("c", "seed").bind(ANY).await.unwrap();
-    let (mut slow, mut fast) = (seed.updates(), seed.updates());
+    let mut slow = seed.updates();
+    let mut fast = seed.updates();
     let web = node("c", "web").seed(seed.address());
     let web = web.bind(ANY).await.unwrap();
     for value in (0..=1_100).map(|value| value.to_string()) {

@@ -63,7 +63,8 @@ impl HintIndex {
                 tracing::error!(marker = ?stored, "unreadable hint marker");
                 continue;
             };
-            let (entry, since_ms) = (targets.entry(target).or_default(), marker::since_ms(&value));
+            let entry = targets.entry(target).or_default();
+            let since_ms = marker::since_ms(&value);
             match marker::marked(&stored) {
                 Some(Marked::Slice(slice)) => entry.hold(slice, since_ms),
                 // An unreadable marker takes up space too, so it counts.

@@ -144,7 +144,8 @@ impl HintLog {
             portions: Vec::new(),
             next: None,
         };
-        let (mut seen, mut bytes) = (0, 0);
+        let mut seen = 0;
+        let mut bytes = 0;
         let mut oldest_ms = None;
         let mut last: Option<ObjectKey> = None;
         for found in snapshot.range(&Family::HINTS, range.bounds())? {
@@ -205,7 +206,8 @@ impl HintLog {
         mut after: Option<ObjectKey>,
         limits: &PageLimits,
     ) -> Result<HintPage> {
-        let (items_max, bytes_max) = (limits.items.get(), limits.bytes.get());
+        let items_max = limits.items.get();
+        let bytes_max = limits.bytes.get();
         let mut page = Page::default();
         let mut pending = Pending {
             target,

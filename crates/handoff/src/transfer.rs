@@ -316,7 +316,8 @@ impl Transfer {
         } else {
             Vec::new()
         };
-        let (source, after) = (source.node, source.after.clone());
+        let after = source.after.clone();
+        let source = source.node;
         for asked in iter::once(&partition).chain(&further) {
             self.ranges.get_mut(asked)?.under_way = Some(source);
             self.waiting.remove(asked);

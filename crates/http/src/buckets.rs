@@ -89,10 +89,8 @@ mod tests {
             kind: MetricType::Histogram,
             help: "Halves",
         };
-        let (buckets, locked) = (
-            Buckets::new([0, 3, 8], 2.0),
-            Histogram::new([0.0, 1.5, 4.0]),
-        );
+        let buckets = Buckets::new([0, 3, 8], 2.0);
+        let locked = Histogram::new([0.0, 1.5, 4.0]);
         for number in [0, 1, 3, 4, 8, 9, 9, 500] {
             buckets.observe(number);
             locked.observe(number as f64 / 2.0);

@@ -100,8 +100,10 @@ impl Conditions {
                 _ => Ok(backend.send(request).await?),
             };
         }
-        let (began, only) = (Instant::now(), self.only_version());
-        let (mut version, mut waited) = (only.unwrap_or(NO_VERSION), Duration::ZERO);
+        let began = Instant::now();
+        let only = self.only_version();
+        let mut version = only.unwrap_or(NO_VERSION);
+        let mut waited = Duration::ZERO;
         loop {
             let mut attempt = request.clone();
             attempt.charge(waited)?;
@@ -128,7 +130,8 @@ impl Conditions {
             waited = began.elapsed();
             if waited >= request.timeout.unwrap_or(CONTENDED_MAX) {
                 let message = "other writes of the key came first each time; the request had no effect, retry with backoff";
-                let (kind, reason) = (ErrorKind::Overloaded, Reason::Overloaded);
+                let kind = ErrorKind::Overloaded;
+                let reason = Reason::Overloaded;
                 return Err(Failure::new(kind, reason, message).into());
             }
         }

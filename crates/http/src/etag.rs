@@ -41,7 +41,8 @@ impl Tags {
         if text.trim() == "*" {
             return Some(Self::Any);
         }
-        let (mut rest, mut versions) = (text, Vec::new());
+        let mut rest = text;
+        let mut versions = Vec::new();
         loop {
             rest = rest.trim_start_matches([' ', '\t', ',']);
             if rest.is_empty() {

@@ -126,7 +126,8 @@ pub(crate) async fn range(
         path::query_bytes(&uri, "to"),
     );
     (range.from, range.to) = cursor::rest_of_range(bounds, options.reverse, &options.cursor)?;
-    (range.reverse, range.limit) = (options.reverse, options.limit);
+    range.reverse = options.reverse;
+    range.limit = options.limit;
     let mut request = KeyPath::of(&uri)?.request(range, options.r, options.timeout_ms);
     request.mode = options.mode.into();
     let page: Items = backend.send(request).await?;

@@ -205,7 +205,8 @@ pub(crate) async fn touch_key(
         return Err(Problem::bad_request(detail));
     }
     let mut write = options.write(&headers)?;
-    (write.touch, write.value) = (true, Some(Bytes::new()));
+    write.touch = true;
+    write.value = Some(Bytes::new());
     let request = options.request(path, write);
     let reply = Conditions::of_write(&headers)?
         .write(&backend, request)
@@ -263,7 +264,8 @@ impl WriteOptions {
         write.context = context::of_request(headers)?;
         repeat::identify(&mut write, headers, self.repeated, self.age_ms)?;
         write.ttl = self.ttl_ms.map(Duration::from_millis);
-        (write.replace, write.keep_ttl) = (self.replace, self.keep_ttl);
+        write.replace = self.replace;
+        write.keep_ttl = self.keep_ttl;
         Ok(write)
     }
 

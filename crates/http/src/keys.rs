@@ -99,7 +99,8 @@ async fn page(
             ));
         }
     };
-    (list.limit, list.partition_keys) = (Some(limit), partition_keys);
+    list.limit = Some(limit);
+    list.partition_keys = partition_keys;
     let page: Keys = backend
         .send(path.request(list, options.r, options.timeout_ms))
         .await?;

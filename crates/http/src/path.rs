@@ -22,7 +22,8 @@ impl KeyPath {
     /// `.../keys/?key={key}`.
     pub(crate) fn of(uri: &Uri) -> Result<Self, Problem> {
         let path = uri.path().splitn(6, '/').nth(5).unwrap_or_default();
-        let (path, query) = (decoded(path), query_bytes(uri, KEY_PARAMETER));
+        let path = decoded(path);
+        let query = query_bytes(uri, KEY_PARAMETER);
         let key = match (path.is_empty(), query.is_empty()) {
             (false, true) => path,
             (true, false) => query,
@@ -54,7 +55,8 @@ impl KeyPath {
         timeout_ms: Option<u32>,
     ) -> Request {
         let mut request = Request::new(self.keyspace, self.key, operation);
-        (request.sort, request.quorum) = (self.sort, quorum);
+        request.sort = self.sort;
+        request.quorum = quorum;
         request.timeout = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
         request
     }

@@ -51,7 +51,8 @@ pub(crate) async fn post_key(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let (options, path) = (query(options)?, KeyPath::of(&uri)?);
+    let options = query(options)?;
+    let path = KeyPath::of(&uri)?;
     let conditions = Conditions::of_write(&headers)?;
     let write = options.write(&headers, &conditions)?;
     if !body.is_end_stream() {
@@ -131,7 +132,8 @@ fn integer(name: &str, text: Option<&str>) -> Result<Option<i64>, Failure> {
                     "{name}: begins with a space, which is what `+` means in a query; leave it out"
                 )
             } else {
-                let (min, max) = (i64::MIN, i64::MAX);
+                let min = i64::MIN;
+                let max = i64::MAX;
                 format!("{name}: must be an integer from {min} to {max}")
             })
         })

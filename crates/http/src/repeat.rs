@@ -32,7 +32,8 @@ pub(crate) fn identify(
     repeated: bool,
     age_ms: Option<u64>,
 ) -> Result<(), Failure> {
-    (write.repeated, write.age) = (repeated, age_ms.map(Duration::from_millis));
+    write.repeated = repeated;
+    write.age = age_ms.map(Duration::from_millis);
     write.deadline_ms = deadline_ms(headers)?;
     match headers.get("idempotency-key") {
         Some(key) if key.is_empty() => return Err(Failure::malformed("idempotency-key: empty")),

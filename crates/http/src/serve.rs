@@ -76,7 +76,8 @@ impl Server {
         hosts: AllowedHosts,
     ) -> io::Result<Self> {
         let server = dynamokv_serve::Server::new(connections_max).close_after_pauses(pauses);
-        let (listener, front) = (TcpListener::bind(address).await?, Front::Hosts(hosts));
+        let listener = TcpListener::bind(address).await?;
+        let front = Front::Hosts(hosts);
         Self::spawn(server.guard(guard), listener, Http { routes, front })
     }
 
@@ -91,10 +92,8 @@ impl Server {
         connections_max: usize,
         guard: Arc<Guard>,
     ) -> io::Result<Self> {
-        let (server, front) = (
-            dynamokv_serve::Server::new(connections_max),
-            Front::Site(site),
-        );
+        let server = dynamokv_serve::Server::new(connections_max);
+        let front = Front::Site(site);
         Self::spawn(server.guard(guard), listener, Http { routes, front })
     }
 

@@ -47,7 +47,8 @@ pub(crate) const EXPIRES_HEADER: &str = "dynamokv-expires-ms";
 
 /// Returns the response 300 with all values.
 pub(crate) fn answer(form: Format, reply: Values) -> Response {
-    let (context, more) = (reply.context.clone(), reply.more);
+    let context = reply.context.clone();
+    let more = reply.more;
     let (content_type, body) = match form {
         Format::Json => ("application/json".to_owned(), json(reply)),
         Format::Multipart => multipart(&reply.values),

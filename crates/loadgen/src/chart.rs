@@ -40,13 +40,15 @@ struct Scale {
 
 impl Scale {
     fn over(values: impl Iterator<Item = f64>, logarithmic: bool) -> Self {
-        let (mut least, mut greatest) = (f64::INFINITY, f64::NEG_INFINITY);
+        let mut least = f64::INFINITY;
+        let mut greatest = f64::NEG_INFINITY;
         for value in values.filter(|value| value.is_finite()) {
             least = least.min(value);
             greatest = greatest.max(value);
         }
         if least > greatest {
-            (least, greatest) = (0.0, 1.0);
+            least = 0.0;
+            greatest = 1.0;
         }
         let (from, to) = if logarithmic {
             (
@@ -124,7 +126,8 @@ impl Chart<'_> {
     }
 
     fn axes(&self, svg: &mut String, x: &Scale, y: &Scale) {
-        let (right, bottom) = (LEFT + ACROSS, TOP + DOWN);
+        let right = LEFT + ACROSS;
+        let bottom = TOP + DOWN;
         for tick in x.ticks() {
             let at = LEFT + x.place(tick) * ACROSS;
             let text = escape(&(self.x.write)(tick));

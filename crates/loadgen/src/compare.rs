@@ -61,7 +61,8 @@ fn of_run(before: &RunResult, after: &RunResult) -> Vec<Difference> {
         .filter_map(|action| Some((before.of(action.action)?, action)));
     let difference = pairs.map(|(old, new)| {
         let us = |old: u64, new: u64| Ratio::new(old as f64, new as f64);
-        let (was, is) = (&old.latency, &new.latency);
+        let was = &old.latency;
+        let is = &new.latency;
         Difference {
             run: after.name.clone(),
             action: new.action,

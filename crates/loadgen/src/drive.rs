@@ -91,7 +91,8 @@ pub(crate) async fn open<T: Target>(
         let Some(step) = worker.draw(&mut dice) else {
             break;
         };
-        let (worker, lane) = (Arc::clone(worker), started);
+        let worker = Arc::clone(worker);
+        let lane = started;
         tasks.spawn(async move {
             worker.run_step(lane, step, due, start).await;
             drop(permit);

@@ -95,7 +95,8 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
 
 impl Services {
     async fn counted(&self, call: Call) -> Result<Reply, RequestError> {
-        let (method, began) = (call.method(), Instant::now());
+        let method = call.method();
+        let began = Instant::now();
         let label = self
             .gate
             .requests

@@ -73,7 +73,8 @@ async fn a_register_outlasts_removals(at_once: bool) -> bool {
     let key = ObjectKey::new("locks", "key").unwrap();
     let owners = nodes[0].view().current.owners(key.token()).to_vec();
     let node = |id: NodeId| nodes.iter().find(|parts| parts.id() == id).unwrap();
-    let (cut_off, third) = (&owners[..2], node(owners[2]).service());
+    let cut_off = &owners[..2];
+    let third = node(owners[2]).service();
     network.apart.lock().extend(cut_off);
     put(node(cut_off[0]), &key, Some("v"), CausalContext::new()).await;
     let other = nodes
@@ -99,7 +100,8 @@ async fn a_register_outlasts_removals(at_once: bool) -> bool {
     sleep(Duration::from_secs(60)).await;
     network.apart.lock().clear();
 
-    let (options, mut values) = (Options::default(), None);
+    let options = Options::default();
+    let mut values = None;
     let request = GetRequest { key, options };
     until(async || {
         let read = third.get(request.clone()).await;
@@ -198,7 +200,8 @@ fn a_lost_vote_decides_only_if_generations_are_ignored() {
 #[test]
 fn a_late_message_revives_a_forgotten_register_only_without_the_floor() {
     let is_revived = || {
-        let (acceptor, ring) = (acceptor(1), PartitionRing::new(1, 1, []).unwrap());
+        let acceptor = acceptor(1);
+        let ring = PartitionRing::new(1, 1, []).unwrap();
         let key = ObjectKey::new("locks", "key").unwrap();
         let accepts = |ballot| {
             let step = |slot: &mut Slot| Ok::<_, Error>(slot.accept(ballot, &Register::default()));

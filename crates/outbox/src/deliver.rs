@@ -71,7 +71,8 @@ impl<M, S: Store<M>> Outbox<M, S> {
                         report.delivered += 1;
                         continue;
                     };
-                    let (receiver, id) = (batch.receiver().to_owned(), message.id);
+                    let receiver = batch.receiver().to_owned();
+                    let id = message.id;
                     report.failures.push(Failure {
                         receiver,
                         id,

@@ -99,7 +99,8 @@ impl<C> TargetState<C> {
 
     fn end_pass(&mut self) {
         self.from = None;
-        (self.released, self.left) = (0, 0);
+        self.released = 0;
+        self.left = 0;
     }
 
     /// Sets the time of the next pass after one that reached the end.
@@ -152,7 +153,8 @@ impl<T: Ord + Clone, C: Clone> Scheduler<T, C> {
     /// O(log targets).
     pub fn on_up(&mut self, target: T) {
         if let Some(state) = self.targets.get_mut(&target) {
-            (state.failures, state.stalls) = (0, 0);
+            state.failures = 0;
+            state.stalls = 0;
             state.due = None;
         }
         self.live.insert(target);
@@ -193,7 +195,8 @@ impl<T: Ord + Clone, C: Clone> Scheduler<T, C> {
             left,
             next,
         } = outcome;
-        let (backoff, batch_units) = (self.backoff(), self.batch_units());
+        let backoff = self.backoff();
+        let batch_units = self.batch_units();
         let Some(state) = finish_job(&mut self.targets, &mut self.under_way, target) else {
             return;
         };

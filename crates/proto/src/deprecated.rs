@@ -103,7 +103,8 @@ macro_rules! key_value_by_store {
             let $this = self;
             Box::pin(async move {
                 let request = TryInto::try_into(request).map_err(dynamokv_api::Failure::from)?;
-                let (store, caller) = ($store, $caller);
+                let store = $store;
+                let caller = $caller;
                 let sent = dynamokv_api::Store::send::<dynamokv_api::$plain>(store, caller, request);
                 Ok(sent.await?.into())
             })

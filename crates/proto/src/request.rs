@@ -33,7 +33,8 @@ impl TryFrom<Request> for KvRequest {
     type Error = Failure;
 
     fn try_from(request: Request) -> Result<Self, Failure> {
-        let (keyspace, quorum) = (request.keyspace, request.quorum);
+        let keyspace = request.keyspace;
+        let quorum = request.quorum;
         let mode = match request.mode {
             QuorumMode::Sloppy => pb::QuorumMode::Sloppy.into(),
             QuorumMode::Strict => pb::QuorumMode::Strict.into(),
@@ -235,8 +236,10 @@ impl TryFrom<pb::GetRequest> for Request {
 /// Completes a write by the fields that the messages of puts and deletes share.
 macro_rules! write_request {
     ($write:ident, $message:ident) => {{
-        ($write.context, $write.idempotency_key) = ($message.context, $message.idempotency_key);
-        ($write.if_version, $write.repeated) = ($message.if_version, $message.repeated);
+        $write.context = $message.context;
+        $write.idempotency_key = $message.idempotency_key;
+        $write.if_version = $message.if_version;
+        $write.repeated = $message.repeated;
         $write.replace = $message.replace;
         $write.age = $message.age_ms.map(Duration::from_millis);
         let is_guarded = $write.replace || $write.keep_ttl || $write.is_program;
@@ -272,15 +275,18 @@ impl TryFrom<pb::PutRequest> for Request {
         {
             name("increment", key, None)?;
             let increment = write.increment.insert(Increment::by(by));
-            (increment.min, increment.max) = (min, max);
+            increment.min = min;
+            increment.max = max;
         }
         if let Some(settle) = message.settle {
             name("settle", settle.key, None)?;
             write.settle = true;
         }
-        (write.content_type, write.return_values) = (message.content_type, message.return_values);
+        write.content_type = message.content_type;
+        write.return_values = message.return_values;
         write.ttl = message.ttl_ms.map(Duration::from_millis);
-        (write.keep_ttl, write.is_program) = (message.keep_ttl, message.is_program);
+        write.keep_ttl = message.keep_ttl;
+        write.is_program = message.is_program;
         write_request!(write, message)
     }
 }
@@ -305,8 +311,10 @@ impl TryFrom<pb::Operation> for Request {
 impl From<pb::RangeRequest> for Request {
     fn from(message: pb::RangeRequest) -> Self {
         let mut range = Range::default();
-        (range.from, range.to) = (message.from, message.to);
-        (range.reverse, range.limit) = (message.reverse, message.limit);
+        range.from = message.from;
+        range.to = message.to;
+        range.reverse = message.reverse;
+        range.limit = message.limit;
         let request = Self::new(message.keyspace, message.key, range);
         with_limits(request, message.r, message.timeout_ms)
     }
@@ -315,7 +323,8 @@ impl From<pb::RangeRequest> for Request {
 impl From<pb::ListKeysRequest> for Request {
     fn from(message: pb::ListKeysRequest) -> Self {
         let mut list = ListKeys::default();
-        (list.cursor, list.limit) = (message.cursor, message.limit);
+        list.cursor = message.cursor;
+        list.limit = message.limit;
         let request = Self::new(message.keyspace, message.prefix, list);
         with_limits(request, message.r, message.timeout_ms)
     }
@@ -324,7 +333,9 @@ impl From<pb::ListKeysRequest> for Request {
 impl From<pb::DeleteRangeRequest> for Request {
     fn from(message: pb::DeleteRangeRequest) -> Self {
         let mut range = DeleteRange::default();
-        (range.from, range.to, range.read_quorum) = (message.from, message.to, message.r);
+        range.from = message.from;
+        range.to = message.to;
+        range.read_quorum = message.r;
         let request = Self::new(message.keyspace, message.key, range);
         with_limits(request, message.w, message.timeout_ms)
     }
@@ -347,7 +358,8 @@ fn of_object(
             let message = "item: the request has a `key` too; send one of them";
             return Err(Failure::malformed(message));
         }
-        (request.key, request.sort) = (item.key, Some(item.sort));
+        request.key = item.key;
+        request.sort = Some(item.sort);
     }
     request.mode = match pb::QuorumMode::try_from(mode) {
         Ok(pb::QuorumMode::Unspecified | pb::QuorumMode::Sloppy) => QuorumMode::Sloppy,

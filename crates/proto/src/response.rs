@@ -29,7 +29,8 @@ impl From<pb::Value> for Value {
             time => HybridTime(time),
         };
         let mut value = Self::new(message.value, time, message.clock);
-        (value.content_type, value.expires_ms) = (message.content_type, message.expires_ms);
+        value.content_type = message.content_type;
+        value.expires_ms = message.expires_ms;
         value
     }
 }

@@ -34,16 +34,19 @@ impl From<Failure> for pb::Failure {
 
 impl From<pb::Failure> for Failure {
     fn from(sent: pb::Failure) -> Self {
-        let (kind, reason) = (sent.kind().into(), Reason::named(&sent.reason));
+        let kind = sent.kind().into();
+        let reason = Reason::named(&sent.reason);
         let mut failure = Self::new(kind, reason, sent.message);
-        (failure.limit, failure.present_version) = (sent.limit, sent.present_version);
+        failure.limit = sent.limit;
+        failure.present_version = sent.present_version;
         failure.answers = known_answers(sent.answers);
         // Earlier releases have the version only in the message.
         if kind == ErrorKind::Precondition
             && sent.reason.is_empty()
             && let Some(version) = present_version(&failure.message)
         {
-            (failure.reason, failure.present_version) = (Reason::VersionDiffers, Some(version));
+            failure.reason = Reason::VersionDiffers;
+            failure.present_version = Some(version);
         }
         failure
     }

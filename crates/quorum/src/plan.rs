@@ -312,7 +312,8 @@ mod tests {
             let members = (1..=5).map(|id| Member::new(NodeId(id)));
             Arc::new(PartitionRing::new(8, replicas, members).unwrap())
         };
-        let (current, next) = (ring(3), ring(5));
+        let current = ring(3);
+        let next = ring(5);
         let token = Token(7);
         let owners = current.owners(token).to_vec();
         let mut view = View::fixed(owners[0], current);

@@ -99,7 +99,8 @@ mod tests {
     }
 
     fn errors() -> Vec<Error> {
-        let (node, reason) = (NodeId(1), || "words".into());
+        let node = NodeId(1);
+        let reason = || "words".into();
         let key = || ObjectKey::new("default", "k").ok();
         let path = || Path::new("/data").into();
         let family = Family::META;
@@ -166,7 +167,8 @@ mod tests {
             Refusal::NotOwner,
             Refusal::OtherCluster,
         ];
-        let (needed, answers) = (2, Vec::new);
+        let needed = 2;
+        let answers = Vec::new;
         let mut errors = vec![
             Error::Quorum {
                 field: "w",

@@ -158,7 +158,8 @@ impl<A> ScanOp<A> {
         for at in 0..self.partitions.len() {
             while let Some(node) = self.next_owner(&self.partitions[at]) {
                 let number = *numbers.entry(node).or_insert_with(|| {
-                    let (number, partitions) = (self.asks.len(), Vec::new());
+                    let number = self.asks.len();
+                    let partitions = Vec::new();
                     self.asks.push((
                         ScanAsk {
                             number,

@@ -41,7 +41,8 @@ pub fn matches_within(mut pattern: &[u8], mut text: &[u8], steps: &mut u64) -> O
         let Some((rest, [_, later @ ..])) = after_star else {
             return Some(false);
         };
-        (pattern, text) = (rest, later);
+        pattern = rest;
+        text = later;
         after_star = Some((pattern, text));
     }
 }

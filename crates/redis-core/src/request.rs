@@ -96,7 +96,8 @@ impl Parser {
             if !self.word(input, max)? {
                 return Ok(None);
             }
-            (self.words_left, self.word_left) = (self.words_left - 1, None);
+            self.words_left = self.words_left - 1;
+            self.word_left = None;
         }
         let Self {
             words,
@@ -136,7 +137,8 @@ impl Parser {
         if self.is_skipping {
             let skipped = left.min(input.len());
             input.advance(skipped);
-            (self.words, self.word_left) = (Vec::new(), Some(left - skipped));
+            self.words = Vec::new();
+            self.word_left = Some(left - skipped);
             return Ok(left == skipped);
         }
         if input.len() < left {
@@ -171,7 +173,8 @@ fn number(digits: &[u8]) -> Option<i64> {
 /// Splits a line at white space outside of quotes. Returns `None` if a quote does not end, or ends
 /// within a word.
 fn inline(line: &[u8]) -> Option<Vec<Bytes>> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
+    let mut words = Vec::new();
+    let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
         let is_end = |byte: &u8| byte.is_ascii_whitespace() || b"\"'".contains(byte);
         let (plain, after) = rest.split_at(rest.iter().position(is_end).unwrap_or(rest.len()));
@@ -222,7 +225,9 @@ mod tests {
 
     /// Feeds the bytes in pieces, until they are malformed.
     fn received(bytes: &[u8], piece: usize, bytes_max: usize) -> Vec<Received> {
-        let (mut parser, mut input, mut all) = (Parser::default(), BytesMut::new(), Vec::new());
+        let mut parser = Parser::default();
+        let mut input = BytesMut::new();
+        let mut all = Vec::new();
         for piece in bytes.chunks(piece) {
             input.extend_from_slice(piece);
             while let Some(next) = parser.next(&mut input, bytes_max) {

@@ -125,7 +125,8 @@ impl<'a> Client<'a> {
             Ok(Order::Own(Verb::Auth, words)) => self.authenticate(&words[1..]).await?,
             Ok(Order::Own(Verb::Hello, words)) => self.hello(&words[1..]).await?,
             order => {
-                let (order, access) = (order?, self.access().await?);
+                let order = order?;
+                let access = self.access().await?;
                 return self.run(order, &access).await;
             }
         };

@@ -33,7 +33,8 @@ impl Pages<'_> {
         let Some(mut list) = self.next.take() else {
             return Ok(None);
         };
-        let (prefix, operation) = (self.prefix.clone(), list.clone().into());
+        let prefix = self.prefix.clone();
+        let operation = list.clone().into();
         let page: Keys = self.keyspace.send(prefix, operation).await?;
         self.next = page.cursor.map(|cursor| {
             list.cursor = cursor;
@@ -102,7 +103,8 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) async fn size(self) -> Result<Reply, Fault> {
-        let (mut pages, mut count) = (self.pages(&Bytes::new(), ListKeys::default()), 0);
+        let mut pages = self.pages(&Bytes::new(), ListKeys::default());
+        let mut count = 0;
         while let Some(page) = pages.next().await? {
             count += page.len() as i64;
         }
@@ -111,7 +113,8 @@ impl<'a> Keyspace<'a> {
 
     /// Deletes key by key. That needs no role of an operator, and is quick for few keys.
     pub(crate) async fn flush(self) -> Result<(), Fault> {
-        let (mut pages, mut has_begun) = (self.pages(&Bytes::new(), ListKeys::default()), false);
+        let mut pages = self.pages(&Bytes::new(), ListKeys::default());
+        let mut has_begun = false;
         let deleted = async {
             while let Some(page) = pages.next().await? {
                 has_begun |= !self.each("del", page.chunks(1)).await?.is_empty();
@@ -142,7 +145,9 @@ impl<'a> Keyspace<'a> {
     pub(crate) async fn scan(self, words: &[Bytes]) -> Result<Reply, Fault> {
         let cursor = lower(&words[1]).parse::<u64>();
         let cursor = cursor.map_err(|_| Fault::new("ERR invalid cursor"))?;
-        let (mut pattern, mut count, mut wanted) = (&Bytes::from("*"), COUNT_MIN, None);
+        let mut pattern = &Bytes::from("*");
+        let mut count = COUNT_MIN;
+        let mut wanted = None;
         for option in words[2..].chunks(2) {
             match (lower(&option[0]).as_str(), option.get(1)) {
                 ("match", Some(word)) => pattern = word,

@@ -153,7 +153,8 @@ pub(crate) fn lower(word: &[u8]) -> String {
 
 /// Returns the error for a subcommand that is unknown, or has a wrong number of arguments.
 pub(crate) fn unknown_subcommand(words: &[Bytes]) -> Reply {
-    let (command, sub) = (lower(&words[0]), lower(&words[1]));
+    let command = lower(&words[0]);
+    let sub = lower(&words[1]);
     Reply::error(format!(
         "ERR unknown subcommand or wrong number of arguments for '{sub}' of '{command}'"
     ))

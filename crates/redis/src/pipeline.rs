@@ -150,7 +150,8 @@ impl<S: Connection> Pipeline<'_, S> {
             // A transaction must still begin and end, or its rest could run outside of one.
             Ok(Order::Own(Verb::Multi | Verb::Discard | Verb::Quit | Verb::Reset, _)) => order,
             Ok(Order::Own(Verb::Exec, _)) if self.is_in_doubt => {
-                (self.client.transaction, self.client.watch) = (None, None);
+                self.client.transaction = None;
+                self.client.watch = None;
                 Err(behind_unknown())
             }
             _ if self.is_in_doubt => Err(behind_unknown()),
@@ -175,7 +176,8 @@ impl<S: Connection> Pipeline<'_, S> {
     async fn run_shared(&mut self, first: Command) {
         let length = |command: &Command| command.words().iter().map(Bytes::len).sum::<usize>();
         let key = first.keys().next().cloned().unwrap_or_default();
-        let (is_write, mut bytes) = (first.spec().is_write, length(&first));
+        let is_write = first.spec().is_write;
+        let mut bytes = length(&first);
         let mut program = Program::new(vec![first], self.client.protocol);
         while program.commands.len() < SHARED_MAX {
             match self.next() {

@@ -44,7 +44,8 @@ impl<'a> Named<'a> {
 impl Keyspace<'_> {
     /// Runs a command with any number of keys, and returns its encoded reply.
     pub(crate) async fn command(&self, command: Command) -> Result<Bytes, Fault> {
-        let (name, words) = (command.spec().name, command.words());
+        let name = command.spec().name;
+        let words = command.words();
         let reply = match (Named::of(command.keys()), name) {
             (Named::One(key), _) => return self.one(&key.clone(), command).await,
             (Named::None, _) => {
@@ -107,7 +108,8 @@ impl Keyspace<'_> {
             }
             match faults.into_iter().max_by_key(Fault::is_unknown) {
                 Some(fault) if is_write && !replies.is_empty() => {
-                    let (done, all) = (replies.len(), calls.len());
+                    let done = replies.len();
+                    let all = calls.len();
                     return Err(fault.after(&format!("applied to {done} of {all} keys")));
                 }
                 Some(fault) => return Err(fault),
@@ -157,8 +159,10 @@ impl Keyspace<'_> {
 
     /// Copies a key to another one, and for a rename then deletes it.
     async fn transfer(&self, name: &str, words: &[Bytes]) -> Result<Reply, Fault> {
-        let (from, to) = (&words[1], &words[2]);
-        let (mut replaces, mut options) = (name == "rename", words[3..].iter());
+        let from = &words[1];
+        let to = &words[2];
+        let mut replaces = name == "rename";
+        let mut options = words[3..].iter();
         while let Some(option) = options.next() {
             match lower(option).as_str() {
                 "replace" => replaces = true,

@@ -81,7 +81,8 @@ impl Memory {
             Operation::Write(write) => (write.value.unwrap(), Some(write.idempotency_key)),
             other => panic!("{other:?}"),
         };
-        let (entries, program) = (&mut *self.entries.lock(), Program::decode(program).unwrap());
+        let entries = &mut *self.entries.lock();
+        let program = Program::decode(program).unwrap();
         let found = entries.get(&request.key).cloned();
         let key = Key::new(request.key.clone(), found, Context::at(0));
         let (mut answer, change) = program
@@ -134,7 +135,8 @@ impl Listener for One {
 }
 
 fn connect() -> (Redis<DuplexStream>, Arc<Memory>) {
-    let ((near, far), store) = (duplex(1 << 16), Arc::<Memory>::default());
+    let (near, far) = duplex(1 << 16);
+    let store = Arc::<Memory>::default();
     let front_end = FrontEnd::new(store.clone(), Config::default(), 0);
     let pauses = Arc::new(PauseDetector::default());
     let server = Server::new(1).close_after_pauses(Some(Arc::clone(&pauses)));
@@ -190,7 +192,8 @@ async fn what_follows_an_unknown_command_is_refused_until_the_client_knows() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pipeline_goes_on_behind_a_command_without_effect_and_fails_quickly() {
-    let ((mut redis, store), began) = (connect(), Instant::now());
+    let (mut redis, store) = connect();
+    let began = Instant::now();
     store.plan("a", &[NOT_APPLIED]);
     let expected = "-NOTAPPLIED as planned; ".repeat(100) + ":1";
     redis
@@ -439,7 +442,8 @@ fn databases_are_numbers_with_names() {
 fn the_manual_has_the_table_of_commands() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/redis.md");
     let page = std::fs::read_to_string(path).unwrap();
-    let (start, table) = (page.find("| for | commands |").unwrap(), command_table());
+    let start = page.find("| for | commands |").unwrap();
+    let table = command_table();
     let end = start + page[start..].find("\n## ").unwrap();
     let current = [&page[..start], &table, &page[end..]].concat();
     if std::env::var_os("UPDATE_DOCS").is_some() {

@@ -143,7 +143,8 @@ impl Acceptor {
             if saved.standing.generation(self.me()) != generation || self.losses() != losses {
                 return Ok(false);
             }
-            (saved.era, saved.standing.is_voter) = (self.era.load(SeqCst), true);
+            saved.era = self.era.load(SeqCst);
+            saved.standing.is_voter = true;
             saved.standing.unproven_floor = None;
             let era = saved.era.to_be_bytes();
             partition.save(saved, |mut batch| {
@@ -240,7 +241,8 @@ impl Acceptor {
         ring: &dyn Placement,
         survey: &Survey,
     ) -> Result<(Response, Option<WriteSeq>)> {
-        let (mut ids, mut before) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut before = Vec::new();
         for theirs in &survey.standings {
             let id = PartitionId(theirs.partition);
             self.locked(id, |partition| {
@@ -279,8 +281,10 @@ impl Acceptor {
         after: Option<&ObjectKey>,
     ) -> Result<Response> {
         loop {
-            let (mut records, mut more) = (Vec::new(), false);
-            let (mut key_bytes, mut read_bytes) = (0, 0);
+            let mut records = Vec::new();
+            let mut more = false;
+            let mut key_bytes = 0;
+            let mut read_bytes = 0;
             let ranges = ids.iter().map(|id| ring.range_of(*id));
             let damaged = self.walk(ranges, after, |key, record| {
                 key_bytes += key.key().len();
@@ -322,7 +326,8 @@ impl Acceptor {
     ) -> Result<Option<Outline>> {
         self.locked(id, |partition| {
             if partition.summary.is_none() {
-                let (mut summary, mut is_intact) = (Summary::default(), true);
+                let mut summary = Summary::default();
+                let mut is_intact = true;
                 let ranges = [ring.range_of(id)];
                 let damaged = self.walk(ranges, None, |key, record| {
                     match decode::<Slot>(record) {
@@ -435,7 +440,8 @@ impl Acceptor {
         let mut floor = partition.saved.standing.floor;
         if key.keyspace().incarnation() > 0 {
             // Versions keep rising, also while earlier incarnations of the key are not forgotten.
-            let (first, last) = (key.token(), key.token());
+            let first = key.token();
+            let last = key.token();
             self.store
                 .walk_registers([TokenRange { first, last }], None, |_, record| {
                     floor = floor.max(decode(record).map_or(0, |slot: Slot| slot.promised));
@@ -453,7 +459,8 @@ impl Acceptor {
     ) -> Result<()> {
         self.losses.fetch_add(1, SeqCst);
         let mut saved = partition.saved.clone();
-        (saved.standing.is_voter, partition.summary) = (false, None);
+        saved.standing.is_voter = false;
+        partition.summary = None;
         partition.save(saved, write)
     }
 
@@ -500,7 +507,8 @@ impl Acceptor {
 
 impl Partition {
     fn save(&mut self, saved: Saved, write: impl FnOnce(Batch) -> Result<WriteSeq>) -> Result<()> {
-        let (mut batch, name) = (Batch::new(), entry_name(saved.standing.partition));
+        let mut batch = Batch::new();
+        let name = entry_name(saved.standing.partition);
         ObjectStore::stage_meta(&mut batch, &name, saved.encode_to_vec());
         self.written = Some(write(batch)?);
         self.saved = saved;

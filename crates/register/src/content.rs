@@ -33,9 +33,12 @@ pub(crate) struct Content {
 
 impl Content {
     pub(crate) fn unpack(mut register: Register) -> Result<Self, DecodeError> {
-        let (mut lease, mut receipts) = (None, None);
+        let mut lease = None;
+        let mut receipts = None;
         if let Some(packed) = register.packed().transpose()? {
-            (register.body, register.horizon, lease) = (packed.value, 0, packed.lease);
+            register.body = packed.value;
+            register.horizon = 0;
+            lease = packed.lease;
             receipts = Some(Receipts::decode(packed.receipts)?);
         }
         Ok(Self {

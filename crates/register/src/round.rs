@@ -166,7 +166,8 @@ impl Round {
                 let outcome = self.run(command, functions);
                 if outcome.verdict() == Verdict::Applied {
                     let register = &mut self.content.register;
-                    (register.recent, register.horizon) = (after.recent, after.horizon);
+                    register.recent = after.recent;
+                    register.horizon = after.horizon;
                 }
                 outcome
             }
@@ -180,7 +181,8 @@ impl Round {
             answer,
             ..Outcome::new(verdict, present)
         };
-        let (mut time_ms, mut version) = (self.now.ms, self.next_version);
+        let mut time_ms = self.now.ms;
+        let mut version = self.next_version;
         let (value, ttl, answer) = match functions(&command.call, register) {
             Effect::Refuse(verdict, answer) => return unchanged(verdict, answer),
             Effect::Answer(answer) => return unchanged(Verdict::Applied, answer),
@@ -215,12 +217,15 @@ impl Round {
         };
         let register = &mut self.content.register;
         if let Some(value) = value {
-            ((register.body, register.content_type), register.time_ms) = (value, time_ms);
+            (register.body, register.content_type) = value;
+            register.time_ms = time_ms;
         }
-        (register.version, register.expires_ms) = (version, expires_ms);
+        register.version = version;
+        register.expires_ms = expires_ms;
         self.next_version = version.saturating_add(1);
         self.is_expiry_in_doubt &= ttl == Ttl::Keep;
-        (self.content.lease, self.is_changed) = (lease, true);
+        self.content.lease = lease;
+        self.is_changed = true;
         Outcome {
             answer,
             expires_ms,

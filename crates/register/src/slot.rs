@@ -65,7 +65,8 @@ impl Register {
     pub fn expire(&mut self, now_ms: u64) -> bool {
         let is_expired = self.expires_ms.take_if(|at| *at <= now_ms).is_some();
         if is_expired {
-            (self.body, self.content_type) = (None, None);
+            self.body = None;
+            self.content_type = None;
         }
         is_expired
     }

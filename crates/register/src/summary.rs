@@ -70,7 +70,8 @@ impl Summary {
                 deleted_ms: Some(*ms),
                 expires_ms: None,
             });
-            (outline.expired, outline.deleted) = (expired.collect(), deleted.collect());
+            outline.expired = expired.collect();
+            outline.deleted = deleted.collect();
         }
         outline
     }

@@ -32,11 +32,13 @@ struct Proposer {
 
 impl Proposer {
     fn propose(&mut self, found: Register, writes: &[u64]) {
-        let (now, watch) = (Now::default(), &mut Watch::default());
+        let now = Now::default();
+        let watch = &mut Watch::default();
         let mut round = Round::new(found, self.ballot, true, now, watch).unwrap();
         let answers = writes.iter().map(|&write| {
             let mut command = Command::new(Increment::new(1, 0..=9, 0).call());
-            (command.slot, command.id) = (Some(write), write);
+            command.slot = Some(write);
+            command.id = write;
             let outcome = round.apply(&command, None);
             (
                 write,
@@ -52,7 +54,8 @@ impl Proposer {
 impl World {
     /// The present message of a proposer arrives at an owner. One that is lost never does.
     fn deliver(mut self, from: usize, to: usize) -> Option<Self> {
-        let (proposer, owner) = (&mut self.proposers[from], &mut self.owners[to]);
+        let proposer = &mut self.proposers[from];
+        let owner = &mut self.owners[to];
         let writes = BATCHES[from].get(proposer.batch)?;
         let is_granted = match &proposer.proposal {
             _ if proposer
@@ -91,8 +94,10 @@ fn each_write_has_one_number_and_one_version() {
     // Below, among and above the versions of the first proposer.
     for second in 8..=16 {
         let mut start = World::default();
-        (start.proposers[0].ballot, start.proposers[1].ballot) = (10, second);
-        let (mut open, mut seen) = (vec![start], HashSet::new());
+        start.proposers[0].ballot = 10;
+        start.proposers[1].ballot = second;
+        let mut open = vec![start];
+        let mut seen = HashSet::new();
         while let Some(world) = open.pop() {
             for (one, other) in world
                 .answered

@@ -70,7 +70,8 @@ impl World {
             deciding: vec![ring],
             ..Owners::default()
         };
-        let (round, owner) = (&mut self.rounds[index], &mut self.owners[to]);
+        let round = &mut self.rounds[index];
+        let owner = &mut self.owners[to];
         let at = round
             .votes
             .binary_search_by_key(&owner.node, |vote| vote.node)
@@ -111,11 +112,13 @@ impl World {
             standing.generations.insert(LOSER.0, 1);
         }
         if catch_up == CatchUp::AfterOldCopy {
-            (standing.is_voter, standing.unproven_floor) = (true, Some(0));
+            standing.is_voter = true;
+            standing.unproven_floor = Some(0);
         }
         let owner = self.owners.get_mut(self.steps)?;
         if owner.node == LOSER {
-            (owner.standing, owner.slot) = (standing, Slot::default());
+            owner.standing = standing;
+            owner.slot = Slot::default();
         } else {
             owner.standing.merge(owner.node, &standing);
             self.surveyed = self.surveyed.max(owner.slot.promised);
@@ -136,7 +139,8 @@ impl World {
 
     fn promote(&mut self) {
         let standing = &mut self.owners[0].standing;
-        (standing.is_voter, standing.unproven_floor) = (true, None);
+        standing.is_voter = true;
+        standing.unproven_floor = None;
     }
 
     /// The number of different writes that were chosen.
@@ -150,8 +154,10 @@ impl World {
 }
 
 fn most_winners(ballots: [u64; 2], catch_up: CatchUp) -> usize {
-    let (hasher, mut seen) = (RandomState::new(), HashSet::new());
-    let (mut open, mut most) = (vec![World::new(ballots)], 0);
+    let hasher = RandomState::new();
+    let mut seen = HashSet::new();
+    let mut open = vec![World::new(ballots)];
+    let mut most = 0;
     while let Some(world) = open.pop().filter(|_| most < 2) {
         most = most.max(world.winners());
         let messages = (0..world.rounds.len()).flat_map(|round| (0..3).map(move |to| (round, to)));

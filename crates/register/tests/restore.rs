@@ -18,9 +18,12 @@ fn value(body: &'static str, version: u64) -> Register {
 }
 
 fn restore(found: Register, old: Register, keeps_present: bool) -> (Bytes, Register) {
-    let (mut now, mut function) = (Now::default(), Restore::default());
-    (now.ms, now.bounds_ms) = (1_000, Some((990, 1_010)));
-    (function.old, function.keeps_present) = (old, keeps_present);
+    let mut now = Now::default();
+    let mut function = Restore::default();
+    now.ms = 1_000;
+    now.bounds_ms = Some((990, 1_010));
+    function.old = old;
+    function.keeps_present = keeps_present;
     let mut command = Command::new(function.call());
     command.slot = Some(found.version);
     let mut round = Round::new(found, BALLOT, true, now, &mut Watch::default()).unwrap();

@@ -24,7 +24,8 @@ struct Key {
 impl Key {
     fn round(&mut self, now: Now, commands: &[Command]) -> Vec<Outcome> {
         self.ballot = self.register.next_ballot(self.ballot);
-        let (found, has_receipts) = (self.register.clone(), !self.lacks_receipts);
+        let found = self.register.clone();
+        let has_receipts = !self.lacks_receipts;
         let mut round = Round::new(found, self.ballot, has_receipts, now, &mut self.watch).unwrap();
         let outcomes = commands
             .iter()
@@ -48,16 +49,22 @@ impl Key {
 /// The time of a process with a right clock.
 fn at(ms: u64) -> Now {
     let mut now = Now::default();
-    (now.ms, now.bounds_ms) = (START_MS + ms, Some((START_MS + ms, START_MS + ms)));
-    (now.confirmed_ms, now.window_ms) = (Some(START_MS + ms), WINDOW_MS);
-    (now.process, now.monotonic_us) = (1, ms * 1_000);
+    now.ms = START_MS + ms;
+    now.bounds_ms = Some((START_MS + ms, START_MS + ms));
+    now.confirmed_ms = Some(START_MS + ms);
+    now.window_ms = WINDOW_MS;
+    now.process = 1;
+    now.monotonic_us = ms * 1_000;
     now
 }
 
 fn write(call: Call, slot: u64, number: u64, first_ms: u64) -> Command {
     let mut command = Command::new(call);
-    (command.slot, command.number, command.id) = (Some(slot), number, slot << 32 | number);
-    (command.first_ms, command.is_repeatable) = (START_MS + first_ms, true);
+    command.slot = Some(slot);
+    command.number = number;
+    command.id = slot << 32 | number;
+    command.first_ms = START_MS + first_ms;
+    command.is_repeatable = true;
     command
 }
 
@@ -72,7 +79,8 @@ fn add(by: i64) -> Call {
 
 fn put(body: &'static str, ttl_ms: u64) -> Call {
     let mut put = Put::default();
-    (put.body, put.ttl_ms) = (Some(body.into()), ttl_ms);
+    put.body = Some(body.into());
+    put.ttl_ms = ttl_ms;
     put.call()
 }
 
@@ -83,8 +91,10 @@ proptest! {
         rounds in prop::collection::vec(prop::collection::vec((0..12_u64, 0..3_u8), 1..6), 1..20),
     ) {
         let by = |slot| slot as i64 - 4;
-        let (mut key, mut answers) = (Key::default(), BTreeMap::new());
-        let (mut sum, mut version) = (0, 0);
+        let mut key = Key::default();
+        let mut answers = BTreeMap::new();
+        let mut sum = 0;
+        let mut version = 0;
         for (ms, attempts) in (0..).zip(rounds) {
             let commands: Vec<_> = attempts.iter().map(|&(slot, kind)| {
                 let first = write(Increment::new(by(slot), -3..=9, 0).call(), slot, slot % 2, 0);
@@ -270,13 +280,16 @@ fn a_lease_ends_by_the_clock_that_can_be_trusted() {
         let mut verdict = Verdict::Unknown;
         for &(process, ms, is_confirmed, monotonic_ms) in looks {
             let mut now = at(ms);
-            (now.process, now.monotonic_us) = (process, monotonic_ms * 1_000);
+            now.process = process;
+            now.monotonic_us = monotonic_ms * 1_000;
             now.confirmed_ms = now.confirmed_ms.filter(|_| is_confirmed);
             verdict = key.one(now, Command::new(Read::default().call()));
         }
         (verdict == Verdict::Applied).then(|| key.register.value().is_some())
     };
-    let (held, over, in_doubt) = (Some(true), Some(false), None);
+    let held = Some(true);
+    let over = Some(false);
+    let in_doubt = None;
     assert_eq!(after(&[(1, 900_000, true, 5_000)]), held);
     assert_eq!(after(&[(1, 0, false, 5_001)]), over);
     assert_eq!(after(&[(2, 5_999, true, 900_000)]), held);

@@ -117,10 +117,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_result_comes_once_and_waits_for_no_other() {
         for seed in 0..200 {
-            let (mut random, began) = (fastrand::Rng::with_seed(seed), Instant::now());
+            let mut random = fastrand::Rng::with_seed(seed);
+            let began = Instant::now();
             let mut expected = Vec::new();
             let mut request = |in_batch_ms: u64| {
-                let (index, alone_ms) = (expected.len(), random.u64(0..4) * 7);
+                let index = expected.len();
+                let alone_ms = random.u64(0..4) * 7;
                 expected.push((index, in_batch_ms + alone_ms));
                 match alone_ms {
                     0 => Progress::Done((index, ())),

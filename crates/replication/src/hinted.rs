@@ -52,7 +52,8 @@ impl<S: Store> Hinted<S> {
     ) -> Result<Self, SetupError> {
         let mut config = outbox::Config::default();
         config.order = Order::Unordered;
-        (config.messages_max, config.receiver_messages_max) = (usize::MAX, hints_max);
+        config.messages_max = usize::MAX;
+        config.receiver_messages_max = hints_max;
         config.backoff.max = RETRY_WAIT_MAX;
         let hints = Arc::new(HintQueue {
             outbox: Outbox::open(Box::new(hints) as AnyStore<_, _>, config)?,

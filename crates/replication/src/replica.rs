@@ -75,7 +75,8 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         let (count, _) = copies.size_hint();
         let mut results = Vec::with_capacity(count);
         let mut own = Vec::with_capacity(count);
-        let (mut held, mut held_at) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut held_at = Vec::new();
         for (at, copy) in copies.enumerate() {
             results.push(copy.map(|(target, key, value)| {
                 if target.is_some() {

@@ -50,7 +50,8 @@ pub fn check_merge<V: Merge + Debug>(values: &[V]) {
 
 /// Checks a [`Store`]. It cannot see whether values are durable.
 pub async fn check_store<S: Store<Value: Debug>>(store: &S, keys: &[S::Key], values: &[S::Value]) {
-    let ([one, two, _], [a, b, c]) = (first_three(keys), first_three(values));
+    let [one, two, _] = first_three(keys);
+    let [a, b, c] = first_three(values);
     let merge = async |changes: &[(&S::Key, &S::Value)]| {
         let owned = changes
             .iter()
@@ -121,7 +122,8 @@ async fn check_hash<S: Store<Value: Debug>>(store: &S, key: &S::Key, more: &S::V
 
 /// Checks a store with [`Hints`], whose node does not deliver them meanwhile.
 pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], values: &[S::Value]) {
-    let ([one, two, three], [a, b, c]) = (first_three(keys), first_three(values));
+    let [one, two, three] = first_three(keys);
+    let [a, b, c] = first_three(values);
     succeeds(
         store
             .merge(vec![(one.clone(), a.clone()), (two.clone(), a.clone())])
@@ -151,8 +153,10 @@ pub async fn check_transport<S: Hints<Value: Debug>, M: Membership>(
     keys: &[S::Key],
     values: &[S::Value],
 ) {
-    let ([one, two, three], [a, ..]) = (first_three(keys), first_three(values));
-    let (to, fence) = (replica.view().me, replica.view().fence);
+    let [one, two, three] = first_three(keys);
+    let [a, ..] = first_three(values);
+    let to = replica.view().me;
+    let fence = replica.view().fence;
     let write = |key: &S::Key, value: &S::Value| Write::new(fence, key.clone(), value.clone());
     let read = async |to, read| transport.read(to, read, TIMEOUT).await.map(copy);
 

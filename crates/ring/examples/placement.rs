@@ -71,7 +71,8 @@ impl Case {
         let update = millis(start);
         let left = ring(Some(&current), self.members(1..self.nodes))?;
 
-        let (new_node, old_node) = (member(self, self.nodes).id, member(self, 0).id);
+        let new_node = member(self, self.nodes).id;
+        let old_node = member(self, 0).id;
         let join = Change::between(&current, &joined);
         let lost_copies = (self.nodes.min(REPLICAS) - (self.nodes - 1).min(REPLICAS)) as f64;
         let leave = Change::between(&current, &left);
@@ -126,7 +127,8 @@ impl Change {
         };
         let mut start = 0;
         for edge in edges {
-            let (before, after) = (current.owners(edge), next.owners(edge));
+            let before = current.owners(edge);
+            let after = next.owners(edge);
             let new = after.iter().filter(|owner| !before.contains(owner)).count();
             let width = (edge.0 - start) as f64 / u64::MAX as f64;
             change.moved += new as f64 * width;

@@ -65,7 +65,8 @@ pub fn releases(current: &PartitionRing, next: &PartitionRing) -> Result<Vec<Rel
 }
 
 fn comparable(current: &PartitionRing, next: &PartitionRing) -> Result<()> {
-    let (current, next) = (current.partitions(), next.partitions());
+    let current = current.partitions();
+    let next = next.partitions();
     if current == next {
         Ok(())
     } else {

@@ -61,7 +61,8 @@ impl NamedRing {
         // Else the new member would be taken to have the data of the one that it replaces.
         for (id, name) in &next.names {
             if let Some(present) = self.names.get(id).filter(|present| *present != name) {
-                let (first, second) = (present.clone(), name.clone());
+                let first = present.clone();
+                let second = name.clone();
                 return Err(Error::NameCollision { first, second });
             }
         }
@@ -86,7 +87,8 @@ impl<P: Placement> NamedRing<P> {
         members: impl IntoIterator<Item = impl Into<NamedMember>>,
         place: impl FnOnce(Vec<Member>) -> Result<P>,
     ) -> Result<Self> {
-        let (mut placed, mut names) = (Vec::new(), BTreeMap::new());
+        let mut placed = Vec::new();
+        let mut names = BTreeMap::new();
         for member in members {
             let (member, name) = member.into().split()?;
             match names.remove(&member.id) {

@@ -56,7 +56,8 @@ pub(crate) fn rates(members: &[Member], spread: &Spread, shares: &[u64], bits: u
         return shares.iter().map(|&share| rate(share, whole)).collect();
     }
     let zones = spread.sizes.len();
-    let (mut zone_share, mut zone_weight) = (vec![0u64; zones], vec![0u64; zones]);
+    let mut zone_share = vec![0u64; zones];
+    let mut zone_weight = vec![0u64; zones];
     for ((member, share), &zone) in members.iter().zip(shares).zip(&spread.zone_of) {
         zone_share[zone as usize] += share;
         zone_weight[zone as usize] += u64::from(member.weight.get());
@@ -108,7 +109,8 @@ fn deal(parties: &[Bounds], total: u64) -> Vec<u64> {
     };
     let dealt = |level: u128| parties.iter().map(|party| part(party, level)).sum::<u64>();
     // The greatest level per unit of weight that does not exceed the total.
-    let (mut low, mut high) = (0u128, 1u128 << 90);
+    let mut low = 0u128;
+    let mut high = 1u128 << 90;
     while low < high {
         let middle = low + (high - low).div_ceil(2);
         if dealt(middle) <= total {

@@ -234,7 +234,8 @@ impl Placement for TokenRing {
 
     fn partition_of(&self, token: Token) -> PartitionId {
         let slice = (token.0 >> (u64::BITS - self.slice_bits)) as usize;
-        let (from, to) = (self.slices[slice] as usize, self.slices[slice + 1] as usize);
+        let from = self.slices[slice] as usize;
+        let to = self.slices[slice + 1] as usize;
         PartitionId((from + self.ends[from..to].partition_point(|&end| end < token)) as u32)
     }
 

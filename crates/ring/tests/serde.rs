@@ -19,7 +19,8 @@ fn survives<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 proptest! {
     #[test]
     fn values_survive(id: u64, weight: NonZeroU32, zone: String, partition: u32, from: Option<u64>) {
-        let (node, partition) = (NodeId(id), PartitionId(partition));
+        let node = NodeId(id);
+        let partition = PartitionId(partition);
         survives(&Member::new(node).with_weight(weight).with_zone(zone));
         survives(&TokenRange { first: Token(id), last: Token::MAX });
         survives(&Move { partition, from: from.map(NodeId), to: node });

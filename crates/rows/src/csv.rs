@@ -58,7 +58,8 @@ impl Table {
         let mut skipped_lines = 0;
         // The likeliest header, which is shown if no row has the key: the widest row, up to the first
         // one that a later row fits.
-        let (mut widest, mut is_fitted): (Option<(u64, Header, Split)>, _) = (None, false);
+        let mut widest: Option<(u64, Header, Split)> = None;
+        let mut is_fitted = false;
         while skipped_lines <= MAX_TITLE_LINES
             && let Some(line) = source.peek_filled()?
         {

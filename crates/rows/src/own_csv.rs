@@ -22,7 +22,8 @@ pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) ->
             .map(|bytes| escape(bytes).into_owned())
             .unwrap_or_default()
     };
-    let (key, sort) = (escape(&record.key), optional(record.sort.as_deref()));
+    let key = escape(&record.key);
+    let sort = optional(record.sort.as_deref());
     for (sibling, value) in (1u64..).zip(values) {
         let content = if value.bytes.is_empty() {
             "".into()

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 pub fn machine_clock() -> Clock {
     #[cfg(target_os = "linux")]
     {
-        let (start, booted) = (Instant::now(), since_boot());
+        let start = Instant::now();
+        let booted = since_boot();
         Arc::new(move || start + since_boot().saturating_sub(booted))
     }
     #[cfg(not(target_os = "linux"))]
@@ -37,7 +38,8 @@ mod tests {
     fn it_advances_like_the_ordinary_clock() {
         let clock = machine_clock();
         // In this order, so that the ordinary clock covers a delay between the two.
-        let (ordinary, before) = (Instant::now(), clock());
+        let ordinary = Instant::now();
+        let before = clock();
         std::thread::sleep(Duration::from_millis(20));
         let passed = clock() - before;
         assert!(passed >= Duration::from_millis(20));

@@ -149,7 +149,8 @@ fn check(identity: &Identity, role: Role, keyspace: &str, key: &[u8]) -> Result<
     if identity.has_for_key(role, keyspace, key) {
         return Ok(());
     }
-    let (name, role) = (identity.name(), role.name());
+    let name = identity.name();
+    let role = role.name();
     Err(format!(
         "{name} does not have the role `{role}` for this key of keyspace {keyspace:?}"
     ))

@@ -43,7 +43,8 @@ impl Authority {
     /// # Errors
     /// [`Error::File`] if the folder has an authority already, or cannot be written.
     pub fn create(folder: &Path, lifetime: Lifetime) -> Result<Self> {
-        let (certificate, key) = (folder.join(AUTHORITY), folder.join(KEY));
+        let certificate = folder.join(AUTHORITY);
+        let key = folder.join(KEY);
         for path in [&certificate, &key] {
             if path.exists() {
                 let exists = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
@@ -88,7 +89,8 @@ impl Authority {
     ) -> Result<Issued> {
         let name = identity.name();
         let file = |ending| self.folder.join(format!("{name}.{ending}"));
-        let (certificate, key) = (file("crt"), file("key"));
+        let certificate = file("crt");
+        let key = file("key");
         if certificate == self.folder.join(AUTHORITY) {
             return Err(Error::text(name, "the authority has this name"));
         }

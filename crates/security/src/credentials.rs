@@ -145,7 +145,8 @@ impl Credentials {
 
     /// Describes what an operator must correct about the own certificate, if anything.
     pub fn problem(&self) -> Option<String> {
-        let (refused, loaded) = (self.refused(), self.current());
+        let refused = self.refused();
+        let loaded = self.current();
         let own = loaded.own.as_ref()?;
         let serial = serial_number(&own.own.serial).unwrap_or_default();
         let is_denied = self

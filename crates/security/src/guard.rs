@@ -227,7 +227,8 @@ impl Guard {
         } else {
             match (header(CALLER_HEADER), caller.certificate()) {
                 (Some(named), Some(gateway)) if gateway.has(Role::Gateway) => {
-                    let (identity, before) = (forwarded(named)?, header(SERIALS_HEADER));
+                    let identity = forwarded(named)?;
+                    let before = header(SERIALS_HEADER);
                     self.check_serials(before.into_iter().flat_map(|all| all.split(',')))?;
                     let credential = self.tokens.is_none().then(|| {
                         let serials: Vec<_> = before.into_iter().chain(serial).collect();
@@ -276,7 +277,8 @@ fn lacks(identity: &Identity, role: Role) -> Denied {
     } else {
         ""
     };
-    let (name, role) = (identity.name(), role.name());
+    let name = identity.name();
+    let role = role.name();
     Denied {
         is_known: true,
         reason: format!("{name} does not have the role {above}`{role}`{limited}"),
@@ -316,9 +318,11 @@ mod tests {
     fn each_caller_gets_what_its_role_allows() {
         use Need::{Identity, Nothing, Role as Has};
         let plain = Caller::default();
-        let (nobody, reader) = (caller(None), caller(Some("r read")));
+        let nobody = caller(None);
+        let reader = caller(Some("r read"));
         let limited = caller(Some("l write/carts"));
-        let (operator, node) = (caller(Some("o operate")), caller(Some("n node")));
+        let operator = caller(Some("o operate"));
+        let node = caller(Some("n node"));
         let table = [
             (&plain, Nothing, ""),
             (&plain, Identity, "requires TLS"),
@@ -369,7 +373,8 @@ mod tests {
             .as_secs();
         let guard = guard(TlsMode::Required);
         let tokens = guard.tokens.clone().unwrap();
-        let (token, foreign) = (Token::create(7).unwrap(), Token::create(8).unwrap());
+        let token = Token::create(7).unwrap();
+        let foreign = Token::create(8).unwrap();
         let record = |expires_s, hash| TokenRecord {
             id: token.id(),
             identity: "shop write/carts".parse().unwrap(),

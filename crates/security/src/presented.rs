@@ -23,7 +23,8 @@ impl Presented {
     pub(crate) fn of(chain: &[CertificateDer<'_>], roles: &[CertificateRole]) -> Option<Self> {
         let (first, rest) = chain.split_first()?;
         let mut info = certificate_info(first, roles).ok()?;
-        let (now, mut has_expired_link) = (SystemTime::now(), false);
+        let now = SystemTime::now();
+        let mut has_expired_link = false;
         for link in rest.iter().flat_map(|link| certificate_info(link, &[])) {
             if link.not_after < now {
                 has_expired_link = true;

@@ -155,7 +155,8 @@ impl Tokens {
         let Ok(token) = text.parse::<Token>() else {
             return;
         };
-        let (shard, hash) = (&self.shards[shard_of(token.id())], Some(token.hash()));
+        let shard = &self.shards[shard_of(token.id())];
+        let hash = Some(token.hash());
         let mut changes = shard.changes.subscribe();
         loop {
             let record = shard.records.load().get(&token.id()).cloned();

@@ -158,7 +158,8 @@ async fn optional_tls_is_used_where_both_sides_support_it() {
 
 #[tokio::test]
 async fn strangers_get_an_error_that_says_why() {
-    let (ours, foreign) = (Certificates::new(), Certificates::new());
+    let ours = Certificates::new();
+    let foreign = Certificates::new();
     let node = ours.load("n1 node");
     let shop = ours.load("shop write");
     // The authority of another cluster.
@@ -203,7 +204,8 @@ async fn strangers_get_an_error_that_says_why() {
 
 #[test]
 fn unusable_files_are_refused_with_a_reason() {
-    let (ours, foreign) = (Certificates::new(), Certificates::new());
+    let ours = Certificates::new();
+    let foreign = Certificates::new();
     let good = ours.issue("n1 node", &[], lifetime());
     let other = ours.issue("n2 node", &[], lifetime());
     let old = ours.issue("old node", &[], expired());
@@ -365,7 +367,8 @@ impl Foreign {
     }
 
     fn issue(&self, role: &str, usages: &[ExtendedKeyUsagePurpose]) -> PathBuf {
-        let (mut params, key) = (params("n1", YEAR_S), KeyPair::generate().unwrap());
+        let mut params = params("n1", YEAR_S);
+        let key = KeyPair::generate().unwrap();
         let uri = format!("dynamokv://n1/{role}").try_into().unwrap();
         params.subject_alt_names = vec![SanType::URI(uri)];
         params.extended_key_usages = usages.to_vec();
@@ -438,9 +441,11 @@ fn the_first_end_in_the_chain_counts() {
 
 #[test]
 fn byte_order_marks_are_ignored_and_an_encrypted_key_is_named() {
-    let (ours, other) = (Certificates::new(), Certificates::new());
+    let ours = Certificates::new();
+    let other = Certificates::new();
     let path = ours.issue("n1 node", &[], lifetime());
-    let (key, authority) = (path.with_extension("key"), path.with_file_name("ca.crt"));
+    let key = path.with_extension("key");
+    let authority = path.with_file_name("ca.crt");
     let marked = |path: &Path| format!("\u{feff}{}", std::fs::read_to_string(path).unwrap());
     let joined = marked(&other.0.path().join("ca.crt")) + &marked(&authority);
     std::fs::write(&authority, joined).unwrap();
@@ -461,12 +466,14 @@ async fn a_node_sends_nothing_to_a_server_whose_certificate_is_denied() {
     let path = foreign.issue("node", BOTH);
     let serial = CertificateInfo::read(&path).unwrap().serial;
     assert_eq!(serial, "8A0B");
-    let (server, (guard, node)) = (load(&path), of_node(path));
+    let server = load(&path);
+    let (guard, node) = of_node(path);
     let tokens: Arc<Tokens> = Arc::default();
     let _guard = guard.with_tokens(Arc::clone(&tokens));
     let open = || async {
         let (near, far) = duplex(1 << 16);
-        let (own, caller) = (Some(Arc::clone(&server)), Caller::default());
+        let own = Some(Arc::clone(&server));
+        let caller = Caller::default();
         let mut far = ServerStream::new(far, own, Protocol::Http2, caller, Attempts::default());
         tokio::spawn(async move { tokio::io::copy(&mut far, &mut tokio::io::sink()).await });
         Ok(near)

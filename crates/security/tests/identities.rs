@@ -136,7 +136,8 @@ fn a_change_of_one_token_leaves_the_others() {
 
 #[test]
 fn the_scheme_of_a_token_has_any_case() {
-    let (token, tokens) = (Token::create(7).unwrap(), Arc::<Tokens>::default());
+    let token = Token::create(7).unwrap();
+    let tokens = Arc::<Tokens>::default();
     tokens.replace(7, [record(&token)]);
     let guard = Guard {
         clients: TlsMode::Optional,

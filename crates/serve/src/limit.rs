@@ -36,7 +36,8 @@ impl Limit {
         let permit = Arc::clone(&self.permits).try_acquire_many_owned(permits);
         permit.map_err(|_| {
             self.refused.fetch_add(count as u64, Relaxed);
-            let (max, counted) = (self.max, self.counted);
+            let max = self.max;
+            let counted = self.counted;
             Error::Overloaded { max, counted }
         })
     }

@@ -131,10 +131,8 @@ impl Refusal {
     pub async fn report(self, method: &str, request: Option<RequestId>) -> Denied {
         // That is no fault of the caller.
         if !self.denied.is_temporary() {
-            let (name, request) = (
-                self.name.as_deref(),
-                request.as_ref().map(RequestId::as_str),
-            );
+            let name = self.name.as_deref();
+            let request = request.as_ref().map(RequestId::as_str);
             audit(&self.caller, name, request, method, &self.denied.reason);
             self.attempts.wait(&self.caller).await;
         }

@@ -44,7 +44,9 @@ impl Reading {
 
 impl fmt::Display for Reading {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (used, limit, source) = (self.used >> 20, self.limit >> 20, self.source);
+        let used = self.used >> 20;
+        let limit = self.limit >> 20;
+        let source = self.source;
         write!(f, "{used} MiB are in use, and {source} allows {limit} MiB")
     }
 }

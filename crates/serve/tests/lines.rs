@@ -151,7 +151,8 @@ async fn callers_are_checked_and_repeated_failures_are_delayed() {
 #[tokio::test(start_paused = true)]
 async fn requests_above_the_limit_are_refused() {
     let port = Port::open(Server::new(2), 1);
-    let (mut first, mut second) = (port.connect(), port.connect());
+    let mut first = port.connect();
+    let mut second = port.connect();
     first.send("1").await;
     let refused = second.ask("0").await;
     assert!(refused.starts_with("overloaded: 1 requests"), "{refused}");
@@ -198,8 +199,10 @@ async fn silent_connections_do_not_displace_one_with_an_identity() {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_waited_during_a_pause_is_not_read() {
-    let (pauses, seconds) = (PauseDetector::default(), Arc::new(AtomicU64::new(0)));
-    let (start, clock) = (Instant::now(), Arc::clone(&seconds));
+    let pauses = PauseDetector::default();
+    let seconds = Arc::new(AtomicU64::new(0));
+    let start = Instant::now();
+    let clock = Arc::clone(&seconds);
     pauses.set_clock(Arc::new(move || {
         start + Duration::from_secs(clock.load(Relaxed))
     }));
@@ -217,7 +220,8 @@ async fn a_stop_waits_for_requests_until_the_grace_time_ends() {
     let grace = Duration::from_secs(5);
     for (work, answer, took) in [("2", Some("anyone"), 1), ("60", None, 5)] {
         let mut port = Port::open(Server::new(2), 1);
-        let (mut idle, mut busy) = (port.connect(), port.connect());
+        let mut idle = port.connect();
+        let mut busy = port.connect();
         busy.send(work).await;
         let began = Instant::now();
         port.running.stop(grace).await;

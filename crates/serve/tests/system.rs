@@ -20,7 +20,8 @@ fn limits(process: &Path) -> Vec<(u64, u64)> {
 #[test]
 fn a_control_group_counts_with_its_ancestors_and_without_the_page_cache() {
     let folder = tempfile::tempdir().unwrap();
-    let (at, shown) = (folder.path(), folder.path().display());
+    let at = folder.path();
+    let shown = folder.path().display();
     assert_eq!(limits(at), []);
     write(at, "cgroup", "0::/pod/node\n");
     let mount = format!("30 25 0:26 / {shown}/v2 rw shared:4 - cgroup2 cgroup2 rw\n");

@@ -36,9 +36,12 @@ fn main() {
     runtime.block_on(async {
         let mut plan = Plan::new(SEED, 0);
         plan.faults.clear();
-        (plan.nodes, plan.spare, plan.partitions) = (4, 1, 64);
+        plan.nodes = 4;
+        plan.spare = 1;
+        plan.partitions = 64;
         let world = World::new(plan, false);
-        let (mut bars, mut events) = (Vec::new(), Vec::new());
+        let mut bars = Vec::new();
+        let mut events = Vec::new();
         tokio::select! {
             biased;
             () = play(&world, &mut events) => {}
@@ -157,7 +160,8 @@ fn draw(bars: &[Bar], events: &[(Duration, &str)]) -> String {
     let begin = events.first().map_or(Duration::ZERO, |(at, _)| *at) - Duration::from_millis(300);
     let end = bars.iter().map(|bar| bar.to).max().unwrap_or_default();
     let x = |at: Duration| LEFT + at.saturating_sub(begin).as_secs_f64() * PIXELS_PER_SECOND;
-    let (width, height) = (x(end) + 20.0, LANES_TOP + 5.0 * LANE + 60.0);
+    let width = x(end) + 20.0;
+    let height = LANES_TOP + 5.0 * LANE + 60.0;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width:.0}\" height=\"{height:.0}\" \
          font-family=\"sans-serif\" font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
@@ -167,7 +171,8 @@ fn draw(bars: &[Bar], events: &[(Duration, &str)]) -> String {
         let _ = writeln!(svg, "<text x=\"12\" y=\"{y:.0}\">n{place}</text>");
     }
     for bar in bars.iter().filter(|bar| bar.to >= begin) {
-        let (from, to) = (x(bar.from), x(bar.to));
+        let from = x(bar.from);
+        let to = x(bar.to);
         let y = LANES_TOP + LANE * bar.place as f64;
         let (fill, title) = match bar.at {
             None => ("#e8e8e8", "no change is open".to_owned()),
@@ -185,7 +190,8 @@ fn draw(bars: &[Bar], events: &[(Duration, &str)]) -> String {
         );
     }
     for (row, (at, what)) in events.iter().enumerate() {
-        let (at, y) = (x(*at), 16.0 + 15.0 * (row % 3) as f64);
+        let at = x(*at);
+        let y = 16.0 + 15.0 * (row % 3) as f64;
         let bottom = LANES_TOP + 5.0 * LANE;
         let _ = writeln!(
             svg,
@@ -206,7 +212,8 @@ fn draw(bars: &[Bar], events: &[(Duration, &str)]) -> String {
         .chain(Stage::ALL.map(Some))
         .enumerate()
     {
-        let (at, y) = (LEFT + 110.0 * nth as f64, axis + 14.0);
+        let at = LEFT + 110.0 * nth as f64;
+        let y = axis + 14.0;
         let name = stage.map_or("knows of it".to_owned(), |stage| stage.to_string());
         let _ = writeln!(
             svg,

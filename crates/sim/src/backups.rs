@@ -106,7 +106,8 @@ impl Backup {
         request: ReadRecordsRequest,
     ) -> Option<ReadRecordsResponse> {
         let node = Admin::at(world, *dice.pick(&world.undisputed())?)?;
-        let (before, service) = (node.parts.view(), node.parts.service());
+        let before = node.parts.view();
+        let service = node.parts.service();
         let page = service.read_records(&Trusted, request).await.ok()?;
         for view in [before, node.parts.view()] {
             self.witnesses.retain(|node| view.has_member(*node));

@@ -76,7 +76,8 @@ mod tests {
     #[test]
     fn draws_stay_within_their_bounds() {
         let mut dice = Dice::new(1, "bounds");
-        let (mut low, mut high) = (false, false);
+        let mut low = false;
+        let mut high = false;
         for _ in 0..1_000 {
             let number = dice.within(3, 5);
             assert!((3..=5).contains(&number));

@@ -305,7 +305,8 @@ impl Disk {
             }
             Harm::Missing => format!("{} is missing", files.lose_file(name)?),
         };
-        (self.harm, self.has_lost_a_file) = (Some(done.clone()), true);
+        self.harm = Some(done.clone());
+        self.has_lost_a_file = true;
         Some(done)
     }
 
@@ -520,7 +521,8 @@ mod tests {
 
     #[test]
     fn damage_changes_one_bit_of_one_record_and_outlives_a_crash() {
-        let (mut disk, mut dice) = (disk(EngineKind::Memory), Dice::new(1, "damage"));
+        let mut disk = disk(EngineKind::Memory);
+        let mut dice = Dice::new(1, "damage");
         assert!(!disk.damage_record(&mut dice).unwrap());
         let mut batch = Batch::new();
         let keys = ["first", "second", "third"];

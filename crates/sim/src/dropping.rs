@@ -124,7 +124,8 @@ impl Dropping {
         let known = parts
             .gossip()
             .with(|gossip| gossip.newer_settings().unwrap_or_else(|| gossip.settings()));
-        (self.open, self.is_ordering) = (Some(known.version() + 1), true);
+        self.open = Some(known.version() + 1);
+        self.is_ordering = true;
         let answer = parts.service().change_settings(request).await;
         self.is_ordering = false;
         match answer {
@@ -146,7 +147,8 @@ impl Dropping {
         let Some(nodes) = parts.collect::<Option<Vec<_>>>() else {
             return;
         };
-        let (mut is_open, mut is_purged) = (false, false);
+        let mut is_open = false;
+        let mut is_purged = false;
         for parts in nodes {
             parts.gossip().with(|gossip| {
                 is_open |= gossip.settings().drops().number(KEYSPACE) == Some(number);

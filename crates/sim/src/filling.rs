@@ -82,7 +82,8 @@ impl Filling {
 
     /// Writes new keys until several in a row fail. Returns the number of acknowledged ones.
     async fn fill(&mut self) -> u64 {
-        let (mut taken, mut failed) = (0, 0);
+        let mut taken = 0;
+        let mut failed = 0;
         while failed < FAILURES && taken < VALUES_MAX {
             self.keys += 1;
             let request = PutRequest {

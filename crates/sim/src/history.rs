@@ -41,7 +41,8 @@ impl Key {
         if self.0 % 4 != 3 {
             return (self.bytes(), None);
         }
-        let (key, sort) = (Bytes::from_static(b"items"), self.bytes());
+        let key = Bytes::from_static(b"items");
+        let sort = self.bytes();
         (Bytes::new(), Some(ItemKey { key, sort }))
     }
 }

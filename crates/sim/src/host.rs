@@ -268,7 +268,8 @@ impl Host {
         let parts = Arc::new(parts);
         self.id = Some(parts.id());
         let mut tasks = JoinSet::new();
-        let (clock, syncing) = (Arc::clone(world), Arc::clone(&plug));
+        let clock = Arc::clone(world);
+        let syncing = Arc::clone(&plug);
         let store = Arc::clone(parts.store());
         let sync = async move { syncing.keep_synced(&store, || clock.sync_time(place)).await };
         tasks.spawn(standstill.hold(sync));

@@ -70,10 +70,12 @@ impl LastWriter {
             return std::future::pending().await;
         }
         let plan = self.world.plan();
-        let (is_exact, has_right_clocks) = (plan.keeps_copies_in_place(), plan.has_right_clocks());
+        let is_exact = plan.keeps_copies_in_place();
+        let has_right_clocks = plan.has_right_clocks();
         loop {
             sleep(self.dice.duration(THINK_MIN, THINK_MAX)).await;
-            let (at, place) = (self.dice.index(KEYS), self.dice.index(self.world.places()));
+            let at = self.dice.index(KEYS);
+            let place = self.dice.index(self.world.places());
             match self.dice.below(100) {
                 0..30 if is_exact => drop(self.read(at, place).await),
                 30..60 if at == TOUCHED && has_right_clocks => {
@@ -110,7 +112,9 @@ impl LastWriter {
             true => Bytes::new(),
             false => known.context.clone(),
         };
-        let (keyspace, key, mode) = (KEYSPACE.to_owned(), name(at), QuorumMode::Strict.into());
+        let keyspace = KEYSPACE.to_owned();
+        let key = name(at);
+        let mode = QuorumMode::Strict.into();
         known.unknown.push(value.clone());
         let reply = if let Some(value) = value {
             let request = PutRequest {

@@ -191,7 +191,8 @@ impl Nemesis {
             Fault::OneWayPartition => self.cut(&[place], &[other]),
             Fault::OneWayLoss => {
                 let loss = self.dice.within(300, 900) as u32;
-                let (from, to) = (Place::Node(place), Place::Node(other));
+                let from = Place::Node(place);
+                let to = Place::Node(other);
                 self.world.network(|network| network.lose(from, to, loss));
             }
             Fault::PausedNode => {
@@ -204,7 +205,8 @@ impl Nemesis {
                 .network(|network| network.slow_down(Place::Node(place))),
             Fault::Crash => self.crash(place, (Duration::ZERO, LONG)),
             Fault::CrashInBatch => {
-                let (after, logged) = (self.dice.below(20), self.dice.chance(500));
+                let after = self.dice.below(20);
+                let logged = self.dice.chance(500);
                 self.world
                     .host(place, |host| host.disk().lose_power_after(after, logged));
             }
@@ -297,10 +299,8 @@ impl Nemesis {
     /// One thread runs all nodes, so a read cannot block. The messages and syncs of its node wait
     /// instead.
     fn slow_down_reads(&mut self, place: usize) {
-        let (time, node) = (
-            self.dice.duration(SHORT / 100, SHORT / 5),
-            Place::Node(place),
-        );
+        let time = self.dice.duration(SHORT / 100, SHORT / 5);
+        let node = Place::Node(place);
         let world = Arc::downgrade(&self.world);
         let wait = move || {
             let Some(world) = world.upgrade() else { return };
@@ -374,7 +374,8 @@ impl Nemesis {
     }
 
     fn partition(&mut self) {
-        let (mut here, mut there) = (Vec::new(), Vec::new());
+        let mut here = Vec::new();
+        let mut there = Vec::new();
         for place in 0..self.world.places() {
             if self.dice.chance(500) {
                 here.push(place);

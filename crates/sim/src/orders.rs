@@ -98,7 +98,8 @@ impl Orders {
                 "{keyspace} was created twice: {rival}, and {settings}"
             ));
         }
-        let (ring, undisputed) = (admin.parts.view().current.clone(), self.world.knowing());
+        let ring = admin.parts.view().current.clone();
+        let undisputed = self.world.knowing();
         for other in others {
             let id = other.parts.id();
             let has_it = ring.contains(id) && !answer.lacking.contains(&id.to_string());
@@ -142,7 +143,8 @@ impl Orders {
     }
 
     async fn token(&self, admin: &Admin, dice: &mut Dice) {
-        let (service, count) = (admin.parts.service(), self.told.lock().tokens.len());
+        let service = admin.parts.service();
+        let count = self.told.lock().tokens.len();
         if count > 0 && dice.chance(500) {
             let at = dice.index(count);
             let id = self.told.lock().tokens[at].0.clone();
@@ -315,7 +317,8 @@ impl Orders {
 }
 
 async fn stored_keys(admin: &Admin) -> Option<u64> {
-    let (mut keys, mut request) = (0, CountKeyspacesRequest::default());
+    let mut keys = 0;
+    let mut request = CountKeyspacesRequest::default();
     loop {
         let part = admin.parts.service().count_keyspaces(request).await.ok()?;
         keys += part

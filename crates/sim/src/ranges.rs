@@ -61,8 +61,10 @@ impl Ranges {
         }
         loop {
             sleep(self.dice.duration(Duration::ZERO, THINK_MAX)).await;
-            let (at, place) = (self.queues.len() - 1, self.dice.index(self.world.places()));
-            let (kind, range) = (self.dice.below(100), self.range(at));
+            let at = self.queues.len() - 1;
+            let place = self.dice.index(self.world.places());
+            let kind = self.dice.below(100);
+            let range = self.range(at);
             let _ = match kind {
                 0..55 => self.write(at, place).await,
                 55..85 => self.read(at, place, range).await,

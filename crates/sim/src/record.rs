@@ -126,7 +126,8 @@ impl Record {
     pub fn look_at_disks_for(&self, id: WriteId) {
         let key = self.history(|history| history.write(id).map(|write| write.key));
         let Some(look) = self.disks.get() else { return };
-        let (disks, now) = (look(key.as_slice()), self.now());
+        let disks = look(key.as_slice());
+        let now = self.now();
         self.keep(self.history(|history| at_acknowledgement(history, id, now, &disks)));
     }
 
@@ -134,7 +135,8 @@ impl Record {
     pub fn look_at_disks(&self) {
         let keys: Vec<Key> = self.history(|history| history.keys().collect());
         let Some(look) = self.disks.get() else { return };
-        let (disks, now) = (look(&keys), self.now());
+        let disks = look(&keys);
+        let now = self.now();
         self.keep(self.history(|history| ever_after(history, now, &disks)));
     }
 

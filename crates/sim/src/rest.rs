@@ -223,7 +223,8 @@ fn copies<T: Transport>(parts: &Parts<T>) -> (BTreeMap<Key, State>, u64) {
         first: Token(0),
         last: Token(u64::MAX),
     };
-    let (mut copies, mut damaged) = (BTreeMap::new(), 0);
+    let mut copies = BTreeMap::new();
+    let mut damaged = 0;
     let mut after = None;
     loop {
         let page = parts

@@ -356,11 +356,9 @@ pub(crate) fn measure<T: Transport>(record: &Record, parts: &Parts<T>) {
 
 pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let plan = record.plan();
-    let (clients, keys, places) = (
-        plan.clients as u64,
-        u64::from(plan.keys) + u64::from(plan.heavy_key().is_some()),
-        record.places() as u64,
-    );
+    let clients = plan.clients as u64;
+    let keys = u64::from(plan.keys) + u64::from(plan.heavy_key().is_some());
+    let places = record.places() as u64;
     let counts = record.counts();
     let of = |what: &'static str, bound: u64| HighWater {
         what,

@@ -69,7 +69,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_timer_that_ran_out_in_a_standstill_is_seen_after_it() {
         let second = Duration::from_secs(1);
-        let (process, began) = (Standstill::default(), Instant::now());
+        let process = Standstill::default();
+        let began = Instant::now();
         let timer = async move {
             sleep(second).await;
             began.elapsed()

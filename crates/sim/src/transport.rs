@@ -341,7 +341,8 @@ impl HandoverTransport for Wires {
         request: &CollectRequest,
         timeout: Duration,
     ) -> Result<Vec<bool>, ReplicaError> {
-        let (step, count) = (request.step, request.tombstones.len());
+        let step = request.step;
+        let count = request.tombstones.len();
         let asked = Request::new(
             format!("{step:?} {count} tombstones"),
             pb::CollectTombstonesRequest::from((fence, request)).encoded_len(),

@@ -119,7 +119,8 @@ impl Stage {
     }
 
     fn create_registers(&mut self) -> Result<Arc<Registers>, Broken> {
-        let (record, cells) = (Arc::clone(&self.record), Arc::new(self.cells.clone()));
+        let record = Arc::clone(&self.record);
+        let cells = Arc::new(self.cells.clone());
         self.call(OPERATOR, async move |kv| {
             let create = async |name: &str, settings: &str| kv.create(name, settings).await;
             Arc::new(Registers::new(&record, cells, create).await)
@@ -182,7 +183,8 @@ impl Stage {
         client: impl AsyncFnOnce(Grpc) -> R + 'static,
     ) -> Result<R, Broken> {
         let result = Arc::<Mutex<Option<R>>>::default();
-        let (places, told) = (self.record.places(), Arc::clone(&result));
+        let places = self.record.places();
+        let told = Arc::clone(&result);
         self.sim.client(host, async move {
             let returned = client(Grpc::new(places)?).await;
             *told.lock() = Some(returned);

@@ -77,7 +77,8 @@ impl<K: Kv> Client<K> {
                 .dice
                 .duration(Duration::ZERO, self.record.plan().think_max);
             tokio::time::sleep(pause).await;
-            let (key, place) = (self.key(), self.place());
+            let key = self.key();
+            let place = self.place();
             match self.dice.below(100) {
                 0..40 => self.get(key, place).await,
                 40..55 => {

@@ -21,7 +21,8 @@ fn the_same_seed_is_the_same_run_to_the_last_event() {
     let mut digests = BTreeSet::new();
     for seed in 1..=20 {
         let plan = Plan::new(seed, OPERATIONS);
-        let (one, other) = (elsewhere(plan.clone(), true), elsewhere(plan.clone(), true));
+        let one = elsewhere(plan.clone(), true);
+        let other = elsewhere(plan.clone(), true);
         let difference = one
             .trace
             .iter()
@@ -296,7 +297,8 @@ fn a_node_that_its_copy_has_outdated_is_replaced() {
     let mut plan = as_found(50000562, 178)
         .with(&[Fault::Registers])
         .without(&[Fault::Crash]);
-    (plan.keys, plan.engine) = (13, EngineKind::Log);
+    plan.keys = 13;
+    plan.engine = EngineKind::Log;
     let report = elsewhere(plan, false);
     assert_eq!(report.violation, None, "{}", report.plan);
 }

@@ -17,7 +17,8 @@ fn promises_are_kept_over_grpc_and_a_seed_repeats() {
     for seed in SEEDS {
         // Another thread has other luck with everything that does not come from the seed.
         let elsewhere = std::thread::spawn(move || run(seed));
-        let (report, again) = (run(seed), elsewhere.join().unwrap());
+        let report = run(seed);
+        let again = elsewhere.join().unwrap();
         assert_eq!(report.violation, None, "{}", report.plan);
         let difference = report
             .trace

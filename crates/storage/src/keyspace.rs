@@ -94,7 +94,8 @@ impl Keyspace {
 fn split(stored: &str) -> Option<(&str, u64)> {
     let rest = stored.strip_suffix(')')?;
     let at = rest.bytes().rposition(|byte| byte == b'(')?;
-    let (name, digits) = (rest.get(..at)?, rest.get(at + 1..)?);
+    let name = rest.get(..at)?;
+    let digits = rest.get(at + 1..)?;
     let incarnation = digits.parse().ok()?;
     (!digits.starts_with(['0', '+'])).then_some((name, incarnation))
 }
@@ -107,7 +108,8 @@ impl PartialOrd for Keyspace {
 
 impl Ord for Keyspace {
     fn cmp(&self, other: &Self) -> Ordering {
-        let (ours, theirs) = (self.stored_name(), other.stored_name());
+        let ours = self.stored_name();
+        let theirs = other.stored_name();
         (ours.len(), ours).cmp(&(theirs.len(), theirs))
     }
 }

@@ -93,7 +93,9 @@ mod tests {
     proptest! {
         #[test]
         fn the_parts_of_a_state_have_each_value_once(state in state(), bytes_max in 0..600_usize) {
-            let (mut joined, mut seen, mut values) = (State::new(), CausalContext::new(), 0);
+            let mut joined = State::new();
+            let mut seen = CausalContext::new();
+            let mut values = 0;
             loop {
                 let part = Part::after(state.clone(), &seen, bytes_max);
                 prop_assert!(part.state.len() <= 1 || Part::fits(&part.state, bytes_max));

@@ -289,7 +289,8 @@ fn key(name: u64) -> ObjectKey {
 }
 
 fn mark(batch: &mut Batch, name: u64, number: u64) {
-    let (name, number) = (name.to_be_bytes().to_vec(), number.to_be_bytes().to_vec());
+    let name = name.to_be_bytes().to_vec();
+    let number = number.to_be_bytes().to_vec();
     batch.put(&Family::HINTS, name, number);
 }
 

@@ -82,7 +82,8 @@ fn a_single_threaded_runtime_reads_and_writes_while_the_disk_syncs() {
 
     // Runs in a thread of its own, so that a blocked runtime fails the test instead of hanging it.
     let (told, answer) = mpsc::channel();
-    let (running, watched) = (Arc::clone(&store), Arc::clone(&engine));
+    let running = Arc::clone(&store);
+    let watched = Arc::clone(&engine);
     thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         runtime.unwrap().block_on(async {

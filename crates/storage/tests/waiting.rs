@@ -70,7 +70,8 @@ fn the_log_calls_the_hook_only_for_values_outside_of_the_page_cache() {
     let paths = std::fs::read_dir(&folder).unwrap();
     let files = paths.filter_map(|entry| std::fs::File::open(entry.unwrap().path()).ok());
     let log = files.max_by_key(|file| file.metadata().unwrap().len());
-    let (log, mut byte) = (log.unwrap(), [0]);
+    let log = log.unwrap();
+    let mut byte = [0];
     fadvise(&log, 0, None, Advice::DontNeed).unwrap();
     let buffers = &mut [std::io::IoSliceMut::new(&mut byte)];
     if preadv2(&log, buffers, 8 << 20, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN) {

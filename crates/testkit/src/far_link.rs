@@ -14,7 +14,8 @@ use crate::port;
 /// new connection costs one round trip, as with TCP.
 pub async fn far_link(to: &str, round_trip: Duration) -> String {
     let listener = TcpListener::bind(port::ANY).await.unwrap();
-    let (address, to) = (listener.local_addr().unwrap().to_string(), to.to_owned());
+    let address = listener.local_addr().unwrap().to_string();
+    let to = to.to_owned();
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             tokio::spawn(link(near, to.clone(), round_trip));

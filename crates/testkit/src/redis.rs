@@ -57,7 +57,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
     /// Sends commands, and checks their replies, which are separated in the same way. `…` stands
     /// for any text.
     pub async fn check(&mut self, commands: &str, expected: &str) {
-        let (replies, patterns) = (self.say(commands).await, expected.split("; "));
+        let replies = self.say(commands).await;
+        let patterns = expected.split("; ");
         let is_match = |(reply, pattern): (&String, &str)| match pattern.split_once('…') {
             Some((start, part)) => reply.starts_with(start) && reply.contains(part),
             None => reply == pattern,

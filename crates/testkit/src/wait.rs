@@ -19,7 +19,8 @@ pub async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {
 /// between the checks count, so the time stretches, up to [`PATIENCE`], as far as a busy machine
 /// delays the checks. The condition should therefore ask a node.
 pub async fn holds_within(limit: Duration, mut condition: impl AsyncFnMut() -> bool) -> bool {
-    let (began, mut paused) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut paused = Duration::ZERO;
     while !condition().await {
         if paused >= limit || began.elapsed() >= PATIENCE {
             return false;

@@ -63,7 +63,8 @@ fn lost_write() -> Result<String, fmt::Error> {
 fn growing_clock() -> Result<String, fmt::Error> {
     let mut out = String::from("clients   entries a client each   entries by dots (3 nodes)\n");
     for clients in [10_u64, 100, 1_000] {
-        let (mut by_client, mut by_node) = (VersionVector::new(), VersionVector::new());
+        let mut by_client = VersionVector::new();
+        let mut by_node = VersionVector::new();
         for client in 0..clients {
             by_client.increment(client);
             by_node.increment(client % 3);
@@ -73,7 +74,8 @@ fn growing_clock() -> Result<String, fmt::Error> {
             clock.encode(&mut bytes);
             format!("{:>5} = {:>4} bytes", clock.len(), bytes.len())
         };
-        let (grown, small) = (size(&by_client), size(&by_node));
+        let grown = size(&by_client);
+        let small = size(&by_node);
         writeln!(out, "{clients:>7}   {grown:>21}   {small:>25}")?;
     }
     Ok(out)
@@ -84,7 +86,8 @@ fn growing_clock() -> Result<String, fmt::Error> {
 fn explosion() -> Result<String, fmt::Error> {
     let mut out =
         String::from("puts   siblings under one clock                   siblings under dots\n");
-    let (mut clock, mut stamped) = (VersionVector::<u64>::new(), 0);
+    let mut clock = VersionVector::<u64>::new();
+    let mut stamped = 0;
     let mut dotted = Siblings::<usize, u64>::new();
     let mut seen = [VersionVector::new(), VersionVector::new()];
     let mut contexts = [CausalContext::new(), CausalContext::new()];

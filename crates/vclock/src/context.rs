@@ -159,7 +159,8 @@ impl<A: Ord + Clone> CausalContext<A> {
 
     /// Returns all actors with at least one dot, ascending.
     pub fn actors(&self) -> impl Iterator<Item = A> + '_ {
-        let (mut tips, mut gaps) = (self.vector.tips(), &self.gaps[..]);
+        let mut tips = self.vector.tips();
+        let mut gaps = &self.gaps[..];
         core::iter::from_fn(move || {
             let next = [tips.first(), gaps.first()]
                 .into_iter()
@@ -247,7 +248,8 @@ impl<A: Ord + Clone> CausalContext<A> {
         self.vector.follow(sorted::merged(&self.gaps, &other.gaps));
         self.drop_covered();
         // Dots that went into the vector do not count as new.
-        let (known, missing) = (self.gaps.len(), self.missing_gaps(other));
+        let known = self.gaps.len();
+        let missing = self.missing_gaps(other);
         if let Some(filler) = other.gaps.first().filter(|_| missing > 0) {
             self.gaps.grow(missing, filler.clone());
             let beyond = other

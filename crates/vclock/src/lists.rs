@@ -78,7 +78,8 @@ struct ContextFields<V, A> {
 
 impl<A: Ord + Clone + Serialize> Serialize for Listed<&CausalContext<A>> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (vector, gaps) = (Listed(self.0.vector()), self.0.gaps().collect());
+        let vector = Listed(self.0.vector());
+        let gaps = self.0.gaps().collect();
         ContextFields { vector, gaps }.serialize(serializer)
     }
 }

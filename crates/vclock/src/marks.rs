@@ -72,7 +72,8 @@ impl Attempt {
     }
 
     fn decode(input: &mut &[u8]) -> Result<Self, Error> {
-        let (id, time) = (take_u64(input)?, HybridTime(take_u64(input)?));
+        let id = take_u64(input)?;
+        let time = HybridTime(take_u64(input)?);
         let packed = varint::take(input, FIELD)?;
         Ok(Self {
             id,
@@ -190,7 +191,8 @@ impl<A: Ord + Clone> Marks<A> {
         }
         let replaced = &mut self.replaced;
         replaced.sort_unstable_by_key(|attempt| Reverse((attempt.time, attempt.id)));
-        let (mut all, mut repeats) = (0, 0);
+        let mut all = 0;
+        let mut repeats = 0;
         replaced.retain(|attempt| {
             all += 1;
             repeats += usize::from(attempt.is_repeat);

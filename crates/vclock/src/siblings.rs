@@ -237,7 +237,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
     /// Removes the values that `other` has seen and no longer has.
     fn drop_superseded(&mut self, other: &Self) -> bool {
         let before = self.values.len();
-        let (mut seen, mut held) = (other.context.cover(), Walk::new(&other.values));
+        let mut seen = other.context.cover();
+        let mut held = Walk::new(&other.values);
         self.values.retain(|(dot, _)| {
             !seen.covers(dot)
                 || held

@@ -55,7 +55,8 @@ pub(crate) fn interleave<'a, T: Clone + 'a>(
     other: impl Iterator<Item = &'a T>,
     order: impl Fn(&T, &T) -> Ordering,
 ) {
-    let (mut read, mut write) = (filled, list.len());
+    let mut read = filled;
+    let mut write = list.len();
     for theirs in other {
         if read == write {
             return; // no room is left: all of the rest is here
@@ -67,7 +68,8 @@ pub(crate) fn interleave<'a, T: Clone + 'a>(
                 break;
             }
             found = Some(next);
-            (read, write) = (read - 1, write - 1);
+            read = read - 1;
+            write = write - 1;
             list[write] = list[read].clone();
         }
         if found != Some(Ordering::Equal) {
@@ -101,7 +103,8 @@ mod tests {
             left in btree_set(0_u32..40, 0..30), right in btree_set(0_u32..40, 0..30),
         ) {
             let union: Vec<u32> = left.union(&right).copied().collect();
-            let (left, right): (Vec<_>, Vec<_>) = (left.into_iter().collect(), right.into_iter().collect());
+            let left: Vec<_> = left.into_iter().collect();
+            let right: Vec<_> = right.into_iter().collect();
             let mut walked: Vec<u32> = merged(&left, &right).copied().collect();
             prop_assert!(walked.is_sorted() && walked.len() == left.len() + right.len());
             walked.dedup();

@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn short_and_long_scopes_hash_the_same_layout() {
         for (keyspace, key) in (0..140).flat_map(|length| [(length, 0), (7, length)]) {
-            let (keyspace, key) = (alloc::vec![1; keyspace], alloc::vec![2; key]);
+            let keyspace = alloc::vec![1; keyspace];
+            let key = alloc::vec![2; key];
             let mut whole = Vec::new();
             varint::put(&mut whole, keyspace.len() as u64);
             whole.extend(keyspace.iter().chain(&key));

@@ -103,7 +103,8 @@ impl<A: Ord + Clone> VersionVector<A> {
     /// Adds all dots of `other`, by the entrywise maximum. Returns whether any was new. O(actors of
     /// both). Allocates only if actors are new.
     pub fn merge(&mut self, other: &Self) -> bool {
-        let (mut raised, mut at) = (false, 0);
+        let mut raised = false;
+        let mut at = 0;
         // Usually, both know the same actors.
         for (own, theirs) in self.entries.iter_mut().zip(other.tips()) {
             if own.actor != theirs.actor {
@@ -262,7 +263,8 @@ impl<A: Ord + Clone> VersionVector<A> {
         mut more: bool,
         mut less: bool,
     ) -> Option<Ordering> {
-        let (mut mine, mut theirs) = (&self.tips()[at..], &other.tips()[at..]);
+        let mut mine = &self.tips()[at..];
+        let mut theirs = &other.tips()[at..];
         while let ([a, mine_rest @ ..], [b, theirs_rest @ ..]) = (mine, theirs) {
             match a.actor.cmp(&b.actor) {
                 Ordering::Less => (more, mine) = (true, mine_rest),
@@ -270,7 +272,8 @@ impl<A: Ord + Clone> VersionVector<A> {
                 Ordering::Equal => {
                     more |= a.counter > b.counter;
                     less |= a.counter < b.counter;
-                    (mine, theirs) = (mine_rest, theirs_rest);
+                    mine = mine_rest;
+                    theirs = theirs_rest;
                 }
             }
             if more && less {
@@ -352,8 +355,11 @@ impl<A: Ord + Clone + Hash> Hash for VersionVector<A> {
 impl<A: Ord + Clone> PartialOrd for VersionVector<A> {
     /// The causal order. O(actors of both).
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        let (mine, theirs) = (self.tips(), other.tips());
-        let (mut more, mut less, mut at) = (false, false, 0);
+        let mine = self.tips();
+        let theirs = other.tips();
+        let mut more = false;
+        let mut less = false;
+        let mut at = 0;
         // Usually, both know the same actors.
         for (a, b) in mine.iter().zip(theirs) {
             if a.actor != b.actor {

@@ -21,7 +21,8 @@ fn the_counter_counts() {
 #[test]
 fn comparisons_and_look_ups_do_not_allocate() {
     for actors in SIZES {
-        let (less, more) = (context_with_gaps(actors), context_with_gaps(actors + 1));
+        let less = context_with_gaps(actors);
+        let more = context_with_gaps(actors + 1);
         let count = allocations(|| {
             black_box(less.vector().partial_cmp(more.vector()));
             black_box(less.partial_cmp(&more));
@@ -38,8 +39,10 @@ fn comparisons_and_look_ups_do_not_allocate() {
 #[test]
 fn changes_without_a_new_actor_do_not_allocate() {
     for actors in SIZES {
-        let (mut clock, other) = (vector(actors, 7), vector(actors, 8));
-        let (mut context, same) = (context_with_gaps(actors), context_with_gaps(actors));
+        let mut clock = vector(actors, 7);
+        let other = vector(actors, 8);
+        let mut context = context_with_gaps(actors);
+        let same = context_with_gaps(actors);
         // Known dots, a new counter, and the dot that closes a gap.
         let closing = CausalContext::from_iter((1..=8).map(|n| Dot::new(actor(0), n)));
         let count = allocations(|| {
@@ -78,7 +81,8 @@ fn a_join_without_changes_does_not_allocate() {
         let mut state = old.clone();
         let rival = Siblings::delta(Dot::new(actor(actors), 1), 2_u64, &seen);
         state.join_ref(&rival);
-        let (again, late) = (state.clone(), rival.clone());
+        let again = state.clone();
+        let late = rival.clone();
         let count = allocations(|| {
             assert!(!state.join_ref(&again));
             assert!(!state.join_ref(&old));

@@ -22,7 +22,8 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(),
             "none",
         ));
     };
-    let (at_ann, at_bob) = (cluster.node(ann)?, cluster.node(bob)?);
+    let at_ann = cluster.node(ann)?;
+    let at_bob = cluster.node(bob)?;
     stage.act(format_args!(
         "put {KEY} = {FIRST:?} through {ann}; its replicas are {}",
         place.shown()
@@ -32,7 +33,8 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(),
     stage.act(format_args!(
         "two clients read it: Ann through {ann}, Bob through {bob}"
     ));
-    let (ann_saw, bob_saw) = (at_ann.get(KEY).await?, at_bob.get(KEY).await?);
+    let ann_saw = at_ann.get(KEY).await?;
+    let bob_saw = at_bob.get(KEY).await?;
     tell(cluster, stage, &ann_saw);
     stage.same(
         "both saw the same, and got the same context",

@@ -47,7 +47,8 @@ async fn place_orders(
     stage.act(format_args!(
         "put six orders = {FIRST:?}; the keys are chosen so that n2 is a replica of each"
     ));
-    let (mut places, mut contexts) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut contexts = Vec::new();
     for stand_in in ["n1", "n3", "n4"] {
         let wanted = |place: &Place| place.has_replica("n2") && place.fallbacks == [stand_in];
         for place in cluster.keys("order", 2, wanted).await? {
@@ -175,7 +176,8 @@ async fn sloppy(
     stage.act(format_args!(
         "put the other orders = {LATEST:?} through n1, n3 and n4, W=3, sloppy as by default"
     ));
-    let (mut places, mut counted) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut counted = Vec::new();
     for ((place, context), through) in orders.zip(["n1", "n3", "n4"].into_iter().cycle()) {
         let put = Put {
             context,

@@ -127,7 +127,8 @@ async fn has_the_past(
     stage: &mut Stage,
     gained: &[&Old],
 ) -> Result<(), Failure> {
-    let (mut expected, mut seen) = (Vec::new(), Vec::new());
+    let mut expected = Vec::new();
+    let mut seen = Vec::new();
     for user in gained {
         let copy = cluster.node("n4")?.own_copy(&user.after.key).await?;
         expected.push((user.after.key.clone(), vec![user.value.clone()]));

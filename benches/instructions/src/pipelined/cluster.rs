@@ -72,7 +72,8 @@ impl Cluster {
 
 impl Member {
     fn has_joined(&self) -> bool {
-        let (parts, view) = (self.node.parts(), self.node.parts().view());
+        let parts = self.node.parts();
+        let view = self.node.parts().view();
         parts.is_ready() && view.next.is_none() && view.current.members().len() == ADDRESSES.len()
     }
 }
@@ -85,7 +86,9 @@ async fn start(id: u64, address: &str, pipes: &Pipes) -> Result<Member> {
     if !config.bootstrap {
         config.seeds = vec![ADDRESSES[0].to_owned()];
     }
-    (config.replicas, config.read_quorum, config.write_quorum) = (3, 2, 2);
+    config.replicas = 3;
+    config.read_quorum = 2;
+    config.write_quorum = 2;
     // Anti-entropy and the scrub go by time: one turn more would look like dearer requests.
     config.exchange_interval_ms = 60_000;
 

@@ -44,7 +44,8 @@ impl Load {
             let _inside = runtime.enter();
             let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
             let channel = channel_over(&endpoint, pipes.clone());
-            let ((stream, requests), respond) = (unbounded_channel(), respond.clone());
+            let (stream, requests) = unbounded_channel();
+            let respond = respond.clone();
             runtime.spawn(async move {
                 let ended = pipeline(channel, requests, &respond).await;
                 let _ = respond.send(ended.and(Err(Status::aborted("the stream has ended"))));
@@ -70,7 +71,8 @@ impl Load {
         }
         let mut messages = ADDRESSES.map(|_| PipelineRequest::default());
         for id in self.sent..self.sent + BATCH {
-            let (pass, key) = (id / KEYS, id % KEYS);
+            let pass = id / KEYS;
+            let key = id % KEYS;
             let operation = Some(self.operation(kind, key));
             // Each pass takes a key to another coordinator, as the client's random choice does.
             let message = &mut messages[(key + pass) % ADDRESSES.len()];
@@ -89,8 +91,10 @@ impl Load {
 
     fn operation(&mut self, kind: Kind, key: usize) -> Operation {
         let context = &self.contexts[key];
-        let (keyspace, key) = (KEYSPACE.to_owned(), format!("user{key:016}").into());
-        let (mode, timeout_ms) = (pb::QuorumMode::Sloppy.into(), Some(TIMEOUT_MS));
+        let keyspace = KEYSPACE.to_owned();
+        let key = format!("user{key:016}").into();
+        let mode = pb::QuorumMode::Sloppy.into();
+        let timeout_ms = Some(TIMEOUT_MS);
         match kind {
             Kind::Get => Operation::Get(pb::GetRequest {
                 keyspace,

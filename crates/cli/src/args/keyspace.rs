@@ -68,7 +68,8 @@ impl UpdateKeyspaceArgs {
         let set = self.keyspace.settings().to_string();
         let mut changes: Vec<String> = set.split_whitespace().map(str::to_owned).collect();
         for flag in self.unset.iter().filter_map(Setting::to_possible_value) {
-            let (flag, name) = (flag.get_name(), flag.get_name().replace("ttl", "ttl-s"));
+            let name = flag.get_name().replace("ttl", "ttl-s");
+            let flag = flag.get_name();
             if set.split([' ', '=']).any(|word| word == name) {
                 return Err(Error::Usage(format!(
                     "give --{flag} or --unset {flag}, not both"

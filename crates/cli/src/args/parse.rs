@@ -111,7 +111,8 @@ fn leading_options(
 ) -> Result<Defaults, Error> {
     let mut leading = Defaults::new();
     for arg in shared_options() {
-        let (id, long) = (arg.get_id().as_str(), arg.get_long().unwrap_or_default());
+        let id = arg.get_id().as_str();
+        let long = arg.get_long().unwrap_or_default();
         let mut innermost_first = outer.iter().rev().map(|(_, matches)| matches);
         let given = innermost_first
             .find(|matches| matches.value_source(id) == Some(ValueSource::CommandLine));

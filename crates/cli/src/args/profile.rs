@@ -32,7 +32,8 @@ pub(super) fn load(program: &Command) -> Result<Defaults> {
     let entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text)
         .map_err(|error| invalid(error.span().unwrap_or_default().start, error.message()))?;
     let defaults = entries.into_iter().map(|(key, value)| {
-        let (byte, key) = (key.span().start, key.into_inner());
+        let byte = key.span().start;
+        let key = key.into_inner();
         match default_of(program, &key, value, &path) {
             Ok(value) => Ok((key, vec![value])),
             Err(reason) => Err(invalid(byte, &format!("`{key}` {reason}"))),

@@ -117,9 +117,12 @@ pub(crate) struct ImportArgs {
 impl ImportArgs {
     pub(crate) fn options(&self) -> dynamokv_rows::Options {
         let mut options = dynamokv_rows::Options::default();
-        (options.format, options.delimiter) = (self.format.map(Into::into), self.delimiter);
-        (options.key, options.sort) = (self.key.clone(), self.sort.clone());
-        (options.value, options.encoding) = (self.value.clone(), self.encoding.clone());
+        options.format = self.format.map(Into::into);
+        options.delimiter = self.delimiter;
+        options.key = self.key.clone();
+        options.sort = self.sort.clone();
+        options.value = self.value.clone();
+        options.encoding = self.encoding.clone();
         options
     }
 

@@ -156,7 +156,8 @@ impl<T: Send + 'static> Loader<T> {
         if let Some(ended) = self.in_flight.join_next().await {
             let (lane, loaded) = ended.map_err(|error| Error::Failed(error.to_string()))?;
             self.busy.remove(&lane);
-            let (sum, loaded) = (&mut self.loaded, loaded?);
+            let sum = &mut self.loaded;
+            let loaded = loaded?;
             sum.written += loaded.written;
             sum.replaced += loaded.replaced;
             sum.unchanged += loaded.unchanged;
@@ -169,8 +170,9 @@ impl<T: Send + 'static> Loader<T> {
 
 /// Writes a batch, and repeats the records that have failed for as long as some succeed.
 async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Loaded<T>> {
-    let (mut loaded, mut left, mut retries) =
-        (Loaded::default(), batch.records, Retries::default());
+    let mut loaded = Loaded::default();
+    let mut left = batch.records;
+    let mut retries = Retries::default();
     loop {
         let records = left.iter().map(|(record, _)| record.clone()).collect();
         let answer = send(nodes, method, batch.token, records).await?;
@@ -183,7 +185,8 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
         let failures =
             failures.map(|failed| (failed.index as usize, failed.failure.unwrap_or_default()));
         let mut failures: BTreeMap<_, _> = failures.collect();
-        let (count, mut cause) = (left.len(), None);
+        let count = left.len();
+        let mut cause = None;
         for (index, (record, tag)) in std::mem::take(&mut left).into_iter().enumerate() {
             match failures.remove(&index) {
                 None => {}

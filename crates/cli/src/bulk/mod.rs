@@ -20,7 +20,8 @@ use crate::error::{Error, Result};
 /// Names the key of a record in a message.
 pub(crate) fn key_of(record: &Record) -> String {
     let text = |bytes| Content::of(bytes).on_one_line();
-    let (key, keyspace) = (text(&record.key), &record.keyspace);
+    let key = text(&record.key);
+    let keyspace = &record.keyspace;
     match record.sort.is_empty() {
         true => format!("key \"{key}\" of {keyspace}"),
         false => format!(

@@ -116,7 +116,8 @@ impl Nodes {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (mut retries, mut refusal) = (Retries::default(), None);
+        let mut retries = Retries::default();
+        let mut refusal = None;
         loop {
             let address = self.choose(token).await;
             let error = match self.link(&address).await {

@@ -35,7 +35,8 @@ impl Pace {
         let Some(rate) = self.bytes_per_second else {
             return;
         };
-        let (mut due, now) = (self.due.lock().await, Instant::now());
+        let mut due = self.due.lock().await;
+        let now = Instant::now();
         *due = (*due).max(now.checked_sub(CREDIT_MAX).unwrap_or(now));
         *due += Duration::from_secs_f64(bytes as f64 / rate);
         if *due > now {

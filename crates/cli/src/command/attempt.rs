@@ -71,7 +71,9 @@ impl Attempt {
             self.first_sent.as_millis()
         );
         let nodes = Vec::from_iter(connect.nodes().map(String::as_str)).join(",");
-        let (nodes, keyspace, key) = (quoted(&nodes), quoted(keyspace), key_argument(key));
+        let nodes = quoted(&nodes);
+        let keyspace = quoted(keyspace);
+        let key = key_argument(key);
         let settle = format!("dynamokv settle --node {nodes} --keyspace={keyspace} {flags} {key}");
         let scope = if is_linearizable {
             ""

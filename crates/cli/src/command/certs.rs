@@ -30,10 +30,8 @@ pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()>
 
 async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     let serial = serial_number(&args.serial).map_err(|error| Error::Usage(error.to_string()))?;
-    let (name, value) = (
-        format!("certificate/{serial}"),
-        denied.then(|| "denied".to_owned()),
-    );
+    let name = format!("certificate/{serial}");
+    let value = denied.then(|| "denied".to_owned());
     let hint =
         "`dynamokv settings` lists the denied certificates; the same command can be repeated";
     let admin = args.connect.admin().await?;
@@ -237,8 +235,10 @@ impl View for Certificates {
             text += &format!("created the authority {}\n", authority.display());
         }
         for issued in &self.issued {
-            let (path, roles) = (issued.certificate.display(), issued.roles.join(", "));
-            let (name, serial) = (&issued.name, &issued.serial);
+            let path = issued.certificate.display();
+            let roles = issued.roles.join(", ");
+            let name = &issued.name;
+            let serial = &issued.serial;
             text += &format!("created {path} for {name}: {roles}\n  serial={serial}\n");
         }
         text

@@ -46,9 +46,11 @@ pub(super) async fn events(args: &EventsArgs, screen: &Screen) -> Result<()> {
 
 pub(super) async fn console(args: &ConsoleArgs) -> Result<()> {
     let mut stop = stop_signal()?;
-    let (client, cluster) = (connected(&args.connect).await?, cluster(&args.connect)?);
+    let client = connected(&args.connect).await?;
+    let cluster = cluster(&args.connect)?;
     let identity = cluster.identity().await?;
-    let (mut console, mut fragment) = (of_client(cluster, client), String::new());
+    let mut console = of_client(cluster, client);
+    let mut fragment = String::new();
     // Other users of this machine reach the port too.
     if let Some(identity) = identity {
         let secret = Token::create(0).map_err(failed)?;

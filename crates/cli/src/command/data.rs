@@ -228,7 +228,8 @@ const ITEMS_LEFT: &str =
 
 /// Returns whether an ordinary key is known to have items too.
 async fn has_items(client: &Client, Key { key, sort }: &Key) -> bool {
-    let (items, all) = (client.items_of(key.clone()), ItemRange::default());
+    let items = client.items_of(key.clone());
+    let all = ItemRange::default();
     sort.is_none()
         && items
             .range_page(&all, 1)
@@ -246,7 +247,8 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         false => client.keys_with_prefix(prefix).boxed(),
     };
     let mut found = found.take(limit);
-    let (mut keys, mut is_empty) = (Vec::new(), true);
+    let mut keys = Vec::new();
+    let mut is_empty = true;
     while let Some(key) = found.next().await {
         is_empty = false;
         let key = Content::of(&key.map_err(|error| failure("keys", &error))?);
@@ -373,7 +375,8 @@ pub(crate) async fn connected(connect: &Connect) -> Result<Client> {
 }
 
 async fn connected_with(connect: &Connect, attempt_min: Duration) -> Result<Client> {
-    let (timeout, default) = (connect.timeout(), ClientConfig::default());
+    let timeout = connect.timeout();
+    let default = ClientConfig::default();
     let config = ClientConfig {
         timeout,
         attempt_timeout: default.attempt_timeout.max(attempt_min),
@@ -439,7 +442,8 @@ pub(super) fn failed(
     key: &KeyBytes,
     error: &dynamokv_client::Error,
 ) -> Error {
-    let (error, topology) = (failure(&key.to_string(), error), client.topology());
+    let error = failure(&key.to_string(), error);
+    let topology = client.topology();
     let members = topology.nodes().len();
     let Some(ring) = topology.ring() else {
         return error;

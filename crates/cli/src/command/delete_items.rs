@@ -17,7 +17,8 @@ pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
         reverse: false,
     };
     let is_whole = range == ItemRange::default();
-    let (client, key) = (client(&args.connect, &args.quorum).await?, &args.key.key);
+    let client = client(&args.connect, &args.quorum).await?;
+    let key = &args.key.key;
     let deleted = client.items_of(key.clone()).delete_range(range).await;
     let deleted = deleted.map_err(|error| match failed(&client, &args.quorum, key, &error) {
         error @ Error::Unknown(_) => error.with_hint("repeat the command to delete the rest"),

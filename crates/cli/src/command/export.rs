@@ -50,10 +50,8 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
     let lost = read.map_err(|error| args.owners.advise(error, "then repeat the command"))?;
     let keyspace = args.keyspace.name.clone();
     if records == 0 && args.prefix.is_none() {
-        let (name, settings) = (
-            KeyspaceSettings::name_of(&keyspace),
-            nodes.settings().await?,
-        );
+        let name = KeyspaceSettings::name_of(&keyspace);
+        let settings = nodes.settings().await?;
         let is_created = |setting: &pb::ClusterSetting| setting.set && setting.name == name;
         check_empty_keyspace(&keyspace, settings.settings.iter().any(is_created))?;
     }
@@ -102,10 +100,14 @@ async fn read(
         ..pb::ReadRecordsRequest::default()
     };
     let pages = Pages::new(nodes, Pace::new(args.rate));
-    let (mut cursor, mut near, mut lost) = (Bytes::new(), 0, 0);
+    let mut cursor = Bytes::new();
+    let mut near = 0;
+    let mut lost = 0;
     loop {
         let page = pages.read(&request, cursor, Some(Token(near))).await?;
-        (cursor, near, lost) = (page.next, page.next_token, lost + page.lost.len());
+        cursor = page.next;
+        near = page.next_token;
+        lost = lost + page.lost.len();
         if let Some(progress) = &progress {
             progress.advance(page.records.len(), Some(near as f64 / u64::MAX as f64));
         }
@@ -133,7 +135,8 @@ fn write(
 fn row_of(record: pb::Record) -> Record {
     let value_of = |stored: pb::RecordValue| {
         let mut value = Value::default();
-        (value.bytes, value.content_type) = (stored.value, stored.content_type);
+        value.bytes = stored.value;
+        value.content_type = stored.content_type;
         value.expiry = stored
             .expires_ms
             .filter(|ms| *ms > 0)
@@ -141,10 +144,8 @@ fn row_of(record: pb::Record) -> Record {
         value
     };
     let mut row = Record::default();
-    (row.key, row.sort) = (
-        record.key,
-        Some(record.sort).filter(|sort| !sort.is_empty()),
-    );
+    row.key = record.key;
+    row.sort = Some(record.sort).filter(|sort| !sort.is_empty());
     row.values = record.values.into_iter().map(value_of).collect();
     row
 }

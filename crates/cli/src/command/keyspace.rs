@@ -51,7 +51,8 @@ async fn list(args: &ListKeyspacesArgs, screen: &Screen) -> Result<Keyspaces> {
 }
 
 async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
-    let (admin, name) = (args.connect.admin().await?, &args.name);
+    let admin = args.connect.admin().await?;
+    let name = &args.name;
     let size = size(&admin, name).await?;
     let mut shown = Keyspaces::new(
         only(admin.settings(true).await?, name),
@@ -113,7 +114,8 @@ async fn update(args: &UpdateKeyspaceArgs) -> Result<Keyspaces> {
 
 async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     Keyspace::new(&args.name).map_err(|error| Error::Usage(error.to_string()))?;
-    let (admin, settings) = (args.connect.admin().await?, args.settings());
+    let admin = args.connect.admin().await?;
+    let settings = args.settings();
     // Fetch the members first: their failure must not look like a failure of the change.
     let members = admin.members().await?;
     // The node would keep a kind in silence. One without a catalog sends all keyspaces anyway.
@@ -178,7 +180,8 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
 
 /// Returns the settings that are set only before a change, with their values.
 fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String> {
-    let (before, after) = (before.to_string(), after.to_string());
+    let before = before.to_string();
+    let after = after.to_string();
     let name = |word: &str| word.split('=').next().map(str::to_owned);
     let stays = |word: &str| after.split(' ').any(|other| name(other) == name(word));
     let gone = before
@@ -189,12 +192,12 @@ fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String
 
 /// Waits until a pending keyspace is open on all live members.
 async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse> {
-    let (keyspace, began, mut told) = (&args.name, Instant::now(), String::new());
+    let keyspace = &args.name;
+    let began = Instant::now();
+    let mut told = String::new();
     loop {
-        let (answer, members) = (
-            only(admin.settings(true).await?, keyspace),
-            admin.members().await?,
-        );
+        let answer = only(admin.settings(true).await?, keyspace);
+        let members = admin.members().await?;
         let mut records = drop_keyspace::records(&members);
         let is_pending = settings_of(&answer, keyspace).is_some_and(|settings| settings.pending);
         if !is_pending && !records.any(|record| record.pending_keyspaces().contains(keyspace)) {

@@ -11,7 +11,9 @@ use crate::output::Screen;
 use crate::view::{Incremented, Settled};
 
 pub(super) async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
-    let (attempt, keyspace, key) = (Attempt::new(&args.repeat), &args.keyspace.name, &args.key);
+    let attempt = Attempt::new(&args.repeat);
+    let keyspace = &args.keyspace.name;
+    let key = &args.key;
     let advise = |error| attempt.advise(error, (&args.connect, keyspace, key), true);
     let client = connected(&args.connect).await.map_err(advise)?;
     let mut client = client.in_keyspace(keyspace);
@@ -19,7 +21,8 @@ pub(super) async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<(
         client = client.expiring_after(ttl);
     }
     let mut increment = Increment::by(args.by);
-    (increment.min, increment.max) = (args.min, args.max);
+    increment.min = args.min;
+    increment.max = args.max;
     let client = attempt.through(&client, Options::default());
     let result = client.increment(key.clone(), increment).await;
     let result = result.map_err(|error| advise(failure(&key.to_string(), &error)))?;
@@ -28,7 +31,9 @@ pub(super) async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<(
 }
 
 pub(super) async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
-    let (attempt, keyspace, key) = (Attempt::new(&args.repeat), &args.keyspace.name, &args.key);
+    let attempt = Attempt::new(&args.repeat);
+    let keyspace = &args.keyspace.name;
+    let key = &args.key;
     let client = connected(&args.connect).await?.in_keyspace(keyspace);
     let name = attempt.idempotency_key.clone();
     let written = client.settle(key.clone(), name, attempt.age()).await;

@@ -41,7 +41,9 @@ pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()>
             .map(async |admin| write(admin?, &args.name).await),
     )
     .await;
-    let (asked, mut written, mut failures) = (results.len(), Vec::new(), Vec::new());
+    let asked = results.len();
+    let mut written = Vec::new();
+    let mut failures = Vec::new();
     for result in results {
         match result {
             Ok(snapshot) => written.push(snapshot),

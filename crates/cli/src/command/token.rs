@@ -49,7 +49,8 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let has_catalog = order::catalog_in(&admin.settings(false).await?) == Some("on");
     // Only this response names the members that lack it.
     let revoke_in_catalog = async |id| {
-        let (name, value) = (format!("token/{id}"), Some("revoked".to_owned()));
+        let name = format!("token/{id}");
+        let value = Some("revoked".to_owned());
         order::change_setting(&admin, name, value, REPEAT).await
     };
     let id = u64::from_str_radix(&args.revoked, 16)
@@ -115,7 +116,8 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
 }
 
 async fn tokens(admin: &Admin) -> Result<Vec<TokenInfo>> {
-    let (mut all, mut next) = (Vec::new(), Some(0));
+    let mut all = Vec::new();
+    let mut next = Some(0);
     while let Some(first) = next {
         let page = page(
             admin,

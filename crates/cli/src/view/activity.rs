@@ -77,10 +77,8 @@ impl View for ShownTop {
             let [p50, p99] =
                 [rates.p50_ms, rates.p99_ms].map(|ms| known(ms.map(|ms| format!("{ms:.1} ms"))));
             let [reads, writes, errors] = [rates.reads, rates.writes, rates.errors].map(rate);
-            let (keys, size) = (
-                known(keys.map(|keys| keys.to_string())),
-                known(size.map(bytes)),
-            );
+            let keys = known(keys.map(|keys| keys.to_string()));
+            let size = known(size.map(bytes));
             table.add_row([name.clone(), reads, writes, errors, p50, p99, keys, size]);
         }
         let mut text = lines(table);
@@ -182,17 +180,23 @@ impl From<Silent> for Unreachable {
 #[cfg(test)]
 impl ShownTop {
     pub(super) fn example() -> Self {
-        let (mut top, mut carts) = (Top::default(), KeyspaceUse::default());
-        (carts.name, carts.keys, carts.bytes) = ("carts".to_owned(), Some(120_400), Some(34 << 20));
-        (carts.rates.reads, carts.rates.writes) = (1_840.0, 212.0);
-        (carts.rates.p50_ms, carts.rates.p99_ms) = (Some(0.3), Some(4.1));
+        let mut top = Top::default();
+        let mut carts = KeyspaceUse::default();
+        carts.name = "carts".to_owned();
+        carts.keys = Some(120_400);
+        carts.bytes = Some(34 << 20);
+        carts.rates.reads = 1_840.0;
+        carts.rates.writes = 212.0;
+        carts.rates.p50_ms = Some(0.3);
+        carts.rates.p99_ms = Some(4.1);
         let key = |key: &'static str, amount| RankedKey {
             keyspace: "carts".to_owned(),
             key: key.into(),
             amount,
             ..RankedKey::default()
         };
-        (top.hottest, top.largest) = (vec![key("guest", 930.0)], vec![key("ada", 2_400_000.0)]);
+        top.hottest = vec![key("guest", 930.0)];
+        top.largest = vec![key("ada", 2_400_000.0)];
         top.keyspaces.push(carts);
         top.counted_ms_ago = 12_000;
         Self::new(top, 10)
@@ -202,15 +206,16 @@ impl ShownTop {
 #[cfg(test)]
 impl ShownEvents {
     pub(super) fn example() -> Self {
-        let (mut order, mut down) = (Event::default(), Event::default());
+        let mut order = Event::default();
+        let mut down = Event::default();
         (order.time_ms, order.kind) = (1_798_340_400_000, "order".to_owned());
-        (order.text, order.by) = ("keyspace carts: clear".to_owned(), Some("admin".to_owned()));
+        order.text = "keyspace carts: clear".to_owned();
+        order.by = Some("admin".to_owned());
         (down.time_ms, down.kind) = (1_798_340_760_000, "down".to_owned());
-        (down.text, down.node) = ("n3 is down".to_owned(), Some("c47d1180aa92e3f6".to_owned()));
-        (order.seen_by, down.seen_by) = (
-            vec!["n1".to_owned()],
-            vec!["n1".to_owned(), "n2".to_owned()],
-        );
+        down.text = "n3 is down".to_owned();
+        down.node = Some("c47d1180aa92e3f6".to_owned());
+        order.seen_by = vec!["n1".to_owned()];
+        down.seen_by = vec!["n1".to_owned(), "n2".to_owned()];
         Self {
             events: vec![order, down],
             unreachable: Vec::new(),

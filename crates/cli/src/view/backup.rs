@@ -36,7 +36,8 @@ pub(crate) struct ShownBackup {
 
 impl ShownBackup {
     pub(crate) fn of(manifest: &Manifest) -> Self {
-        let (usage, shards) = (manifest.usage(), &manifest.shards);
+        let usage = manifest.usage();
+        let shards = &manifest.shards;
         Self {
             name: manifest.name.clone(),
             kind: manifest.base.as_ref().map_or("full", |_| "differential"),
@@ -118,7 +119,8 @@ pub(crate) struct Intact(pub(crate) ShownBackup);
 
 impl View for Intact {
     fn human(&self, ink: Ink) -> String {
-        let (Self(backup), intact) = (self, ink.paint(Tone::Good, "intact"));
+        let Self(backup) = self;
+        let intact = ink.paint(Tone::Good, "intact");
         format!("backup {} is {intact}: {}\n", backup.name, backup.summary())
     }
 }
@@ -195,14 +197,12 @@ pub(crate) struct Pruned {
 
 impl View for Pruned {
     fn human(&self, _: Ink) -> String {
-        let (mut text, verb) = (
-            String::new(),
-            if self.dry_run {
-                "would delete"
-            } else {
-                "deleted"
-            },
-        );
+        let mut text = String::new();
+        let verb = if self.dry_run {
+            "would delete"
+        } else {
+            "deleted"
+        };
         for name in &self.deleted {
             let _ = writeln!(text, "{verb} {name}");
         }
@@ -283,7 +283,8 @@ impl View for Restoration {
         if let Some(records) = &self.records {
             return format!("restored: {}\n", records.text());
         }
-        let (backup, nodes) = (&self.backup, counted(self.nodes as u64, "node", "nodes"));
+        let backup = &self.backup;
+        let nodes = counted(self.nodes as u64, "node", "nodes");
         let mut text = format!(
             "backup {} of {}: {}\n",
             backup.name,
@@ -302,7 +303,8 @@ impl View for Restoration {
                 Some("") => "default settings",
                 other => other.unwrap_or("-"),
             };
-            let (keys, data) = (keyspace.keys.to_string(), bytes(keyspace.bytes));
+            let keys = keyspace.keys.to_string();
+            let data = bytes(keyspace.bytes);
             table.add_row([
                 &keyspace.from,
                 &keyspace.to,

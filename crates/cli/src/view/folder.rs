@@ -97,7 +97,8 @@ struct Lost {
 
 impl Lost {
     fn new(loss: &Loss) -> Self {
-        let (entry, record) = (loss.entry.as_ref(), LostRecord::of(loss));
+        let entry = loss.entry.as_ref();
+        let record = LostRecord::of(loss);
         let object = record.as_ref().map(|record| &record.key);
         let key = object.map(|object| Content::of(object.key()));
         Self {

@@ -108,8 +108,9 @@ impl Keyspaces {
         for keyspace in &mut self.keyspaces {
             let (keys, bytes) = sizes.remove(&keyspace.name).unwrap_or_default();
             if !estimated || keyspace.keys.is_none() {
-                (keyspace.keys, keyspace.bytes, keyspace.estimated) =
-                    (Some(keys), Some(bytes), estimated);
+                keyspace.keys = Some(keys);
+                keyspace.bytes = Some(bytes);
+                keyspace.estimated = estimated;
             }
         }
         self.keyspaces

@@ -79,7 +79,8 @@ pub(crate) fn split_answers<A, B>(
     answers: Vec<(Member, Result<A, String>)>,
     show: impl Fn(&Member, A) -> B,
 ) -> (Vec<B>, Vec<Unreachable>) {
-    let (mut shown, mut unreachable) = (Vec::new(), Vec::new());
+    let mut shown = Vec::new();
+    let mut unreachable = Vec::new();
     for (member, answer) in answers {
         match answer {
             Ok(answer) => shown.push(show(&member, answer)),

@@ -72,7 +72,8 @@ impl View for ClusterSettings {
             // A dropped keyspace waits for them, and `dynamokv keyspace list` shows that.
             if !setting.unaware.is_empty() && KeyspaceSettings::keyspace_of(&setting.name).is_none()
             {
-                let (name, nodes) = (&setting.name, &setting.unaware_names);
+                let name = &setting.name;
+                let nodes = &setting.unaware_names;
                 let _ = writeln!(
                     text,
                     "{name} cannot be enabled yet: not supported by {nodes}"

@@ -226,7 +226,8 @@ impl Status {
                 true => ("not ready", Tone::Bad),
                 false => ("warning", Tone::Warn),
             };
-            let (what, duration) = (&problem.what, span(problem.lasts_ms));
+            let what = &problem.what;
+            let duration = span(problem.lasts_ms);
             warn(tone, &format!("{word}: {of}{what}, for {duration}"));
             warn(Tone::Plain, &format!("  {}", problem.help));
         }

@@ -450,7 +450,8 @@ fn dropped() -> DroppedKeyspace {
         ..KeyspaceSizeResponse::default()
     };
     let mut dropped = DroppedKeyspace::new("orders-2019", &size);
-    (dropped.ordered, dropped.finished) = (true, true);
+    dropped.ordered = true;
+    dropped.finished = true;
     dropped
 }
 
@@ -459,7 +460,9 @@ fn verified() -> super::Verified {
 
     let key = ObjectKey::new("default", "cart").unwrap();
     let mut report = VerifyReport::default();
-    (report.records, report.bytes, report.other_entries) = (120_000, 131_072_000, 17);
+    report.records = 120_000;
+    report.bytes = 131_072_000;
+    report.other_entries = 17;
     report.damaged_records = 1;
     report.damaged = vec![DamagedRecord {
         engine_key: key.encode(),
@@ -482,7 +485,8 @@ fn both(name: &str, view: &impl View) -> [(String, String); 2] {
 fn examples() -> Vec<(String, String)> {
     let error = Error::NotDone("cannot connect to 127.0.0.1:7071: Connection refused".to_owned());
     let mut examples = Vec::new();
-    let (one, two): (&[&[u8]], &[&[u8]]) = (&[b"tea"], &[b"tea", b"milk\n"]);
+    let one: &[&[u8]] = &[b"tea"];
+    let two: &[&[u8]] = &[b"tea", b"milk\n"];
     examples.extend(both("get, one value", &Read::example(one)));
     examples.extend(both("get, two values", &Read::example(two)));
     let keys = [&b"cart"[..], b"\xff\x00"].map(Content::of).to_vec();

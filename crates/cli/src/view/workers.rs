@@ -78,7 +78,8 @@ impl View for Workers {
                     ink.cell(Tone::warn_if(worker.errors > 0), worker.errors),
                 ]);
                 if let (Some(error), Some(ms)) = (&worker.last_error, worker.last_error_ms_ago) {
-                    let (worker, ago) = (&worker.name, span(ms));
+                    let worker = &worker.name;
+                    let ago = span(ms);
                     let error = escape::line(error);
                     errors += &format!("last error of {worker} on {name}, {ago} ago: {error}\n");
                 }

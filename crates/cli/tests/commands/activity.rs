@@ -17,7 +17,8 @@ async fn top_names_the_hot_and_the_large_keys_also_after_a_restart() {
     });
     let mut nodes = nodes.await;
     set_keyspace(&nodes, "locks", "linearizable").await;
-    let (shell, client) = (through(&nodes), nodes[0].client());
+    let shell = through(&nodes);
+    let client = nodes[0].client();
     client.fill(100).await;
     for _ in 0..200 {
         client.get("hot").await.unwrap();

@@ -59,7 +59,8 @@ async fn fill(shell: &Dynamokv, keys: usize, value_bytes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
-    let ((_folder, place), nodes) = (place(), cluster(3).await);
+    let (_folder, place) = place();
+    let nodes = cluster(3).await;
     let shell = through(&nodes);
     for line in [
         "put cart tea",
@@ -75,10 +76,8 @@ async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
     run(&shell, "delete cart").await;
     run(&shell, "put name bob").await;
 
-    let (restore, changed) = (
-        format!("backup restore --from {place}"),
-        export(&shell, "default").await,
-    );
+    let restore = format!("backup restore --from {place}");
+    let changed = export(&shell, "default").await;
     assert_eq!(fails(&shell, &format!("{restore} --yes")).await.0, 6);
     assert_eq!(fails(&shell, &format!("{restore} --overwrite")).await.0, 7);
     run(&shell, &format!("{restore} --overwrite --dry-run")).await;
@@ -147,7 +146,8 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_expired_since_stays_gone() {
-    let ((_folder, place), node) = (place(), single().await);
+    let (_folder, place) = place();
+    let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create locks --kind linearizable").await;
     for line in [
@@ -176,7 +176,8 @@ async fn what_has_expired_since_stays_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
-    let ((_folder, place), mut node) = (place(), single().await);
+    let (_folder, place) = place();
+    let mut node = single().await;
     node.stop().await;
     node.config.redis_listen = Some("127.0.0.1:0".to_owned());
     node.restart().await.unwrap();
@@ -186,7 +187,8 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
         .check("ZADD z 1.5 a; EXPIREAT z 9000000000", ":1; :1")
         .await;
     run(&shell, &format!("backup create --to {place}")).await;
-    let (rows, kept) = (export(&shell, "redis").await, "$3 1.5; :9000000000");
+    let rows = export(&shell, "redis").await;
+    let kept = "$3 1.5; :9000000000";
     let import = [
         "import",
         "-k",
@@ -208,7 +210,8 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_the_writes_that_are_only_hints() {
-    let ((_folder, place), mut nodes) = (place(), cluster(5).await);
+    let (_folder, place) = place();
+    let mut nodes = cluster(5).await;
     nodes[3].kill().await;
     nodes[4].kill().await;
     let shell = through(&nodes[..3]);
@@ -224,7 +227,8 @@ async fn a_backup_has_the_writes_that_are_only_hints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_commands_go_on_through_a_join() {
-    let ((_folder, place), mut nodes) = (place(), cluster(3).await);
+    let (_folder, place) = place();
+    let mut nodes = cluster(3).await;
     let shell = through(&nodes);
     fill(&shell, 2_000, 500).await;
     let create = ["backup", "create", "--to", &place];
@@ -267,10 +271,8 @@ async fn interrupted_commands_go_on_through_a_join() {
     interrupt().await;
     assert_eq!(shell.json(&restore).await["continued"], true);
     // The name of a keyspace decides the order of its keys.
-    let (copy, original) = (
-        export(&shell, "copy").await,
-        export(&shell, "default").await,
-    );
+    let copy = export(&shell, "copy").await;
+    let original = export(&shell, "default").await;
     assert!(copy.lines().collect::<BTreeSet<_>>() == original.lines().collect());
     assert_eq!(exit(&shell.run(&restore).await), 6, "it has ended");
 
@@ -282,7 +284,8 @@ async fn interrupted_commands_go_on_through_a_join() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_command_does_not_join_a_running_backup() {
-    let ((_folder, place), node) = (place(), single().await);
+    let (_folder, place) = place();
+    let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     fill(&shell, 2_000, 500).await;
     let slow = ["backup", "create", "--to", &place, "--rate", "0.05"];
@@ -298,7 +301,8 @@ async fn a_second_command_does_not_join_a_running_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
-    let ((folder, place), node) = (place(), single().await);
+    let (folder, place) = place();
+    let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "put -k carts cart tea").await;
     for line in [
@@ -326,14 +330,13 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
-    let ((_folder, place), node) = (place(), single().await);
+    let (_folder, place) = place();
+    let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create default --strict").await;
     fill(&shell, 100, 1).await;
-    let (create, list) = (
-        format!("backup create --to {place}"),
-        format!("backup list --from {place}"),
-    );
+    let create = format!("backup create --to {place}");
+    let list = format!("backup list --from {place}");
     run(&shell, &create).await;
     let made = run(&shell, &format!("{create} --full")).await;
     let files = fs::read_dir(Path::new(&place).join(made["name"].as_str().unwrap())).unwrap();
@@ -360,16 +363,19 @@ async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
 async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
     let (folder, place) = place();
     let certs = folder.path().join("certs");
-    let (anywhere, dir) = (Dynamokv::through(["127.0.0.1:1"]), certs.display());
+    let anywhere = Dynamokv::through(["127.0.0.1:1"]);
+    let dir = certs.display();
     run(&anywhere, &format!("certs create --dir {dir}")).await;
     run(&anywhere, &format!("certs node n1 --dir {dir}")).await;
     let start = async || {
         let mut config = config("n1");
-        (config.single, config.tls_cert) = (true, Some(certs.join("n1.crt")));
+        config.single = true;
+        config.tls_cert = Some(certs.join("n1.crt"));
         let node = TestNode::start(config).await;
         (Dynamokv::through([node.address()]), node)
     };
-    let ((old, _old), (new, _new)) = (start().await, start().await);
+    let (old, _old) = start().await;
+    let (new, _new) = start().await;
     let admin = format!("--tls-cert {dir}/admin.crt");
     let token = async |options: &str| {
         let made = run(&old, &format!("token create {options} {admin}")).await;
@@ -379,10 +385,8 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
             file.display().to_string()
         })
     };
-    let (reader, shop) = (
-        token("reader --role read").await,
-        token("shop --role write --keyspace shop").await,
-    );
+    let reader = token("reader --role read").await;
+    let shop = token("shop --role write --keyspace shop").await;
     run(&old, &format!("put -k shop cart tea {shop}")).await;
 
     let create = format!("backup create --to {place}");
@@ -433,7 +437,8 @@ async fn a_snapshot_is_taken_on_each_node_that_is_named() {
         Arc::new(LogEngine::open(&data, Family::CLUSTER, &LogOptions::default()).unwrap())
     });
     let mut nodes = nodes.await;
-    let (both, first) = (through(&nodes), through(&nodes[..1]));
+    let both = through(&nodes);
+    let first = through(&nodes[..1]);
     for (shell, line, count) in [
         (&both, "a", 2),
         (&first, "b", 1),

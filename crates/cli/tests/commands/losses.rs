@@ -75,8 +75,10 @@ impl Patient {
     }
 
     async fn single() -> Self {
-        let (folder, mut config) = (tempfile::tempdir().unwrap(), config("n1"));
-        (config.single, config.exchange_interval_ms) = (true, 200);
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = config("n1");
+        config.single = true;
+        config.exchange_interval_ms = 200;
         config.http_listen = Some("127.0.0.1:0".to_owned());
         config.admin_listen = Some("127.0.0.1:0".to_owned());
         let node = TestNode::try_start(config, open(folder.path())).await;
@@ -87,7 +89,8 @@ impl Patient {
     async fn among(size: usize, replicas: usize) -> (Self, Vec<TestNode>) {
         let folder = tempfile::tempdir().unwrap();
         let mut nodes = cluster_with(size, |number, config| {
-            (config.replicas, config.exchange_interval_ms) = (replicas, 200);
+            config.replicas = replicas;
+            config.exchange_interval_ms = 200;
             match number {
                 1 => open(folder.path()),
                 _ => memory(),
@@ -390,7 +393,8 @@ async fn a_standalone_node_with_unknown_losses_starts_only_once_they_are_accepte
     cut_without_keys(folder.path());
     let mut config = NodeConfig::default();
     config.listen = "127.0.0.1:0".to_owned();
-    (config.standalone, config.engine) = (true, EngineKind::Log);
+    config.standalone = true;
+    config.engine = EngineKind::Log;
     config.data_dir = folder.path().to_owned();
     let refused = Standalone::start(config.clone()).await;
     assert!(matches!(refused, Err(Error::WritesLost { .. })));

@@ -63,7 +63,8 @@ async fn the_last_row_of_a_key_holds_wherever_the_others_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_the_file_or_the_cluster_refuses_can_be_imported_later() {
-    let (node, folder) = (single().await, tempfile::tempdir().unwrap());
+    let node = single().await;
+    let folder = tempfile::tempdir().unwrap();
     let shell = Dynamokv::through([node.address()]);
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     shell

@@ -108,7 +108,8 @@ async fn each_listed_key_can_be_read_and_deleted_by_its_line() {
 #[tokio::test(flavor = "multi_thread")]
 async fn options_may_precede_the_command() {
     let node = single().await;
-    let (live, dead) = (node.address(), reserved_address());
+    let live = node.address();
+    let dead = reserved_address();
     let shell = Dynamokv::through([dead.as_str()]);
     shell
         .text(&["-n", live, "-k", "shop", "--wait-ms=30000", "put", "k", "v"])

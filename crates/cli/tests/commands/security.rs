@@ -54,7 +54,8 @@ async fn two_commands_secure_a_cluster() {
     ];
     let token = shell.text(&create).await;
     std::fs::write(path("shop.token"), token).unwrap();
-    let (authority, file) = (path("certs/ca.crt"), path("shop.token"));
+    let authority = path("certs/ca.crt");
+    let file = path("shop.token");
     let as_shop = ["--tls-ca", &authority, "--token", &file];
     let read = shell.text(&[&["get", "cart"], &as_shop[..]].concat()).await;
     assert_eq!(read, "tea\n");
@@ -123,7 +124,8 @@ async fn commands_reach_a_far_node_and_check_the_health_of_a_gateway() {
         anywhere.text(&args).await;
     }
     let mut config = config("n1");
-    (config.single, config.tls_cert) = (true, Some(folder.path().join("n1.crt")));
+    config.single = true;
+    config.tls_cert = Some(folder.path().join("n1.crt"));
     let node = TestNode::start(config).await;
     let mut config = GatewayConfig::default();
     config.seeds = vec![node.address().to_owned()];

@@ -143,7 +143,8 @@ async fn bench_saves_compares_and_draws_results() {
     let shell = shell(&nodes);
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let (kept, page) = (path("kept.json"), path("page.html"));
+    let kept = path("kept.json");
+    let page = path("page.html");
     let bench = |more: &[&str]| {
         let base = [
             "bench",

@@ -327,7 +327,8 @@ async fn only_calls_of_the_same_moment_share_messages() {
     fake.asked.lock().clear();
     let loops: Vec<_> = (0..32)
         .map(|number| {
-            let (client, key) = (client.clone(), format!("key {number}"));
+            let client = client.clone();
+            let key = format!("key {number}");
             tokio::spawn(async move {
                 for _ in 0..30 {
                     let written = client.put_with(key.clone(), "v", &Context::new()).await;

@@ -43,7 +43,8 @@ impl<T: Transport> Lease<T> {
     pub(super) fn new(client: &Client<T>, key: Bytes, holder: NewValue, ttl: Duration) -> Self {
         let mut client = client.expiring_after(ttl);
         client.options.idempotency = Idempotency::Automatic;
-        (client.keeps_ttl, client.repeats) = (false, None);
+        client.keeps_ttl = false;
+        client.repeats = None;
         Self {
             client,
             key,
@@ -149,7 +150,8 @@ impl<T: Transport> Lease<T> {
         if self.settle().await? {
             return Ok(());
         }
-        let (key, sent) = (self.key.clone(), Instant::now());
+        let key = self.key.clone();
+        let sent = Instant::now();
         let written = match self.grant {
             Some(grant) => self.client.touch_if(key, grant.version).await,
             None => self.client.create(key, self.holder.clone()).await,
@@ -186,11 +188,13 @@ impl<T: Transport> Lease<T> {
         let Some((write, sent)) = self.unresolved.clone() else {
             return Ok(false);
         };
-        let (key, age) = (self.key.clone(), write.age.now());
+        let key = self.key.clone();
+        let age = write.age.now();
         let written = self.client.settle(key, write.idempotency_key, age).await?;
         let applied = written.and_then(|written| written.version);
         let grant = applied.map(|version| Grant { version, sent });
-        (self.grant, self.unresolved) = (grant.or(self.grant), None);
+        self.grant = grant.or(self.grant);
+        self.unresolved = None;
         Ok(applied.is_some())
     }
 }

@@ -60,7 +60,8 @@ async fn each_repeat_has_the_age_of_the_first_attempt() {
         attempts_max: 3,
         ..ClientConfig::default()
     };
-    let (client, context) = (fake.client(config).await, Context::new());
+    let client = fake.client(config).await;
+    let context = Context::new();
     let ages = || Vec::from_iter(puts(&fake).iter().map(|put| (put.repeated, put.age_ms)));
     fake.behave(1..=3, Behavior::Bad(100 * MILLI, Cause::Lost));
     let error = client.put_with("k", "v", &context).await.unwrap_err();

@@ -59,7 +59,8 @@ proptest! {
         let start = Instant::now();
         let timeout = Duration::from_secs(4);
         let mut operation = RetryState::new((kind, 0), &config, start, timeout, hedge_after, seed);
-        let (mut retries, mut hedges) = (Budget::new(0.0, retries), Budget::new(0.0, hedges));
+        let mut retries = Budget::new(0.0, retries);
+        let mut hedges = Budget::new(0.0, hedges);
         let mut now = start;
         let mut failures = failures.into_iter();
         // Time, node and cause of failure of each attempt in flight.
@@ -135,7 +136,8 @@ struct Driven {
 
 impl Driven {
     fn new(kind: Kind, hedge_after: Option<Duration>) -> Self {
-        let (config, now) = (ClientConfig::default(), Instant::now());
+        let config = ClientConfig::default();
+        let now = Instant::now();
         let timeout = Duration::from_secs(4);
         Self {
             operation: RetryState::new((kind, 0), &config, now, timeout, hedge_after, 7),
@@ -289,7 +291,8 @@ fn a_slow_read_is_hedged_once() {
 #[test]
 fn an_empty_budget_prevents_retries_and_hedges() {
     let mut driven = Driven::new(Kind::Read, Some(Duration::from_millis(20)));
-    (driven.retries, driven.hedges) = (Budget::new(0.0, 0), Budget::new(0.0, 0));
+    driven.retries = Budget::new(0.0, 0);
+    driven.hedges = Budget::new(0.0, 0);
     let first = driven.send();
     driven.now += Duration::from_millis(30);
     assert!(matches!(driven.step(), Step::Wait(_)), "no hedge");
@@ -303,7 +306,8 @@ fn an_empty_budget_prevents_retries_and_hedges() {
 #[test]
 fn timeouts_grow_with_the_request_but_leave_time_for_another_attempt() {
     let first = |bytes, seconds| {
-        let (config, now) = (ClientConfig::default(), Instant::now());
+        let config = ClientConfig::default();
+        let now = Instant::now();
         let timeout = Duration::from_secs(seconds);
         let size = (Kind::Write { repeatable: true }, bytes);
         let mut operation = RetryState::new(size, &config, now, timeout, None, 7);
@@ -330,7 +334,8 @@ fn even_the_longest_pauses_are_random() {
         let mut pauses = Pauses::new(&config, seed);
         (0..12).map(|_| pauses.next()).collect::<Vec<_>>()
     };
-    let (one, other) = (pauses(1), pauses(2));
+    let one = pauses(1);
+    let other = pauses(2);
     for (at, (one, other)) in one.iter().zip(&other).enumerate() {
         assert_ne!(one, other, "pause {at}");
         let greatest = (config.backoff_min * 2_u32.pow(at as u32 + 1)).min(config.backoff_max);
@@ -342,7 +347,8 @@ fn even_the_longest_pauses_are_random() {
 
 #[test]
 fn the_error_has_the_answer_of_a_node_although_a_later_one_was_not_reached() {
-    let (config, now) = (ClientConfig::default(), Instant::now());
+    let config = ClientConfig::default();
+    let now = Instant::now();
     let timeout = Duration::from_secs(4);
     let mut operation = RetryState::new((Kind::Read, 0), &config, now, timeout, None, 1);
     let mut retries = Budget::new(0.0, 5);

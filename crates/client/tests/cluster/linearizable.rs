@@ -120,7 +120,8 @@ async fn a_proxy_passes_increments_repeats_and_settling_on() {
     };
     let increment = |key: &'static str, age| {
         let mut write = Write::increment(Increment::by(2));
-        (write.idempotency_key, write.age) = (key.into(), age);
+        write.idempotency_key = key.into();
+        write.age = age;
         write
     };
     let age = Some(Duration::from_secs(1));
@@ -145,7 +146,8 @@ async fn a_proxy_passes_increments_repeats_and_settling_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_is_exact_while_each_node_is_killed_in_turn() {
     let (mut nodes, client, _) = linearizable().await;
-    let (told, kills) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let told = AtomicUsize::new(0);
+    let kills = AtomicUsize::new(0);
     let writers = join_all((0..16).map(async |_| {
         while kills.load(Relaxed) < 3 {
             let mut result = add(&client, 1).await;

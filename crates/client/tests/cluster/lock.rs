@@ -43,7 +43,8 @@ async fn a_lock_has_one_holder_until_it_is_released_or_dropped() {
 async fn a_lock_outlives_its_ttl_although_renewals_are_unknown() {
     let (_nodes, client, losses) = linearizable().await;
     let lock = acquire(&client, TTL).await;
-    let (began, number) = (Instant::now(), lock.fencing_number());
+    let began = Instant::now();
+    let number = lock.fencing_number();
     for loss in [Loss::Response, Loss::Request] {
         losses.next_write(loss);
         eventually("a renewal is lost", async || losses.are_over()).await;
@@ -62,7 +63,8 @@ async fn a_lock_outlives_its_ttl_although_renewals_are_unknown() {
 async fn a_holder_that_is_cut_off_knows_it_before_a_rival_has_the_lock() {
     let (nodes, client, losses) = linearizable().await;
     let other = crate::patient(&nodes).await.in_keyspace("locks");
-    let (began, ttl) = (Instant::now(), Duration::from_secs(1));
+    let began = Instant::now();
+    let ttl = Duration::from_secs(1);
     let first = acquire(&client, ttl).await;
     losses.set(Loss::Request, u32::MAX);
     let second = acquire(&other, HOUR).await;

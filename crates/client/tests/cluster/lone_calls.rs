@@ -73,8 +73,8 @@ impl Scene {
                 .set_nodelay(true)
                 .and(node.set_nodelay(true))
                 .unwrap();
-            let ((from_client, to_client), (from_node, to_node)) =
-                (client.into_split(), node.into_split());
+            let (from_client, to_client) = client.into_split();
+            let (from_node, to_node) = node.into_split();
             tokio::spawn(carry(from_client, to_node, held.clone()));
             tokio::spawn(carry(from_node, to_client, held));
         });

@@ -149,16 +149,18 @@ async fn a_node_that_dies_under_load_is_not_noticed_beyond_one_retry() {
     let client = Client::connect([nodes[0].address(), nodes[1].address()])
         .await
         .unwrap();
-    let (stop, done) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicUsize::new(0)),
-    );
+    let stop = Arc::new(AtomicBool::new(false));
+    let done = Arc::new(AtomicUsize::new(0));
     let tasks = (0..4).map(|task| {
-        let (client, stop, done) = (client.clone(), Arc::clone(&stop), Arc::clone(&done));
+        let client = client.clone();
+        let stop = Arc::clone(&stop);
+        let done = Arc::clone(&done);
         tokio::spawn(async move {
-            let (mut number, mut most) = (0, 0);
+            let mut number = 0;
+            let mut most = 0;
             while !stop.load(Ordering::Relaxed) {
-                let (key, value) = (format!("{task}.{}", number % 50), number.to_string());
+                let key = format!("{task}.{}", number % 50);
+                let value = number.to_string();
                 let seen = client.get(key.clone()).await.unwrap();
                 let written = client.put_with(key.clone(), value.clone(), &seen.context);
                 let written = written.await.unwrap();
@@ -265,7 +267,8 @@ async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
     let listed: Vec<Bytes> = client.keys().try_collect().await.unwrap();
     assert_eq!(listed.len(), 300);
     // In small pages too, each behind the last.
-    let (mut cursor, mut paged) = (None, Vec::new());
+    let mut cursor = None;
+    let mut paged = Vec::new();
     loop {
         let page = client.keys_page(cursor.as_ref(), 7).await.unwrap();
         assert!(page.keys.len() <= 7);
@@ -286,7 +289,9 @@ async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
 async fn many_values_fit_into_a_message_however_small_the_limit_of_one_is() {
     let nodes = cluster_with(1, |_, config| {
         config.value_bytes_max = 16 << 10;
-        (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
+        config.replicas = 1;
+        config.read_quorum = 1;
+        config.write_quorum = 1;
         memory()
     })
     .await;

@@ -38,7 +38,9 @@ async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives()
     config.listen = reserved_address();
     config.advertise = Some(address.clone());
     config.bootstrap = true;
-    (config.replicas, config.read_quorum, config.write_quorum) = (1, 1, 1);
+    config.replicas = 1;
+    config.read_quorum = 1;
+    config.write_quorum = 1;
     tokio::spawn(line(listener, config.listen.clone()));
     let node = TestNode::start(config).await;
     assert!(node.running().wait_until_stable(PATIENCE).await);

@@ -31,7 +31,8 @@ proptest! {
         let mut writes = RecentWrites::new(&config);
         let mut oracle: Vec<(u64, u128, u64)> = Vec::new();
         let start = Instant::now();
-        let (mut now, mut counter) = (0, 0);
+        let mut now = 0;
+        let mut counter = 0;
         for (id, pause) in steps {
             now += pause;
             counter += 1;
@@ -57,7 +58,8 @@ fn writes_are_found_while_their_record_is_in_the_ring_buffer() {
         idempotency_records_max: 1_000.try_into().unwrap(),
         ..Config::default()
     };
-    let (mut writes, now) = (RecentWrites::new(&config), Instant::now());
+    let mut writes = RecentWrites::new(&config);
+    let now = Instant::now();
     let id = |counter: u64| WriteId(xxhash_rust::xxh3::xxh3_128(&counter.to_le_bytes()));
     // The record numbers in the index wrap around during the test.
     writes.count = u64::from(NUMBER_MASK) / 1_000 * 1_000 - 1_000;

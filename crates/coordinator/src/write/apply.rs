@@ -32,7 +32,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         time: &TimeLimits,
     ) -> Result<Applied, Error> {
         let mut order = WriteOrder::default();
-        (order.last_writer, order.place_of) = (terms.last_writer, terms.time);
+        order.last_writer = terms.last_writer;
+        order.place_of = terms.time;
         let Some(id) = idempotency::id_of(request) else {
             return self.apply(request, terms, &order, role, time);
         };
@@ -65,7 +66,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         mut attempt: Attempt,
         role: LocalRole,
     ) -> Result<Option<Applied>, Error> {
-        let (replica, key) = (&self.shared.replica, &request.key);
+        let replica = &self.shared.replica;
+        let key = &request.key;
         let value = first.value(request).ok_or(Error::IdempotencyKeyReused)?;
         let has_marks = replica.store().has_marks();
         let deltas = [false, true].map(|is_repeat| {
@@ -142,10 +144,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 /// otherwise this node would remain the last writer until its restart.
 fn timestamp(last: &AtomicU64, now_ms: u64) -> HybridTime {
     let after = |last: u64| {
-        let (now, next) = (
-            HybridTime::new(now_ms, 0),
-            HybridTime(last.saturating_add(1)),
-        );
+        let now = HybridTime::new(now_ms, 0);
+        let next = HybridTime(last.saturating_add(1));
         match next.millis() <= now_ms.saturating_add(SET_BACK_MAX_MS) {
             true => now.max(next),
             false => now,

@@ -79,7 +79,8 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         request: &PutRequest,
         terms: Terms,
     ) -> Result<Option<AdmittedWrite>, Error> {
-        let (admitted, view) = (self.admit(request, terms)?, self.view());
+        let admitted = self.admit(request, terms)?;
+        let view = self.view();
         if !view.takes_writes(view.me, request.key.token()) {
             return Ok(Some(admitted));
         }
@@ -103,7 +104,9 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         request: &PutRequest,
         admitted: AdmittedWrite,
     ) -> Result<(), Error> {
-        let (time, terms, at) = (admitted.time, admitted.terms, self.pending.len());
+        let time = admitted.time;
+        let terms = admitted.terms;
+        let at = self.pending.len();
         let apply = |role| {
             let applied = (self.coordinator).apply_idempotently(request, terms, role, &time)?;
             self.last = self.last.max(Some(applied.seq));
@@ -120,7 +123,8 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
             let delta = dynamokv_storage::planted::sent(delta);
             Ok(Object::Delta(delta))
         };
-        let (key, options) = (request.key.clone(), (&request.options).into());
+        let key = request.key.clone();
+        let options = (&request.options).into();
         let reserved = (time.deadline, admitted.permit);
         self.writes.apply(at, key, options, reserved, apply)
     }
@@ -129,7 +133,8 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
     pub(super) fn run(
         self,
     ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin + 'a {
-        let (coordinator, mut pending) = (self.coordinator, self.pending);
+        let coordinator = self.coordinator;
+        let mut pending = self.pending;
         let objects = coordinator.shared.replica.objects();
         let durable = self.last.map(|seq| objects.durable(Ok(seq), self.role));
         let durable = async move {
@@ -176,7 +181,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// Returns whether this node's copy counts in reads. The copy of a fallback or of an incomplete
     /// new owner may lack acknowledged writes.
     fn own_copy_counts(&self, key: &ObjectKey) -> bool {
-        let (view, token) = (self.shared.membership.view(), key.token());
+        let view = self.shared.membership.view();
+        let token = key.token();
         let owners = view.read_ring().owners(token);
         owners.contains(&view.me) && self.shared.replica.is_complete(&view, token)
     }

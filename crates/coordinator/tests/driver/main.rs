@@ -202,7 +202,8 @@ async fn each_write_of_a_batch_is_applied_forwarded_or_refused_on_its_own() {
     ));
 
     let reads = through.get_all(names.iter().map(|name| get(name)));
-    let (reads, mut forwarded) = (reads.collect::<Vec<_>>().await, 0);
+    let reads = reads.collect::<Vec<_>>().await;
+    let mut forwarded = 0;
     assert_eq!(reads.len(), names.len());
     for (at, read) in reads {
         let state = read.unwrap().state;
@@ -220,7 +221,8 @@ async fn each_write_of_a_batch_is_applied_forwarded_or_refused_on_its_own() {
 async fn a_sync_in_the_middle_of_a_batch_acknowledges_no_later_write() {
     let disk = |_| -> Arc<dyn Engine> { Arc::new(FaultEngine::new(Family::CLUSTER)) };
     let cluster = Cluster::on(disk, 3, &Config::default(), SyncMode::Manual);
-    let (through, replica) = (cluster.coordinator(NodeId(1)), cluster.replica(NodeId(1)));
+    let through = cluster.coordinator(NodeId(1));
+    let replica = cluster.replica(NodeId(1));
     let writes = ["first", "second"].into_iter().map(|name| {
         let store = replica.store();
         let newest = store.update_locked(&key(name), |_, _| ()).unwrap().seq;
@@ -288,8 +290,10 @@ async fn the_only_copy_is_read_at_once_after_a_write_has_replaced_its_damaged_re
     let engine = |_| -> Arc<dyn Engine> { Arc::new(disk.clone()) };
     let cluster = Cluster::on(engine, 1, &Config::default(), SyncMode::Thread);
     let through = cluster.coordinator(NodeId(1));
-    let (mut write, mut read) = (put("k", "v", &nothing_seen()), get("k"));
-    (write.options.quorum, read.options.quorum) = (Some(1), Some(1));
+    let mut write = put("k", "v", &nothing_seen());
+    let mut read = get("k");
+    write.options.quorum = Some(1);
+    read.options.quorum = Some(1);
     through.put(write.clone()).await.unwrap();
     disk.damage(&Family::OBJECTS, key("k").encode());
 
@@ -324,7 +328,8 @@ async fn a_failing_owner_does_not_fail_forwarded_writes() {
         let disk_of = |node: NodeId| -> Arc<dyn Engine> { Arc::new(disks[&node].clone()) };
         let cluster = Cluster::on(disk_of, 5, &Config::default(), SyncMode::Thread);
         let ranking = cluster.ring.ranking(key("k").token());
-        let (failing, outsider) = (ranking[0], cluster.coordinator(ranking[4]));
+        let failing = ranking[0];
+        let outsider = cluster.coordinator(ranking[4]);
         let disk = &disks[&failing];
         let before = outsider.put(put("k", "before", &nothing_seen())).await;
         assert_eq!(before.unwrap().coordinator, failing);
@@ -541,7 +546,8 @@ async fn a_write_that_continues_under_a_newer_ring_gets_a_hint_for_its_new_role(
         .map(|n| format!("k{n}"))
         .find_map(|name| {
             let token = key(&name).token();
-            let (before, after) = (older.owners(token), newer.owners(token));
+            let before = older.owners(token);
+            let after = newer.owners(token);
             let me = *before.iter().find(|node| !after.contains(node))?;
             let dead = *after.iter().find(|node| !before.contains(node))?;
             Some((name, me, dead))
@@ -602,10 +608,8 @@ async fn a_replica_sends_its_copy_only_if_it_differs() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_that_arrive_together_have_the_same_effect_as_single_ones() {
-    let (together, alone) = (
-        Cluster::new(4, &Config::default()),
-        Cluster::new(4, &Config::default()),
-    );
+    let together = Cluster::new(4, &Config::default());
+    let alone = Cluster::new(4, &Config::default());
     let source = Cluster::new(4, &Config::default());
     let mut writes = Vec::new();
     for number in 0..40_u64 {

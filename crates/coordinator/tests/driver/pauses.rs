@@ -12,7 +12,8 @@ use crate::support::{Cluster, Fault, get, key, nothing_seen, put, texts};
 
 /// A detector whose clock can jump ahead, as after a pause: no timer has run then.
 fn pauses(ahead_ms: &Arc<AtomicU64>) -> Arc<PauseDetector> {
-    let (pauses, ahead_ms) = (PauseDetector::default(), Arc::clone(ahead_ms));
+    let pauses = PauseDetector::default();
+    let ahead_ms = Arc::clone(ahead_ms);
     pauses.set_clock(Arc::new(move || {
         Instant::now() + Duration::from_millis(ahead_ms.load(Relaxed))
     }));

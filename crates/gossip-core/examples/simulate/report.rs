@@ -58,7 +58,8 @@ impl Report {
             text += "|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n";
         }
         for (run, accused) in &self.accused {
-            let (counts, hours) = (accused.counts, accused.node_hours);
+            let counts = accused.counts;
+            let hours = accused.node_hours;
             let _ = writeln!(
                 text,
                 "{run} {} | {hours:.1} | {:.2} | {} | {:.2} | {:.2} | {:.1} | {} |",

@@ -131,7 +131,8 @@ impl World {
 
     /// Returns the counters of the last `time`.
     pub fn counts(&self, time: Duration) -> Counts {
-        let (seconds, sent) = (time.as_secs_f64(), self.cluster.sent.values());
+        let seconds = time.as_secs_f64();
+        let sent = self.cluster.sent.values();
         let node_seconds = self.cluster.up().len().max(1) as f64 * seconds;
         let bytes = sent.clone().map(|(_, bytes)| *bytes);
         Counts {

@@ -117,7 +117,8 @@ impl Gossip {
     /// so its data directory is an older copy, or that of a removed node, and may have data of the
     /// dropped keyspaces.
     pub fn has_missed_drop(&self, newer: &ClusterSettings) -> bool {
-        let (own, last) = (self.settings(), newer.last_drop());
+        let own = self.settings();
+        let last = newer.last_drop();
         let known = newer.drops();
         let is_left = |(keyspace, number)| {
             last >= Some(number)

@@ -74,7 +74,8 @@ impl UsageReport {
     pub fn allowance(limit: u64, others: &[Self]) -> f64 {
         let mut demands: Vec<u64> = others.iter().map(|report| report.requests).collect();
         demands.sort_unstable();
-        let (mut left, mut nodes) = (limit as f64, demands.len() as f64 + 1.0);
+        let mut left = limit as f64;
+        let mut nodes = demands.len() as f64 + 1.0;
         for demand in demands {
             left -= (demand as f64).min(left / nodes);
             nodes -= 1.0;

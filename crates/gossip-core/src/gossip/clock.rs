@@ -67,7 +67,8 @@ impl Gossip {
         self.advance(now);
         let at = self.timestamp();
         self.clocks.own = NonZeroU64::new(ms).map(|ms| Reading { ms, at });
-        let (peers, facts) = (&self.peers, self.facts.as_ref());
+        let peers = &self.peers;
+        let facts = self.facts.as_ref();
         let is_member = |id: &NodeId| facts.is_some_and(|facts| facts.current.contains(*id));
         self.clocks
             .retain(|id| peers.contains_key(id) || is_member(id));

@@ -83,7 +83,8 @@ impl Gossip {
         let Some(ms) = response.wall_clock_ms else {
             return;
         };
-        let (at, low) = (self.timestamp_of(now), ms.get().saturating_mul(1_000));
+        let at = self.timestamp_of(now);
+        let low = ms.get().saturating_mul(1_000);
         let round_trip = micros(now.saturating_duration_since(sent));
         let high = low.saturating_add(round_trip).saturating_add(ROUNDING_US);
         let known = self.clocks.measured.get(&response.from);
@@ -103,7 +104,8 @@ impl Gossip {
     /// that were [measured](Self::measure_clock) since the start. The clock of a silent member is
     /// taken to go on, with growing uncertainty. O(members * log members).
     pub fn cluster_time(&self, now: Instant, ms: u64) -> ClusterTime {
-        let (now, low) = (self.timestamp_of(now), ms.saturating_mul(1_000));
+        let now = self.timestamp_of(now);
+        let low = ms.saturating_mul(1_000);
         let own = Bounds {
             low,
             high: low.saturating_add(1_000),
@@ -125,7 +127,8 @@ fn time_of(own: Bounds, others: impl Iterator<Item = Bounds>) -> ClusterTime {
         let (_, middle, _) = clocks.select_nth_unstable_by_key((heard - 1) / 2, bound);
         bound(middle)
     };
-    let (low, high) = (median(|clock| clock.low), median(|clock| clock.high));
+    let low = median(|clock| clock.low);
+    let high = median(|clock| clock.high);
     let now = if own.low <= high && low <= own.high {
         own.low
     } else {

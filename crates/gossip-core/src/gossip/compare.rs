@@ -29,7 +29,9 @@ impl Gossip {
         }
         let start = self.random_below(different.len());
         different.rotate_left(start);
-        let (mut spans, mut digests, mut left) = (Vec::new(), Vec::new(), budget);
+        let mut spans = Vec::new();
+        let mut digests = Vec::new();
+        let mut left = budget;
         for bucket in different {
             let span = buckets.span(bucket);
             let (span, known) = if digests.is_empty() {

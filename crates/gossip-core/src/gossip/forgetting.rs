@@ -57,7 +57,8 @@ impl Gossip {
 
     /// Forgets what is due in this round. O(nodes).
     pub(super) fn forget_expired(&mut self) {
-        let (now, after) = (self.timestamp(), self.forgetting.after);
+        let now = self.timestamp();
+        let after = self.forgetting.after;
         self.forgetting.reported_full = false;
         self.end_pause();
         let expired = self.forgettable().filter(|(silence, _)| *silence >= after);
@@ -115,7 +116,8 @@ impl Gossip {
 
     /// Dates back all signs of life, once the messages that waited during a pause are handled.
     fn end_pause(&mut self) {
-        let (now, interval) = (self.timestamp(), self.config.interval);
+        let now = self.timestamp();
+        let interval = self.config.interval;
         let pause = &mut self.forgetting.pause;
         if let Some((start, _)) = pause.take_if(|(_, end)| now.since(*end) >= interval) {
             for (_, liveness) in self.nodes.liveness_mut() {
@@ -156,7 +158,8 @@ impl Gossip {
             self.local.collect(self.forgetting.swept.1);
         }
         self.forgetting.swept = (self.timestamp(), self.local.version);
-        let (peers, facts) = (&self.peers, self.facts.as_ref());
+        let peers = &self.peers;
+        let facts = self.facts.as_ref();
         let is_known =
             |id: &NodeId| peers.contains_key(id) || facts.is_some_and(|facts| facts.in_a_ring(*id));
         self.known_versions.retain(|id, _| is_known(id));

@@ -166,7 +166,8 @@ impl Gossip {
         age: u8,
         unit: Duration,
     ) -> bool {
-        let (now, window) = (self.timestamp(), self.delay_window());
+        let now = self.timestamp();
+        let window = self.delay_window();
         let Some(row) = self
             .nodes
             .get_mut(id)

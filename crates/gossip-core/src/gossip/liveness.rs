@@ -58,7 +58,8 @@ impl Gossip {
     /// As [`report_failure`](Self::report_failure), unless the node has answered since the request
     /// was `sent`. Requests that a partition has swallowed fail seconds after its end.
     pub fn report_failure_since(&mut self, id: NodeId, sent: Instant, now: Instant) {
-        let (sent, row) = (self.timestamp_of(sent), self.nodes.get(id));
+        let sent = self.timestamp_of(sent);
+        let row = self.nodes.get(id);
         if !row.is_some_and(|row| row.liveness.has_answered_after(sent)) {
             self.report_failure(id, now);
         }
@@ -74,8 +75,11 @@ impl Gossip {
     }
 
     pub(super) fn update_all_liveness(&mut self) {
-        let (now, limits) = (self.timestamp(), self.limits());
-        let (mut changed, mut doubtful, mut live) = (Vec::new(), Vec::new(), 0);
+        let now = self.timestamp();
+        let limits = self.limits();
+        let mut changed = Vec::new();
+        let mut doubtful = Vec::new();
+        let mut live = 0;
         for row in self.nodes.rows() {
             let liveness = &row.liveness;
             live += usize::from(liveness.live);
@@ -97,7 +101,8 @@ impl Gossip {
     }
 
     pub(super) fn update_liveness(&mut self, id: NodeId) {
-        let (now, limits) = (self.timestamp(), self.limits());
+        let now = self.timestamp();
+        let limits = self.limits();
         let Some(liveness) = self.nodes.get(id).map(|row| row.liveness) else {
             return;
         };

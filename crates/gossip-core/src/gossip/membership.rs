@@ -242,7 +242,8 @@ impl Gossip {
         let Some(open) = &facts.open else {
             return Some(digest);
         };
-        let (id, fingerprint) = (open.id(), open.fingerprint());
+        let id = open.id();
+        let fingerprint = open.fingerprint();
         let has_twin = self.members().any(|state| {
             state.is_in_twin_of(id, fingerprint)
                 && facts.current.contains(state.id)
@@ -317,7 +318,8 @@ impl Gossip {
             bytes.extend(part.bytes);
         }
         if bytes.len() < part.total as usize {
-            let (digest, total) = (part.digest, part.total);
+            let digest = part.digest;
+            let total = part.total;
             self.partial_facts = Some(PartialFacts {
                 digest,
                 total,
@@ -331,7 +333,8 @@ impl Gossip {
     /// Merges the facts of a peer, as far as that peer is trusted with them.
     fn adopt_facts(&mut self, from: NodeId, facts: ClusterFacts) -> Result<()> {
         let fenced = self.removals();
-        let (me, mark) = (self.local.id, self.local.stage_mark());
+        let me = self.local.id;
+        let mark = self.local.stage_mark();
         let facts = if self.facts.is_none() && !facts.current.contains(from) {
             facts.without_open()
         } else {

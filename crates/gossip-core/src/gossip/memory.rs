@@ -84,7 +84,8 @@ impl Gossip {
     /// this node, except those to be removed. In a large cluster, some of them are enough. Until
     /// then, another member may know that this node has continued elsewhere. O(members).
     pub fn is_accepted(&self) -> bool {
-        let (mut accepted, mut waiting) = (0, 0);
+        let mut accepted = 0;
+        let mut waiting = 0;
         for id in self.members_to_meet() {
             if self.is_known_to(id) {
                 accepted += 1;

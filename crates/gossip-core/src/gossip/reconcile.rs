@@ -86,7 +86,8 @@ impl Gossip {
                 return;
             }
         }
-        let (id, generation) = (delta.id, delta.generation);
+        let id = delta.id;
+        let generation = delta.generation;
         let met = self.peers.get(&id).map(|peer| peer.state.generation);
         let remembered = || self.remembered_node(id).map(|node| node.generation);
         if met.is_none() && remembered() > Some(generation) {
@@ -208,7 +209,8 @@ impl Gossip {
                 *upto = complete;
                 break;
             };
-            (left, complete) = (rest, versioned.version);
+            left = rest;
+            complete = versioned.version;
             kv.push((key.clone(), versioned.clone()));
         }
         let progress = with_profile || *upto > since;
@@ -252,7 +254,8 @@ impl Gossip {
 
     /// Adds a node that was not known, or replaces it by its next generation.
     fn add_node(&mut self, state: NodeState, mut liveness: PeerLiveness) {
-        let (id, generation) = (state.id, state.generation);
+        let id = state.id;
+        let generation = state.generation;
         let before = self.nodes.get(id).map(|row| row.liveness);
         let was_live = before.is_some_and(|before| before.live);
         liveness.stopping = state.is_stopping();

@@ -126,7 +126,8 @@ fn check_address(what: &'static str, address: &str) -> crate::Result<()> {
 
 /// Returns whether a seed is this socket, as far as that shows without resolving a name.
 fn is_socket(seed: &str, socket: SocketAddr) -> bool {
-    let (ip, port) = (socket.ip(), socket.port());
+    let ip = socket.ip();
+    let port = socket.port();
     let is_loopback = |seed: SocketAddr| seed.ip().is_loopback() && seed.port() == port;
     seed.parse() == Ok(socket)
         || (ip.is_unspecified() && seed.parse().is_ok_and(is_loopback))

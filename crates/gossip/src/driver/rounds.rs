@@ -157,7 +157,8 @@ async fn exchange<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>, o
     while let Some(sent) = message.take() {
         let began = now();
         if let Some(answer) = send(&handle, &*transport, &to, to_node, sent).await {
-            let (header, arrived) = (answer.header().clone(), now());
+            let header = answer.header().clone();
+            let arrived = now();
             // `receive` logs errors itself.
             if let Ok(next) = handle.receive(answer) {
                 handle.with(|gossip| gossip.measure_clock(began, arrived, &header));

@@ -99,7 +99,8 @@ fn a_key_marked_while_its_slice_is_delivered_is_delivered_too() {
 fn a_page_is_filled_with_as_many_slices_as_it_has_room_for() {
     let holder = with_hints(301, 1);
     let held = holder.log.held(AWAY).unwrap();
-    let (mut from, mut pages) = (None, 0);
+    let mut from = None;
+    let mut pages = 0;
     loop {
         let job = DeliveryJob { target: AWAY, from };
         let page = holder.log.batch(&job, &limits(at_most(100), many()));

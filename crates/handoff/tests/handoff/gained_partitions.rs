@@ -70,7 +70,9 @@ proptest! {
         let ring = |count| {
             PartitionRing::new(16, 3, nodes(count).into_iter().map(Member::new)).unwrap()
         };
-        let (current, next, node) = (ring(before), ring(after), NodeId(node));
+        let current = ring(before);
+        let next = ring(after);
+        let node = NodeId(node);
         let gone = BTreeSet::from([NodeId(gone)]);
         let found = gained_partitions(&current, &next, node, quorum(2), &gone).unwrap();
         let moves: Vec<_> = diff(&current, &next).unwrap().into_iter().filter(|mv| mv.to == node).collect();

@@ -249,7 +249,8 @@ fn targets_are_found_again_at_both_ends_of_the_ids() {
 #[test]
 fn without_hints_no_marker_is_looked_up() {
     let holder = Holder::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     holder.hint(&a, &write(1, "1"), AWAY);
     holder.hint(&b, &write(1, "1"), ALSO_AWAY);
     holder.deliver(AWAY, None);
@@ -345,7 +346,9 @@ proptest! {
         }
         expected.sort();
 
-        let (mut found, mut after, mut damaged) = (Vec::new(), None, 0);
+        let mut found = Vec::new();
+        let mut after = None;
+        let mut damaged = 0;
         for _ in 0..=fates.len() {
             let limits = limits(at_most(limit_items), at_most(limit_bytes));
             let batch = holder.log.page(AWAY, after.as_ref(), &limits).unwrap();
@@ -384,7 +387,8 @@ fn a_removal_that_failed_but_is_on_the_disk_takes_no_later_hint_with_it() {
 fn hints_within_a_token_range_are_found() {
     for hints_max in [u64::MAX, 5] {
         let holder = Holder::bounded(hints_max);
-        let (target, other) = (NodeId(8), NodeId(9));
+        let target = NodeId(8);
+        let other = NodeId(9);
         let keys: Vec<ObjectKey> = (0..40).map(numbered).collect();
         for (nth, key) in keys.iter().enumerate() {
             let to = if nth % 4 == 0 { target } else { other };
@@ -414,7 +418,9 @@ fn hints_within_a_token_range_are_found() {
 #[test]
 fn a_key_can_be_held_for_a_node_that_missed_no_write() {
     let holder = Holder::new();
-    let (target, known, unknown) = (NodeId(8), numbered(1), numbered(2));
+    let target = NodeId(8);
+    let known = numbered(1);
+    let unknown = numbered(2);
     holder.store.join(&known, &write(1, "v"), |_| {}).unwrap();
     for key in [&known, &unknown] {
         holder.log.hold(key, target, 0).unwrap();

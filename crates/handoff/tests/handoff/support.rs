@@ -91,7 +91,8 @@ impl Holder {
             held_before_ms,
             ..limits(at_most(2), many())
         };
-        let (mut sent, mut from) = (Vec::new(), None);
+        let mut sent = Vec::new();
+        let mut from = None;
         loop {
             let job = DeliveryJob { target, from };
             let page = self.log.batch(&job, &limits).unwrap();

@@ -301,7 +301,8 @@ fn small_partitions_share_a_page_and_large_ones_do_not() {
 #[test]
 fn of_partitions_requested_together_only_the_first_backs_off() {
     let mut now = Instant::now();
-    let (source, bad) = (NodeId(1), PartitionId(13));
+    let source = NodeId(1);
+    let bad = PartitionId(13);
     let gains = (0..40).map(|id| gain(PartitionId(id), &[1], 1));
     let mut transfer = Transfer::new(config(), gains);
     let mut pulls = 0;
@@ -362,7 +363,8 @@ proptest! {
         // As a node saves them on its disk.
         let mut kept: BTreeMap<PartitionId, Positions> = BTreeMap::new();
         let mut now = Instant::now();
-        let (mut script, mut restarts): (Script, Vec<u8>) = (script, restarts);
+        let mut script: Script = script;
+        let mut restarts: Vec<u8> = restarts;
         let mut read: BTreeMap<(PartitionId, NodeId), usize> = BTreeMap::new();
         let mut under_way: Vec<PageFetch> = Vec::new();
         for _ in 0..1_000 {

@@ -50,7 +50,8 @@ pub(crate) async fn batch(
     body: Body,
 ) -> Result<Response, Problem> {
     let received = Instant::now();
-    let (options, keyspace) = (query(options)?, path::keyspace(&uri)?);
+    let options = query(options)?;
+    let keyspace = path::keyspace(&uri)?;
     check_origin(&headers)?;
     check_unused(&headers)?;
     let deadline_ms = repeat::deadline_ms(&headers)?;
@@ -155,11 +156,13 @@ impl Run {
     }
 
     async fn send(&self, operation: Operation) -> Result<Values, Failed> {
-        let (mut request, waited) = (operation.request, self.received.elapsed());
+        let mut request = operation.request;
+        let waited = self.received.elapsed();
         if waited > Method::TIMEOUT_MAX {
             let limit = Method::TIMEOUT_MAX;
             let message = format!("the batch has taken {limit:?}; send this operation again");
-            let (kind, reason) = (ErrorKind::NotApplied, Reason::TooLate);
+            let kind = ErrorKind::NotApplied;
+            let reason = Reason::TooLate;
             return Err(repeat::unsent(&request, Failure::new(kind, reason, message)).into());
         }
         repeat::charge(&mut request, waited)?;

@@ -209,7 +209,8 @@ impl Fields {
             (Op::Touch, _) => Write::touch(),
             (Op::Increment, _) => {
                 let mut increment = Increment::by(self.by.unwrap_or(1));
-                (increment.min, increment.max) = (self.min, self.max);
+                increment.min = self.min;
+                increment.max = self.max;
                 Write::increment(increment)
             }
             (Op::Settle, _) => Write::settle(""),

@@ -17,7 +17,8 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
-            let (router, path) = (router(), path(&key));
+            let router = router();
+            let path = path(&key);
             prop_assert_eq!(call(&router, "GET", &path, &[], "").await.status, 404);
             let headers: Vec<(&str, &str)> = media.iter().map(|media| ("content-type", media.as_str())).collect();
             let put = call(&router, "PUT", &path, &headers, value.clone()).await;
@@ -35,7 +36,8 @@ proptest! {
 
 #[tokio::test]
 async fn siblings_have_the_accepted_format_and_can_be_merged() {
-    let (router, path) = (router(), path(b"cart"));
+    let router = router();
+    let path = path(b"cart");
     call(
         &router,
         "PUT",
@@ -77,7 +79,8 @@ async fn siblings_have_the_accepted_format_and_can_be_merged() {
 
 #[tokio::test]
 async fn a_large_key_is_read_in_pages_with_their_own_contexts() {
-    let (router, path) = (router(), path(b"cart"));
+    let router = router();
+    let path = path(b"cart");
     for number in 0..=PAGE_VALUES {
         call(&router, "PUT", &path, &[], number.to_string()).await;
     }
@@ -109,7 +112,8 @@ async fn a_large_key_is_read_in_pages_with_their_own_contexts() {
 
 #[tokio::test]
 async fn a_delete_needs_a_context() {
-    let (router, path) = (router(), path(b"milk"));
+    let router = router();
+    let path = path(b"milk");
     let put = call(&router, "PUT", &path, &[], "2 l").await;
     assert_eq!(call(&router, "DELETE", &path, &[], "").await.status, 428);
     let context = [("dynamokv-context", put.header("dynamokv-context"))];
@@ -137,7 +141,8 @@ proptest! {
             }
             let wanted: Vec<_> = keys.iter().filter(|key| key.starts_with(&prefix)).collect();
             let prefix = percent_encoding::percent_encode(&prefix, percent_encoding::NON_ALPHANUMERIC);
-            let (mut after, mut listed) = (String::new(), Vec::new());
+            let mut after = String::new();
+            let mut listed = Vec::new();
             loop {
                 let page = format!("{KEYS}?prefix={prefix}&limit={limit}&after={after}");
                 let page = call(&router, "GET", &page, &[], "").await;
@@ -254,7 +259,8 @@ async fn errors_name_the_invalid_field() {
 
 #[tokio::test]
 async fn unsupported_headers_are_refused() {
-    let (router, path) = (router(), path(b"milk"));
+    let router = router();
+    let path = path(b"milk");
     let tag = "\"tag\"";
     let date = "Sat, 29 Oct 1994 19:43:31 GMT";
     let table = [
@@ -358,7 +364,8 @@ async fn errors_report_an_unknown_outcome() {
 
 #[tokio::test]
 async fn a_request_keeps_its_id_or_gets_a_new_one() {
-    let (router, path) = (router(), path(b"milk"));
+    let router = router();
+    let path = path(b"milk");
     let named = call(&router, "GET", &path, &[("x-request-id", "order-66")], "").await;
     assert_eq!(named.header("x-request-id"), "order-66");
     let drawn = call(&router, "GET", &path, &[("x-request-id", "two words")], "").await;

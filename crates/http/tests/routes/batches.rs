@@ -63,10 +63,8 @@ async fn siblings_come_in_pages() {
     let put = json!({"op": "put", "key": "cart", "text": "milk"});
     run(&router, vec![put; PAGE_VALUES + 1].into()).await;
     let first = run(&router, json!([{"op": "get", "key": "cart"}])).await;
-    let (after, more) = (
-        &first["results"][0]["context"],
-        &first["results"][0]["more"],
-    );
+    let after = &first["results"][0]["context"];
+    let more = &first["results"][0]["more"];
     let last = json!([{"op": "get", "key": "cart", "after": after}]);
     let last = run(&router, last).await;
     assert_eq!([statuses(&first), statuses(&last)], [[300], [300]]);
@@ -97,7 +95,9 @@ async fn replace_keep_ttl_and_touch_are_those_of_single_requests() {
         Write::default(),
         Write::touch(),
     ];
-    (writes[0].replace, writes[1].keep_ttl, writes[2].replace) = (true, true, true);
+    writes[0].replace = true;
+    writes[1].keep_ttl = true;
+    writes[2].replace = true;
     writes[3].ttl = Some(Duration::from_millis(5));
 
     let (register, router) = Register::with(None);

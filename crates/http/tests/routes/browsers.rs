@@ -43,7 +43,8 @@ async fn status(allowed: &[&str], path: &str, host: &str, origin: &str) -> u16 {
 
 #[tokio::test]
 async fn foreign_origins_and_hosts_are_refused() {
-    let (any, listed) = (&[][..], &["kv.test"][..]);
+    let any = &[][..];
+    let listed = &["kv.test"][..];
     let keys = "/v1/keyspaces/default/keys";
     for (allowed, host, origin, expected) in [
         (any, "other.test", "", 200),

@@ -81,7 +81,8 @@ async fn a_read_returns_only_a_value_that_its_caller_lacks() {
 
 #[tokio::test]
 async fn a_key_without_a_version_matches_only_the_asterisk() {
-    let (router, path) = (router(), path(b"a"));
+    let router = router();
+    let path = path(b"a");
     call(&router, "PUT", &path, &[], "one").await;
     let status = async |header| call(&router, "GET", &path, &[header], "").await.status;
     assert_eq!(status((NONE_MATCH, "*")).await, 304);

@@ -185,7 +185,8 @@ async fn connections_above_the_limit_wait() {
 #[tokio::test]
 async fn data_that_waited_during_a_pause_is_not_read() {
     let pauses = Arc::new(PauseDetector::default());
-    let (start, woke) = (Instant::now(), Arc::new(AtomicBool::new(false)));
+    let start = Instant::now();
+    let woke = Arc::new(AtomicBool::new(false));
     let hands = Arc::clone(&woke);
     pauses.set_clock(Arc::new(move || {
         start + Duration::from_secs(u64::from(hands.load(Relaxed)))

@@ -129,7 +129,8 @@ async fn each_described_boolean_is_understood_as_python_writes_it() {
             for parameter in parameters.filter(|of| of["schema"]["type"] == "boolean") {
                 let name = parameter["name"].as_str().unwrap();
                 let status = async |text: &str| {
-                    let (method, path) = (method.to_uppercase(), format!("{path}?{name}={text}"));
+                    let method = method.to_uppercase();
+                    let path = format!("{path}?{name}={text}");
                     call(&router(), &method, &path, &[], "").await.status
                 };
                 for (text, usual) in [("True", "true"), ("False", "false"), ("1", "true")] {

@@ -48,7 +48,8 @@ impl KeyValue for Held {
 
 #[tokio::test]
 async fn requests_above_the_limit_are_refused() {
-    let (taken, let_go) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+    let taken = Arc::new(Semaphore::new(0));
+    let let_go = Arc::new(Semaphore::new(0));
     let store = Held {
         taken: Arc::clone(&taken),
         let_go: Arc::clone(&let_go),
@@ -58,7 +59,8 @@ async fn requests_above_the_limit_are_refused() {
         requests_max: 2,
         ..Limits::default()
     };
-    let (router, path) = (routes(store, limits), path(b"milk"));
+    let router = routes(store, limits);
+    let path = path(b"milk");
     let one = || call(&router, "GET", &path, &[], "");
     let refused = async {
         let _both = taken.acquire_many(2).await.unwrap();
@@ -82,7 +84,8 @@ async fn values_above_the_limit_are_refused() {
         value_bytes_max: 10,
         ..Limits::default()
     };
-    let (router, path) = (routes(Memory::default(), limits), path(b"milk"));
+    let router = routes(Memory::default(), limits);
+    let path = path(b"milk");
     let put = |bytes| call(&router, "PUT", &path, &[], Bytes::from(vec![7; bytes]));
     assert_eq!((put(10).await.status, put(11).await.status), (204, 413));
 }

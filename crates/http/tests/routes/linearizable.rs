@@ -271,7 +271,8 @@ async fn a_batch_increments_and_settles() {
         {"op": "settle", "key": "a", "idempotency_key": "w2"},
     ]));
     let answer = answer.await.json();
-    let (results, etag) = (&answer["results"], r#""7""#);
+    let results = &answer["results"];
+    let etag = r#""7""#;
     assert_eq!(answer["failed"], 1);
     assert_eq!(results[0], json!({"status": 200, "value": 1, "etag": etag}));
     assert_eq!(results[1]["problem"]["reason"], "out_of_bounds");

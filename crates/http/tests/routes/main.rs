@@ -65,7 +65,8 @@ async fn call(
     }
     let request = request.body(Body::from(body.into())).unwrap();
     let response = router.clone().call(request).await.unwrap();
-    let (status, headers) = (response.status(), response.headers().clone());
+    let status = response.status();
+    let headers = response.headers().clone();
     let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
     if status.is_client_error() || status.is_server_error() {
         assert_eq!(headers["content-type"], "application/problem+json");

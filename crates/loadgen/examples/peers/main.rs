@@ -63,7 +63,8 @@ async fn main() -> Result<()> {
         "counter" => load.count(client(&addresses).await?).await?,
         "etcd-counter" => load.count(Etcd::connect(&addresses).await?).await?,
         "lease" => {
-            let (holder, rival) = (client(&addresses).await?, client(&addresses).await?);
+            let holder = client(&addresses).await?;
+            let rival = client(&addresses).await?;
             serde_json::to_string(&lease::takeovers(&holder, &rival).await?)?
         }
         other => {

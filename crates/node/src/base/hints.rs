@@ -162,10 +162,8 @@ mod tests {
     async fn the_hints_of_a_node_conform() {
         let engine = Arc::new(MemoryEngine::new(Family::CLUSTER));
         let store = ObjectStore::open(engine, StoreOptions::new(1, 1)).unwrap();
-        let (local, now) = (
-            LocalNode::new(NodeId(1), 1, "a:1"),
-            std::time::Instant::now(),
-        );
+        let local = LocalNode::new(NodeId(1), 1, "a:1");
+        let now = std::time::Instant::now();
         let gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
         let clock = Clock::new(
             &NodeConfig::default(),

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn the_error_of_the_store_is_recognized() {
-        let (key, reason) = (ObjectKey::new("default", "k").unwrap(), Damage::Disk);
+        let key = ObjectKey::new("default", "k").unwrap();
+        let reason = Damage::Disk;
         let text = Error::Damaged { key, reason }.to_string();
         assert!(text.ends_with(super::DAMAGED), "{text}");
     }

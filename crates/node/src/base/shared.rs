@@ -76,7 +76,8 @@ impl Base {
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result<Option<WriteSeq>, dynamokv_storage::Error> {
         let entries: Vec<&Entry> = entries.collect();
-        let (mut newest, mut outcome) = (None, Ok(()));
+        let mut newest = None;
+        let mut outcome = Ok(());
         for some in entries.chunks(JOINED_AT_ONCE) {
             let is_taken = |entry: &&&Entry| {
                 !self.keyspaces.has_ended(entry.key.keyspace())

@@ -34,7 +34,8 @@ impl Largest {
         if before < floor && bytes <= floor {
             return;
         }
-        let (key, mut entries) = (key.encode(), self.entries.lock());
+        let key = key.encode();
+        let mut entries = self.entries.lock();
         let known = entries.iter().position(|entry| *entry.key == *key);
         let place = |entries: &[Entry]| entries.partition_point(|entry| entry.bytes >= bytes);
         match known {
@@ -44,7 +45,8 @@ impl Largest {
         }
         let at = place(&entries);
         if bytes > 0 && at < KEYS {
-            let (key, is_seen) = (key.as_ref().into(), true);
+            let key = key.as_ref().into();
+            let is_seen = true;
             entries.insert(
                 at,
                 Entry {
@@ -95,7 +97,8 @@ mod tests {
     proptest! {
         #[test]
         fn sizes_are_current_and_a_pass_finds_the_largest(writes in prop::collection::vec((0..80_u8, 0..50_i64), 0..400)) {
-            let (largest, mut sizes) = (Largest::default(), BTreeMap::new());
+            let largest = Largest::default();
+            let mut sizes = BTreeMap::new();
             for (number, bytes) in writes {
                 largest.note(&key(number), sizes.insert(key(number), bytes).unwrap_or(0), bytes);
                 prop_assert!(largest.all().iter().all(|(key, bytes)| sizes[key] == *bytes));

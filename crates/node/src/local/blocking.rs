@@ -158,9 +158,12 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_blocked_job_delays_no_task_and_is_waited_for_when_cancelled() {
-        let (blocking, store) = (Blocking::new(SyncMode::Thread), Arc::new(()));
-        let ((begin, begun), (release, released)) = (oneshot::channel(), mpsc::channel());
-        let (of_job, held) = (blocking.clone(), Arc::clone(&store));
+        let blocking = Blocking::new(SyncMode::Thread);
+        let store = Arc::new(());
+        let (begin, begun) = oneshot::channel();
+        let (release, released) = mpsc::channel();
+        let of_job = blocking.clone();
+        let held = Arc::clone(&store);
         let job = async move {
             let _held = held;
             begin.send(()).unwrap();

@@ -57,7 +57,8 @@ fn on_disk(config: &NodeConfig) -> Result<Option<FolderKind>, Error> {
     match (asked_for, found) {
         (Some(asked_for), Some(found)) if asked_for != found => {
             let folder = config.data_dir.display();
-            let (asked_for, found) = (name(asked_for), name(found));
+            let asked_for = name(asked_for);
+            let found = name(found);
             let reason = format!(
                 "is `{asked_for}`, but {folder} holds a store of `{found}`: set `{found}`, \
                  or choose another `data-dir`"
@@ -112,7 +113,8 @@ pub(crate) async fn rebuild(mut config: NodeConfig) -> Result<(), Error> {
     let work = move || match on_disk(&config)? {
         #[cfg(feature = "rocksdb")]
         Some(FolderKind::Rocksdb) => {
-            let (path, options) = (&config.data_dir, rocks_options(&config));
+            let path = &config.data_dir;
+            let options = rocks_options(&config);
             Ok(dynamokv_storage::RocksEngine::rebuild(
                 path,
                 Family::CLUSTER,
@@ -120,7 +122,8 @@ pub(crate) async fn rebuild(mut config: NodeConfig) -> Result<(), Error> {
             )?)
         }
         Some(FolderKind::Log) => {
-            let (path, options) = (&config.data_dir, LogOptions::default());
+            let path = &config.data_dir;
+            let options = LogOptions::default();
             Ok(LogEngine::rebuild(path, Family::CLUSTER, &options)?)
         }
         // The memory engine has no files.

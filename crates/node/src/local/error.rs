@@ -216,7 +216,8 @@ mod tests {
 
     #[test]
     fn the_node_adds_its_own_advice_to_that_of_the_store() {
-        let (path, entry) = (Path::new("data").into(), "format".into());
+        let path = Path::new("data").into();
+        let entry = "format".into();
         for (error, advice) in [
             (Storage::Unfinished { path }, "run `dynamokv restore` again"),
             (Storage::DamagedMeta { entry }, "replace this node"),

@@ -52,7 +52,8 @@ impl OpenFiles {
 
     /// Divides the current limit, as [`now`](Self::now) does, and logs the result.
     pub(crate) fn share(config: &NodeConfig) -> Self {
-        let (limit, shares) = (limit(), Self::now(config));
+        let limit = limit();
+        let shares = Self::now(config);
         let Self {
             tables,
             connections,

@@ -145,7 +145,8 @@ pub(crate) fn bootstrap_cluster(
 ) -> Result<SavedMembership, Error> {
     saved_state::save_new_cluster(store, facts)?;
     bootstrap.note_created();
-    let (partitions, replicas) = (facts.partitions, facts.current.replicas);
+    let partitions = facts.partitions;
+    let replicas = facts.current.replicas;
     tracing::info!(cluster = %facts.cluster_name, partitions, replicas, "cluster founded");
     Ok(SavedMembership {
         facts: Some(facts.clone()),
@@ -201,12 +202,10 @@ mod tests {
             gossip.note_contact(seed, contact);
             bootstrap.due(&gossip).is_some()
         };
-        let (none, silent) = (
-            Contact::Answered { cluster_id: None },
-            Contact::Failed {
-                reason: "refused".into(),
-            },
-        );
+        let none = Contact::Answered { cluster_id: None };
+        let silent = Contact::Failed {
+            reason: "refused".into(),
+        };
         assert!(!after("b:1", none.clone()));
         assert!(!after("c:1", silent));
         assert!(!after(

@@ -191,7 +191,8 @@ impl ChangeExecutor {
             .config
             .quorums()
             .acknowledged_of(now.current.replicas);
-        let (old, new) = (before.current_ring()?, now.current_ring()?);
+        let old = before.current_ring()?;
+        let new = now.current_ring()?;
         let gained = gained_partitions(&old, &new, me, write_quorum, &BTreeSet::new())?;
         Ok(gained.iter().map(GainedPartition::partition).collect())
     }
@@ -226,7 +227,8 @@ impl ChangeExecutor {
             let Some(facts) = gossip.facts() else {
                 return Ok(());
             };
-            let (member, coming) = (facts.current.contains(me), facts.in_a_ring(me));
+            let member = facts.current.contains(me);
+            let coming = facts.in_a_ring(me);
             let empty = cleaned_up == Some(facts.current.number);
             match gossip.local().profile.status {
                 Status::Joining | Status::Replacing if member => {
@@ -310,13 +312,15 @@ impl ChangeExecutor {
             return Ok(false);
         };
         facts.open(change.clone())?;
-        let (current, target) = (facts.current.clone(), change.target.clone());
+        let current = facts.current.clone();
+        let target = change.target.clone();
         self.save(SavedMembership {
             facts: Some(facts),
             ..self.saved.clone()
         })
         .await?;
-        let (id, members) = (change.id(), target.members.len());
+        let id = change.id();
+        let members = target.members.len();
         // A competing proposal may have arrived meanwhile. This node follows that one then.
         if self.with_gossip(|gossip| gossip.open(change)).is_ok() {
             tracing::info!(change = %id, members, "membership change proposed");
@@ -466,7 +470,8 @@ impl ChangeExecutor {
         facts: &ClusterFacts,
         unavailable: &BTreeSet<NodeId>,
     ) -> Result<Vec<GainedPartition>, Error> {
-        let (current, next) = (facts.current_ring()?, facts.next_ring()?);
+        let current = facts.current_ring()?;
+        let next = facts.next_ring()?;
         let gained = next.map(|next| {
             let write_quorum = self
                 .base

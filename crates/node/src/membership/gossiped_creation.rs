@@ -20,7 +20,8 @@ pub(super) async fn step(
 ) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     let now = gossip.with(|gossip| (gossip.settings(), gossip.with_other_settings().is_empty()));
-    let ((settings, all_know), view) = (&now, base.cluster.view());
+    let (settings, all_know) = &now;
+    let view = base.cluster.view();
     let pending = settings.pending_keyspaces();
     if pending.is_empty() {
         return Ok(());

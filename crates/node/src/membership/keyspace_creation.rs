@@ -33,7 +33,8 @@ pub(crate) async fn run(
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
-    let (mut searched, mut pause) = (None, PAUSE_MIN);
+    let mut searched = None;
+    let mut pause = PAUSE_MIN;
     let longest = base.config.gossip_interval();
     loop {
         if !base.keyspaces.has_pending() {
@@ -103,10 +104,8 @@ async fn step(
         members.insert(base.me, own.clone());
     }
 
-    let (mut waiting, leads) = (
-        BTreeMap::new(),
-        base.cluster.gossip().with(|gossip| gossip.is_proposer()),
-    );
+    let mut waiting = BTreeMap::new();
+    let leads = base.cluster.gossip().with(|gossip| gossip.is_proposer());
     for defined in pending {
         let mut missing = waits_for(&members, defined, |theirs| &theirs.refused);
         if missing.awaited.is_empty() {
@@ -246,7 +245,8 @@ pub(super) async fn in_use(
     while let Some(range) = rest.take().filter(|_| found != *keyspaces) {
         let mut read = 0;
         base.store.snapshot().walk(range, |record| {
-            let (first, keyspace) = (record.key.token(), record.key.keyspace());
+            let first = record.key.token();
+            let keyspace = record.key.keyspace();
             read += 1;
             if read > STEP_RECORDS && first > range.first {
                 rest = Some(TokenRange { first, ..range });

@@ -94,7 +94,8 @@ pub(super) async fn purge(
 ) -> Result<u64, Error> {
     // Writes that began before they were refused.
     registers.store.barrier();
-    let (mut records, mut after) = (local::purge(registers, &is_purged).await?, None);
+    let mut records = local::purge(registers, &is_purged).await?;
+    let mut after = None;
     worker.did(records, "records");
     loop {
         let step = registers.store.purge_keyspaces(

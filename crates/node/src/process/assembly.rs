@@ -87,9 +87,11 @@ pub(super) fn assemble(
         problems: Arc::new(problems),
     });
     let features = Arc::new(Features::open(&base, quotas)?);
-    let (base, features) = (|| Arc::clone(&base), || Arc::clone(&features));
+    let base = || Arc::clone(&base);
+    let features = || Arc::clone(&features);
     let registers = Arc::new(Registers::open(base(), features(), Arc::clone(&pauses))?);
-    let (hints, registers) = (|| Arc::clone(&hints), || Arc::clone(&registers));
+    let hints = || Arc::clone(&hints);
+    let registers = || Arc::clone(&registers);
     let anti_entropy = Arc::new(AntiEntropy {
         base: base(),
         trees,

@@ -188,7 +188,8 @@ impl NodeBuilder {
         local: String,
         connect: impl FnOnce(Addresses) -> Peers,
     ) -> Result<Node, Error> {
-        let (config, brought) = (self.config, self.engine.is_some());
+        let config = self.config;
+        let brought = self.engine.is_some();
         let given = config.advertise.clone();
         let address = given.unwrap_or_else(|| reachable(local, gethostname::gethostname()));
         let around = Surroundings {
@@ -306,7 +307,8 @@ impl Node {
             return Ok(());
         };
         let front_end = FrontEnd::new(self.parts.service(), config.redis()?, random_seed());
-        let (guard, pauses) = (self.parts.guard(), Arc::clone(self.parts.pauses()));
+        let guard = self.parts.guard();
+        let pauses = Arc::clone(self.parts.pauses());
         let server = RedisServer::start(
             address,
             front_end,

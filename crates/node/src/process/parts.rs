@@ -279,7 +279,8 @@ impl<T: Transport> Parts<T> {
             tracing::warn!("stopped with disk reads in progress");
         }
         let ticket = restart_ticket::leave(&self.core).await;
-        let (store, trees) = (&self.core.store, &self.service.services.anti_entropy.trees);
+        let store = &self.core.store;
+        let trees = &self.service.services.anti_entropy.trees;
         Ok(store.close_with(|batch| {
             hash_trees::save(trees, store, batch);
             restart_ticket::stage(batch, ticket);

@@ -48,7 +48,8 @@ async fn standalone(
     let mut node = Standalone::start(config.clone()).await?;
     let mut asked = pin!(stop.received());
     loop {
-        let (address, engine) = (node.address(), node.engine());
+        let address = node.address();
+        let engine = node.engine();
         say(&format!("standalone node listens on {address} ({engine})"));
         let failure = tokio::select! {
             biased;
@@ -82,8 +83,10 @@ async fn member(
             format!(", for operators' tools on {address}")
         });
         let mut names = node.parts().node_names();
-        let (name, address) = (names.borrow().of(node.id()), node.address());
-        let (cluster, engine) = (&config.cluster, node.engine());
+        let name = names.borrow().of(node.id());
+        let address = node.address();
+        let cluster = &config.cluster;
+        let engine = node.engine();
         say(&format!(
             "node {name} listens on {address}{admin} (cluster {cluster}, {engine})"
         ));

@@ -71,10 +71,12 @@ pub(super) fn spawn(
 ) {
     let core = &service.core;
     let mut spawn = |name, rules, mut start: Start| {
-        let (cluster, problems) = (Arc::clone(&core.cluster), Arc::clone(&core.problems));
+        let cluster = Arc::clone(&core.cluster);
+        let problems = Arc::clone(&core.problems);
         let worker = Arc::new(Worker::new((name, rules), cluster, problems));
         service.workers.lock().push(Arc::clone(&worker));
-        let (node, stop_reason) = (Arc::clone(service), stop_reason.clone());
+        let node = Arc::clone(service);
+        let stop_reason = stop_reason.clone();
         let task = async move {
             let start = || start(Arc::clone(&node), Arc::clone(&worker));
             stop_reason.set(worker.run(&node.core.blocking, start).await);

@@ -49,10 +49,8 @@ pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool
     let keeps_running = match failure {
         StorageError::DiskFull { .. } => true,
         StorageError::Corrupted { .. } => {
-            let (engine, is_alone) = (
-                base.store.engine(),
-                lost::has_only_copies(&base.cluster.view()),
-            );
+            let engine = base.store.engine();
+            let is_alone = lost::has_only_copies(&base.cluster.view());
             let mut losses = engine.losses();
             losses.retain(|loss| loss.entry.is_some());
             // The health checks report these, for as long as they last.

@@ -44,7 +44,8 @@ impl Logged {
         for loss in losses {
             let Some(entry) = &loss.entry else { continue };
             if !self.0.contains(entry) {
-                let (file, reason) = (&*loss.file, &*loss.reason);
+                let file = &*loss.file;
+                let reason = &*loss.reason;
                 tracing::error!(key = name(loss), file, reason, "value lost");
             }
             now.insert(entry.clone());

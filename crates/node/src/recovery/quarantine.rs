@@ -104,7 +104,8 @@ impl Quarantine {
         membership: &SavedMembership,
         saved: Option<LivenessRecord>,
     ) -> Self {
-        let (config, now_ms) = (&base.config, base.clock.machine_ms());
+        let config = &base.config;
+        let now_ms = base.clock.machine_ms();
         let last = saved.unwrap_or(LivenessRecord {
             at_ms: now_ms,
             newest_at_ms: now_ms,

@@ -68,10 +68,8 @@ pub fn accept_loss(engine: Arc<dyn Engine>) -> Result<bool, Error> {
         return Ok(true);
     }
     // An engine reports a loss until any later write is synced.
-    let (family, key) = (
-        families.first().unwrap_or(&Family::DEFAULT),
-        "loss accepted",
-    );
+    let family = families.first().unwrap_or(&Family::DEFAULT);
+    let key = "loss accepted";
     let mut batch = Batch::new();
     match engine.get(family, key.as_bytes())? {
         Some(value) => batch.put(family, key, value),

@@ -91,13 +91,15 @@ fn carry_out(
     fence: Fence,
     request: &Request,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
-    let (acceptor, view) = (&registers.acceptor, registers.cluster.view());
+    let acceptor = &registers.acceptor;
+    let view = registers.cluster.view();
     let ring = view.current.as_ref();
     let admit = |partition| admit(registers, fence, request.epoch, partition);
     let action = request.action.as_ref().ok_or_else(unknown)?;
     match action {
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
-            let (key, ballot) = (ObjectKey::decode(&proposal.key)?, proposal.ballot);
+            let key = ObjectKey::decode(&proposal.key)?;
+            let ballot = proposal.ballot;
             let partition = ring.partition_of(key.token());
             let usage = |slot: &Slot| Usage::of_values(&key, slot.register.value());
             let mut before = Usage::default();

@@ -119,7 +119,8 @@ async fn catch_up_group(
     group: &[PartitionId],
 ) -> Result<(), ReplicaError> {
     let _alone = registers.catching_up.lock().await;
-    let (me, acceptor) = (registers.me, &registers.acceptor);
+    let me = registers.me;
+    let acceptor = &registers.acceptor;
     let losses = acceptor.losses();
     // The others know which generations this node has used.
     Survey::new(registers, view, group)

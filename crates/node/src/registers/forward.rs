@@ -31,14 +31,16 @@ pub(super) async fn submit(
     mut command: Command,
     deadline: Instant,
 ) -> Result<Decided, Error> {
-    let (mut is_in_doubt, mut ended) = (false, None);
+    let mut is_in_doubt = false;
+    let mut ended = None;
     for node in owners_before_me(registers, key) {
         let result = Box::pin(pass_on(registers, node, key, &command, deadline)).await;
         match &result {
             Ok(decided) if decided.outcome.verdict().is_of_proposer() => {}
             Ok(_) => return result,
             Err(error) if error.kind() == ErrorKind::Unknown && command.slot.is_some() => {
-                (is_in_doubt, command.is_repeat) = (true, true);
+                is_in_doubt = true;
+                command.is_repeat = true;
             }
             Err(error) if is_busy(error) || error.kind() == ErrorKind::Damaged => {
                 ended = Some(result);
@@ -68,7 +70,8 @@ fn is_busy(error: &Error) -> bool {
 
 /// Returns the owners that answer, in the order in which clients choose them, up to this node.
 fn owners_before_me(registers: &Registers, key: &ObjectKey) -> Vec<NodeId> {
-    let (view, token) = (registers.cluster.view(), key.token());
+    let view = registers.cluster.view();
+    let token = key.token();
     let owners = view.read_ring().owners(token);
     let is_live = |node: &&NodeId| **node == registers.me || view.live.contains(node);
     // Without a majority, this node can tell at once that nothing was applied.

@@ -85,7 +85,8 @@ pub(crate) async fn purge(
     registers: &Registers,
     is_purged: impl Fn(&Keyspace) -> bool,
 ) -> Result<u64, Error> {
-    let (acceptor, view) = (&registers.acceptor, registers.cluster.view());
+    let acceptor = &registers.acceptor;
+    let view = registers.cluster.view();
     let ring = view.current.as_ref();
     // Writes that began before they were refused.
     acceptor.barrier();
@@ -93,7 +94,8 @@ pub(crate) async fn purge(
         return Ok(0);
     }
     let partitions: Vec<PartitionId> = ring.partition_ids().collect();
-    let (mut records, mut after) = (0, None::<ObjectKey>);
+    let mut records = 0;
+    let mut after = None::<ObjectKey>;
     loop {
         let from = after
             .as_ref()

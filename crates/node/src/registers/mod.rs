@@ -68,7 +68,8 @@ impl Registers {
         features: Arc<Features>,
         pauses: Arc<PauseDetector>,
     ) -> Result<Self, crate::Error> {
-        let (store, now_ms) = (&base.store, base.clock.machine_ms());
+        let store = &base.store;
+        let now_ms = base.clock.machine_ms();
         let ballots = ballots::Ballots::new(now_ms, store.options().random_seed);
         let process = ballots.random() ^ base.me.0 ^ now_ms.rotate_left(24);
         let acceptor = Acceptor::open(Arc::clone(store))?;
@@ -91,11 +92,13 @@ impl Registers {
     }
 
     fn now(&self) -> Now {
-        let (reading, mut now) = (self.clock.read(), Now::default());
+        let reading = self.clock.read();
+        let mut now = Now::default();
         now.ms = reading.time.now_ms;
         now.bounds_ms = reading.compared_bounds_ms();
         now.confirmed_ms = self.clock.confirm(&reading);
-        (now.process, now.monotonic_us) = (self.process, self.ballots.micros());
+        now.process = self.process;
+        now.monotonic_us = self.ballots.micros();
         now.window_ms = self.config.idempotency_window().as_millis() as u64;
         now
     }

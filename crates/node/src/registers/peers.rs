@@ -75,7 +75,8 @@ impl<'a> Peers<'a> {
     /// The owners that count as live: this node first, then its zone, avoided ones last, and else
     /// an order of its own.
     pub(super) fn live(&self) -> Vec<NodeId> {
-        let (me, mut nodes) = (self.registers.me, self.owners.nodes());
+        let me = self.registers.me;
+        let mut nodes = self.owners.nodes();
         nodes.retain(|node| *node == me || self.view.live.contains(node));
         let cluster = &self.registers.cluster;
         nodes.sort_by_key(|node| {
@@ -101,7 +102,8 @@ impl<'a> Peers<'a> {
         Outgoing { request, encoded }: &Outgoing,
         deadline: Instant,
     ) -> Result<Response, ReplicaError> {
-        let (registers, fence) = (self.registers, self.view.fence);
+        let registers = self.registers;
+        let fence = self.view.fence;
         if to == registers.me {
             let answered =
                 tokio::time::timeout_at(deadline, answer(registers, fence, request)).await;

@@ -46,7 +46,8 @@ impl Runner {
     }
 
     fn at(registers: &Registers, keyspace: KeyspaceSettings, now: &Now) -> Self {
-        let (config, mut context) = (&registers.config, Context::at(now.ms));
+        let config = &registers.config;
+        let mut context = Context::at(now.ms);
         (context.past_ms, context.now_ms) = now.bounds_ms.unwrap_or((0, now.ms));
         let limit = keyspace
             .value_bytes_max
@@ -54,7 +55,8 @@ impl Runner {
         context.value_bytes_max = limit.min(config.value_bytes_max);
         context.stopwatch = Some(heavy::cpu_time);
         context.has_agreement = !keyspace.last_writer;
-        (context.runs_scripts, context.seed) = (config.redis_scripts, registers.ballots.random());
+        context.runs_scripts = config.redis_scripts;
+        context.seed = registers.ballots.random();
         Self {
             context,
             keyspace,
@@ -131,9 +133,13 @@ pub(crate) fn found(
     now: &Now,
 ) -> (Option<Entry>, Option<Stamp>) {
     let entry = |body| Entry::new(body, register.content_type.clone(), register.expires_ms);
-    let (entry, mut stamp) = (register.value().map(entry), Stamp::default());
-    (stamp.incarnation, stamp.version) = (key.keyspace().incarnation(), register.version);
-    (stamp.exists, stamp.at_ms, stamp.memory_ms) = (entry.is_some(), now.ms, now.window_ms);
+    let entry = register.value().map(entry);
+    let mut stamp = Stamp::default();
+    stamp.incarnation = key.keyspace().incarnation();
+    stamp.version = register.version;
+    stamp.exists = entry.is_some();
+    stamp.at_ms = now.ms;
+    stamp.memory_ms = now.window_ms;
     (entry, Some(stamp))
 }
 
@@ -169,8 +175,10 @@ pub(crate) async fn write(
 ) -> Result<Ran, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     check_copies(registers)?;
-    let (hash, mut call) = (xxh3_64(&program), Call::default());
-    (call.name, call.argument) = (Bytes::from_static(NAME.as_bytes()), program.clone());
+    let hash = xxh3_64(&program);
+    let mut call = Call::default();
+    call.name = Bytes::from_static(NAME.as_bytes());
+    call.argument = program.clone();
     let command = command(call, attempt.repeated, attempt.age, &registers.now());
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
     let slot = attempt
@@ -239,7 +247,8 @@ pub(super) fn apply(
                 expiry,
             } => (Some(body), media_type, runner.ttl(expiry)?),
             Change::Expire(expiry) => {
-                let (body, media_type) = (register.body.clone(), register.content_type.clone());
+                let body = register.body.clone();
+                let media_type = register.content_type.clone();
                 (body, media_type, runner.ttl(expiry)?)
             }
             _ => return Ok(Effect::Answer(answer)),

@@ -70,7 +70,8 @@ impl<'a> Proposer<'a> {
 
     /// Decides the first commands of the queue, and returns their outcomes by their numbers.
     pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<(u64, Outcome)>, Error> {
-        let (registers, mut promise) = (self.peers.registers, self.turn(queue).await?);
+        let registers = self.peers.registers;
+        let mut promise = self.turn(queue).await?;
         let key = self.key;
         loop {
             let own = self.own_slot();
@@ -125,7 +126,8 @@ impl<'a> Proposer<'a> {
     /// If the only copy of the register is damaged, deletes it for the commands that replace it.
     /// All others fail.
     fn replace_if_lost(&self, queue: &Queue) -> Result<(), Error> {
-        let (registers, key) = (self.peers.registers, self.key);
+        let registers = self.peers.registers;
+        let key = self.key;
         if !lost::has_only_copies(&self.peers.view) {
             return Ok(());
         }
@@ -143,7 +145,8 @@ impl<'a> Proposer<'a> {
     /// Writes the present value again, to all live owners.
     pub(super) async fn rewrite(&mut self) -> Result<(), Error> {
         let queue = Queue::of(self.peers.registers, self.key);
-        let (mut promise, slow) = (self.turn(&queue).await?, self.peers.registers.slow());
+        let mut promise = self.turn(&queue).await?;
+        let slow = self.peers.registers.slow();
         let mut rounds = pin!(self.rewrite_in_rounds());
         if let Ok(rewritten) = timeout(slow, &mut rounds).await {
             *promise = Some(rewritten?);
@@ -214,8 +217,10 @@ impl<'a> Proposer<'a> {
     /// Asks the owners, and returns their votes if they are a quorum. For a client, unproven voters
     /// count if the other owners fail or are slow: a majority that has restarted must answer.
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
-        let (peers, deadline) = (&self.peers, self.deadline);
-        let (request, live) = (&peers.request(action), peers.live());
+        let peers = &self.peers;
+        let deadline = self.deadline;
+        let request = &peers.request(action);
+        let live = peers.live();
         let unanswered = |node| {
             let kind = if live.contains(&node) {
                 AnswerKind::Silent
@@ -235,7 +240,8 @@ impl<'a> Proposer<'a> {
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
         let slow = peers.registers.slow();
         let may_trust = reach != Reach::All && !peers.registers.config.require_catch_up;
-        let (mut votes, mut is_outbid) = (Vec::new(), false);
+        let mut votes = Vec::new();
+        let mut is_outbid = false;
         loop {
             let is_quorum = peers.owners.is_quorum(&votes);
             if is_quorum && reach != Reach::All {

@@ -88,7 +88,8 @@ pub(super) async fn submit(
     command: Command,
     deadline: Instant,
 ) -> Result<Decided, Error> {
-    let (queue, (reply, mut replied)) = (Queue::of(registers, key), oneshot::channel());
+    let queue = Queue::of(registers, key);
+    let (reply, mut replied) = oneshot::channel();
     let (number, is_served) = {
         let state = &mut *queue.state.lock();
         state.arrivals += 1;
@@ -145,7 +146,8 @@ impl Drop for Place<'_> {
 /// Runs rounds until nothing waits.
 async fn serve(registers: Arc<Registers>, key: ObjectKey, queue: Arc<Queue>) {
     while let Some(deadline) = queue.next_deadline() {
-        let (mut proposer, began) = (Proposer::new(&registers, &key, deadline), Instant::now());
+        let mut proposer = Proposer::new(&registers, &key, deadline);
+        let began = Instant::now();
         let decided = tokio::select! {
             biased;
             () = queue.abandoned() => continue,
@@ -299,7 +301,8 @@ impl Queue {
         let mut state = self.state.lock();
         let deadline = state.waiting.iter().map(|waiter| waiter.deadline).max();
         if deadline.is_none() {
-            (state.is_served, state.waiting) = (false, VecDeque::new());
+            state.is_served = false;
+            state.waiting = VecDeque::new();
         }
         deadline
     }

@@ -138,7 +138,8 @@ pub(super) async fn decide(
     };
     let (name, number) = Ticket::parse(&slot).unwrap_or((&slot, 0));
     command.slot = Some(xxh3_64_with_seed(name, (name.len() == slot.len()).into()));
-    (command.number, command.id) = (number, id(&slot));
+    command.number = number;
+    command.id = id(&slot);
     command.is_repeatable = ticket.is_none();
     let decided = forward::submit(registers, key, command, deadline).await;
     let is_unknown = decided
@@ -162,10 +163,12 @@ fn call(request: &PutRequest, condition: Condition, amendment: Option<Amendment>
         }
         None | Some(Amendment::Replace | Amendment::KeepTtl { .. }) => {
             let mut put = Put::default();
-            (put.body, put.ttl_ms) = (request.value.clone(), ttl_ms);
+            put.body = request.value.clone();
+            put.ttl_ms = ttl_ms;
             put.content_type = request.content_type.as_deref().map(str::to_owned);
             if let Some(Amendment::KeepTtl { creates, .. }) = amendment {
-                (put.keeps_ttl, put.needs_value) = (true, !creates);
+                put.keeps_ttl = true;
+                put.needs_value = !creates;
             }
             put.call()
         }
@@ -189,7 +192,8 @@ pub(super) fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<
                 Some(Amendment::Increment(sum)) => sum,
                 _ => Default::default(),
             };
-            let (min, max) = (sum.min.unwrap_or(i64::MIN), sum.max.unwrap_or(i64::MAX));
+            let min = sum.min.unwrap_or(i64::MIN);
+            let max = sum.max.unwrap_or(i64::MAX);
             Error::OutOfBounds {
                 present: Increment::parse(&outcome.answer).unwrap_or_default(),
                 by: sum.by,
@@ -209,7 +213,8 @@ pub(super) fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<
 pub(super) fn check_copies(registers: &Registers) -> Result<(), Error> {
     let view = registers.cluster.view();
     let ring = view.read_ring();
-    let (needed, reachable) = (ring.replicas_wanted() / 2 + 1, ring.members().len());
+    let needed = ring.replicas_wanted() / 2 + 1;
+    let reachable = ring.members().len();
     if reachable < needed {
         return Err(Error::Unavailable {
             needed,

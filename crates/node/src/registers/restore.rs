@@ -50,7 +50,8 @@ pub(crate) async fn raise_floor(registers: &Registers, floor: u64) -> Result<(),
         return Ok(());
     }
     registers.ballots.see(floor);
-    let (view, acceptor) = (registers.cluster.view(), &registers.acceptor);
+    let view = registers.cluster.view();
+    let acceptor = &registers.acceptor;
     let mut written = None;
     for id in view.current.partition_ids() {
         if view.stores(registers.me, view.current.range_of(id).first) {

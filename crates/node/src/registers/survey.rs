@@ -80,7 +80,8 @@ impl<'a> Survey<'a> {
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {
         let acceptor = &registers.acceptor;
-        let (mut standings, mut written) = (Vec::new(), None);
+        let mut standings = Vec::new();
+        let mut written = None;
         for id in group {
             standings.push(acceptor.standing(*id)?);
             written = written.max(acceptor.last_write(*id)?);

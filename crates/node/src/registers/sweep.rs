@@ -46,7 +46,8 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
                 && owners.find(|node| view.live.contains(node)) == Some(&registers.me)
         });
         let groups = groups(&view, led);
-        let (mut done, total) = (0, groups.iter().map(Vec::len).sum());
+        let mut done = 0;
+        let total = groups.iter().map(Vec::len).sum();
         for group in groups {
             if let Err(error) = sweep(registers, &view, &group, worker).await {
                 worker.failed(format_args!("registers not compared: {error}"));
@@ -65,7 +66,8 @@ async fn sweep(
     worker: &Worker,
 ) -> Result<(), ReplicaError> {
     let peers = Peers::new(registers, Arc::clone(view), group[0]);
-    let (live, due_ms) = (peers.live(), due_ms(registers));
+    let live = peers.live();
+    let due_ms = due_ms(registers);
     if !peers.owners.could_decide(&live) {
         return Err(ReplicaError::Failed("too few owners are live".to_owned()));
     }
@@ -76,7 +78,8 @@ async fn sweep(
         peers.question::<Digests>(*node, compare, Instant::now() + TIMEOUT)
     }))
     .await;
-    let (mut differing, mut expired) = (Vec::new(), Vec::new());
+    let mut differing = Vec::new();
+    let mut expired = Vec::new();
     for (index, id) in group.iter().enumerate() {
         let own = registers
             .acceptor
@@ -170,10 +173,8 @@ fn is_fresh(peers: &Peers<'_>, key: &Bytes) -> bool {
 /// returns their number. An owner that misses this differs in the next sweep.
 async fn forget(peers: &Peers<'_>, mut registers: Vec<Listed>) -> usize {
     // A repeat must find its receipt, and a write between its phases its promise.
-    let (ballots, window) = (
-        &peers.registers.ballots,
-        peers.registers.config.idempotency_window(),
-    );
+    let ballots = &peers.registers.ballots;
+    let window = peers.registers.config.idempotency_window();
     registers.retain(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window);
     if !registers.is_empty() {
         let until_ms = due_ms(peers.registers).map(|(_, deleted_ms)| deleted_ms);

@@ -105,7 +105,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_tombstone_is_due_once_when_it_has_been_known_for_long_enough() {
-        let (agenda, key) = (Agenda::new(MINUTE), ObjectKey::new("a", "k").unwrap());
+        let agenda = Agenda::new(MINUTE);
+        let key = ObjectKey::new("a", "k").unwrap();
         let due = || agenda.take_due(Instant::now()).map(|(_, hash, _)| hash.0);
         agenda.offer(&key, StateHash(2));
         tokio::time::advance(MINUTE / 2).await;
@@ -121,10 +122,8 @@ mod tests {
 
     #[test]
     fn a_full_agenda_says_that_it_has_missed_a_tombstone() {
-        let (agenda, key) = (
-            Agenda::new(Duration::ZERO),
-            ObjectKey::new("a", "k").unwrap(),
-        );
+        let agenda = Agenda::new(Duration::ZERO);
+        let key = ObjectKey::new("a", "k").unwrap();
         agenda.entries.lock().bytes = BYTES_MAX;
         agenda.offer(&key, StateHash(1));
         assert!(!agenda.has_room() && agenda.take_due(Instant::now()).is_none());

@@ -34,7 +34,8 @@ impl Observer for Observers {
     }
 
     fn damaged(&self, key: &ObjectKey) {
-        let (first, last) = (key.token(), key.token());
+        let first = key.token();
+        let last = key.token();
         self.trees.mark_suspect(TokenRange { first, last });
     }
 

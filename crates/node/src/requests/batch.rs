@@ -79,7 +79,8 @@ type Batched = Vec<Option<(Open, KeyspaceSettings)>>;
 
 impl Sorter<'_> {
     fn sort(&mut self, index: usize, request: Request) -> Option<GetRequest> {
-        let (gate, authorized) = (self.gate, self.caller.authorize(&request));
+        let gate = self.gate;
+        let authorized = self.caller.authorize(&request);
         if authorized.is_ok()
             && let Some(probe) = Probe::of(&request)
         {

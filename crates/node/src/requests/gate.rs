@@ -159,7 +159,8 @@ impl Gate {
         if let Call::DeleteRange(read, _) = call {
             complete(&mut read.options, keyspace.read_quorum, keyspace.strict);
         }
-        let (is_write, options) = (call.method().is_write(), call.options());
+        let is_write = call.method().is_write();
+        let options = call.options();
         let of_keyspace = if is_write {
             keyspace.write_quorum
         } else {
@@ -210,7 +211,8 @@ impl<'a> Admitted<'a> {
 
     /// Tells the requests that need the coordinator and nothing else from the others.
     pub(super) fn way(self) -> Way<'a> {
-        let (core, keyspace) = (self.core, self.keyspace);
+        let core = self.core;
+        let keyspace = self.keyspace;
         match self.call {
             _ if keyspace.linearizable => Way::Alone(self),
             Call::Get(request) if !core.blocking.would_prefetch(&core.store, &request.key) => {
@@ -236,7 +238,8 @@ impl<'a> Admitted<'a> {
         self,
         context: CausalContext,
     ) -> Result<(PutRequest, Terms), Error> {
-        let (core, keyspace) = (self.core, &self.keyspace);
+        let core = self.core;
+        let keyspace = &self.keyspace;
         let Call::Put(mut write, ..) = self.call else {
             unreachable!("only a put is a write");
         };
@@ -251,7 +254,8 @@ impl<'a> Admitted<'a> {
     /// Reads or writes in the way of the keyspace. Each way begins with a permit of the
     /// coordinator. `degrade` holds for a get or a range.
     pub(super) async fn run(mut self, degrade: Degrade) -> Result<Reply, Error> {
-        let (core, keyspace) = (self.core, &self.keyspace);
+        let core = self.core;
+        let keyspace = &self.keyspace;
         if let Call::Put(write, _, amendment, _) = &mut self.call
             && !matches!(amendment, Some(Amendment::Touch | Amendment::Settle))
             && room::is_limited(keyspace)

@@ -70,13 +70,15 @@ pub(super) async fn page(
     on_loss: OnLoss,
 ) -> Result<PageRead, Error> {
     let options = request.options;
-    let (began, token) = (Instant::now(), request.key.token());
+    let began = Instant::now();
+    let token = request.key.token();
     let mut is_degraded = false;
     let mut page = ItemPage {
         items: Vec::new(),
         rest: Some(request.range),
     };
-    let (mut bytes, time_max) = (0, core.timeout(&options) / 2);
+    let mut bytes = 0;
+    let time_max = core.timeout(&options) / 2;
     while let Some(range) = page.rest.take() {
         let missing = request.limit.saturating_sub(page.items.len());
         let reading = Reading {
@@ -133,7 +135,8 @@ pub(super) async fn page(
 
             unread -= 1;
             let sort = key.sort().cloned().unwrap_or_default();
-            let (is_lost, state) = (state.is_none(), state.unwrap_or_default());
+            let is_lost = state.is_none();
+            let state = state.unwrap_or_default();
             let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
             if is_lost || !visible_values(&state).is_empty() {
                 bytes += state_bytes(&state);
@@ -176,7 +179,8 @@ pub(crate) fn scan(
     fence: Fence,
     scan: &ItemScan,
 ) -> Result<ItemStates, ReplicaError> {
-    let (ring, token) = (view.current.as_ref(), scan.key.token());
+    let ring = view.current.as_ref();
+    let token = scan.key.token();
     let partition = ring.partition_of(token);
     // A sender with the same ring knows that this node is no owner, and takes it for a stand-in.
     let has_same_ring = fence.number == view.fence.number;
@@ -194,11 +198,14 @@ pub(crate) fn scan(
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
     let known: BTreeSet<StateHash> = scan.known.iter().copied().collect();
     let limit = scan.limit.clamp(1, SCAN_ITEMS_MAX);
-    let (mut found, mut bytes) = (ItemStates::default(), 0);
-    let (mut dead, mut dead_bytes) = (0, 0);
+    let mut found = ItemStates::default();
+    let mut bytes = 0;
+    let mut dead = 0;
+    let mut dead_bytes = 0;
     let look = |record: ScannedRecord| {
         if !lists_all && lives_until(&record.state) <= now_ms {
-            (dead, dead_bytes) = (dead + 1, dead_bytes + record.bytes);
+            dead = dead + 1;
+            dead_bytes = dead_bytes + record.bytes;
             if dead < DEAD_ITEMS_MAX && dead_bytes < DEAD_BYTES_MAX {
                 return ControlFlow::Continue(());
             }
@@ -221,7 +228,9 @@ pub(crate) fn scan(
             false => ControlFlow::Continue(()),
         }
     };
-    let (store, key, range) = (&core.store, &scan.key, &scan.range);
+    let store = &core.store;
+    let key = &scan.key;
+    let range = &scan.range;
     let damaged = if lists_all {
         store.snapshot().walk_items(key, range, look)?
     } else {
@@ -240,7 +249,8 @@ pub(crate) fn scan(
     let last = found.items.last().filter(|_| found.more);
     let last = last.map(|item| item.sort.clone());
     let is_reached = |sort: &Bytes| last.as_ref().is_none_or(|last| order(sort, last).is_lt());
-    let (hash, lost) = (lost::hash(core.me), lost.into_iter().filter(is_reached));
+    let hash = lost::hash(core.me);
+    let lost = lost.into_iter().filter(is_reached);
     found.items.extend(lost.map(|sort| ItemState {
         sort,
         hash,
@@ -440,7 +450,8 @@ mod tests {
                 expected.reverse();
             }
             let mut limits = limits.into_iter().cycle();
-            let (mut found, mut rest) = (Vec::new(), Some(ItemRange { reverse, ..ItemRange::default() }));
+            let mut found = Vec::new();
+            let mut rest = Some(ItemRange { reverse, ..ItemRange::default() });
             while let Some(range) = rest {
                 let mut known = BTreeSet::new();
                 let answers = copies.iter().map(|copy| {

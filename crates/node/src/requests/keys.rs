@@ -53,7 +53,8 @@ pub(super) async fn list(
     }
     let limit = request.limit.max(1);
     let first = request.after.as_ref().map_or(Token::MIN, ObjectKey::token);
-    let (mut partition, partitions) = (ring.partition_of(first).0, ring.partitions());
+    let mut partition = ring.partition_of(first).0;
+    let partitions = ring.partitions();
     let listing = Listing {
         core,
         request,
@@ -165,7 +166,8 @@ fn add_lost(
             && states.next.as_ref().is_none_or(|next| key <= next)
     };
     for key in lost.filter(is_within) {
-        let (hash, live) = (lost::hash(core.me), true);
+        let hash = lost::hash(core.me);
+        let live = true;
         listed.insert(key.clone(), KeyState { key, hash, live });
     }
     states.keys.extend(listed.into_values());
@@ -186,7 +188,8 @@ fn objects(
     let items_max = scan.limit.clamp(1, SCAN_ITEMS_MAX);
     let snapshot = core.store.snapshot();
     let mut states = KeyStates::default();
-    let (mut read, mut last) = (Read::default(), None);
+    let mut read = Read::default();
+    let mut last = None;
     let mut failure = None;
     // Values may be large: each is dropped as soon as its hash is known.
     for range in Ranges::union(partitions.iter().map(|id| ring.range_of(*id)).collect()).iter() {
@@ -232,7 +235,8 @@ fn key_state(
     record: ScannedRecord,
     read: &mut Read,
 ) -> Result<Option<KeyState>, Error> {
-    let (key, hash) = (representative(&record.key), record.hash);
+    let key = representative(&record.key);
+    let hash = record.hash;
     if key.sort().is_none() {
         let live = is_live(core, settings, record.state)?;
         return Ok(Some(KeyState { key, hash, live }));
@@ -580,7 +584,8 @@ mod tests {
             }
             let mut seen: BTreeMap<ObjectKey, bool> = BTreeMap::new();
             let mut at = Reached { partition: PartitionId(0), after: None };
-            let (end, mut sizes) = (PartitionId(PARTITIONS), sizes.into_iter().cycle());
+            let end = PartitionId(PARTITIONS);
+            let mut sizes = sizes.into_iter().cycle();
             while at.partition < end {
                 let answers = copies.iter().enumerate().filter_map(|(owner, copy)| {
                     let partitions = (at.partition.0..PARTITIONS).map(PartitionId);

@@ -124,7 +124,8 @@ async fn by_last_writer(
             found => found?,
         },
     };
-    let (runner, by) = (Runner::new(&core.registers, *keyspace), core.me);
+    let runner = Runner::new(&core.registers, *keyspace);
+    let by = core.me;
     let end_ms = found.as_ref().and_then(|found| found.expires_ms);
     let run_on = |found| {
         runner.run(
@@ -207,7 +208,8 @@ async fn read(
 ) -> Result<Option<Entry>, Error> {
     let mut options = time.limit(run.options)?;
     if run.write.is_some() {
-        (options.quorum, options.timeout) = (None, options.timeout.map(|left| left / 2));
+        options.quorum = None;
+        options.timeout = options.timeout.map(|left| left / 2);
     }
     let key = run.key.clone();
     let found = gate::read_visible(core, keyspace, GetRequest { key, options }, degrade).await?;

@@ -26,7 +26,8 @@ pub(super) async fn check<F>(
 where
     F: Future<Output = Result<GetReply, Error>>,
 {
-    let (key, quotas) = (write.key.clone(), &core.features.quotas);
+    let key = write.key.clone();
+    let quotas = &core.features.quotas;
     let fits = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
     if fits(Usage::of_values(&key, &write.value)).is_ok() {
         return Ok(());

@@ -34,12 +34,14 @@ async fn each_kind(nodes: &[TestNode]) -> [Client; 5] {
     set_keyspace(nodes, "locks", "linearizable").await;
     let client = connect(nodes).await;
     let last = client.in_keyspace("last");
-    let (items, locks) = (client.items_of("room"), client.in_keyspace("locks"));
+    let items = client.items_of("room");
+    let locks = client.in_keyspace("locks");
     [client, items, last.items_of("room"), last, locks]
 }
 
 fn touch(key: &'static str) -> PutRequest {
-    let (key, sort) = (key.into(), None);
+    let key = key.into();
+    let sort = None;
     PutRequest {
         touch: Some(TouchKey { key, sort }),
         ttl_ms: Some(3_600_000),
@@ -143,7 +145,8 @@ async fn a_key_that_is_missing_deleted_or_expired_is_not_created() {
 async fn touch_renews_each_sibling_also_through_a_node_that_forwards() {
     let nodes = cluster(5).await;
     let client = connect(&nodes).await;
-    let (expiring, blind) = (client.expiring_after(MINUTE), Context::new());
+    let expiring = client.expiring_after(MINUTE);
+    let blind = Context::new();
     for value in ["a", "b", "b"] {
         expiring.put_with("k", value, &blind).await.unwrap();
     }
@@ -171,7 +174,8 @@ async fn keep_ttl_with_a_context_replaces_only_what_that_covers() {
     let nodes = cluster(3).await;
     let client = connect(&nodes).await;
     let read = client.expiring_after(MINUTE).put("k", "a").await.unwrap();
-    let (expiring, blind) = (client.expiring_after(HOUR), Context::new());
+    let expiring = client.expiring_after(HOUR);
+    let blind = Context::new();
     expiring.put_with("k", "b", &blind).await.unwrap();
     let keeping = client.keeping_ttl();
     keeping.put_with("k", "c", &read.context).await.unwrap();
@@ -255,7 +259,8 @@ async fn a_write_that_keeps_the_ttl_beats_a_touch_and_never_undoes_a_delete() {
     let nodes = cluster(3).await;
     let [.., last, locks] = each_kind(&nodes).await;
     for client in [last, locks] {
-        let (expiring, keeping) = (client.expiring_after(HOUR), client.keeping_ttl());
+        let expiring = client.expiring_after(HOUR);
+        let keeping = client.keeping_ttl();
         let blind = Context::new();
         for _ in 0..40 {
             expiring.put("k", "first").await.unwrap();
@@ -359,14 +364,18 @@ async fn replace_needs_no_context_and_its_repeat_is_one_write() {
 async fn a_node_that_ignores_the_new_fields_refuses_the_write() {
     let nodes = cluster(3).await;
     let read = connect(&nodes).await.put("k", "a").await.unwrap();
-    let (mut replace, mut keep_ttl) = (Write::put("b"), Write::put("b"));
-    (replace.replace, keep_ttl.keep_ttl) = (true, true);
+    let mut replace = Write::put("b");
+    let mut keep_ttl = Write::put("b");
+    replace.replace = true;
+    keep_ttl.keep_ttl = true;
     keep_ttl.context = read.context.as_bytes().clone();
     for write in [replace, keep_ttl, Write::touch()] {
         let Ok(KvRequest::Put(mut put)) = Request::new("", "k", write).try_into() else {
             panic!("no put");
         };
-        (put.replace, put.keep_ttl, put.touch) = (false, false, None);
+        put.replace = false;
+        put.keep_ttl = false;
+        put.touch = None;
         let refused = nodes[0].client().put_request(put).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
     }

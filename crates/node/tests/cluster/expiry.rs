@@ -68,7 +68,8 @@ fn lasting(key: &str, ttl_ms: u64) -> PutRequest {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_lives_for_its_whole_ttl_on_a_node_whose_clock_is_wrong() {
     let nodes = cluster(3).await;
-    let (right, wrong) = (nodes[0].client(), nodes[2].client());
+    let right = nodes[0].client();
+    let wrong = nodes[2].client();
     put(&right, lasting("session", 600_000)).await;
     nodes[2].adjust_clock(Duration::from_secs(3_600));
     eventually("the node reports its correction", async || {
@@ -78,7 +79,8 @@ async fn a_value_lives_for_its_whole_ttl_on_a_node_whose_clock_is_wrong() {
     .await;
     assert_eq!(wrong.values("session").await, ["a"]);
     for (writer, reader, ttl_ms) in [(&right, &wrong, 1), (&wrong, &right, 300)] {
-        let (key, sent) = (format!("key-{ttl_ms}"), Instant::now());
+        let key = format!("key-{ttl_ms}");
+        let sent = Instant::now();
         put(writer, lasting(&key, ttl_ms)).await;
         eventually("it expires", async || reader.values(&key).await.is_empty()).await;
         assert!(sent.elapsed() >= Duration::from_millis(ttl_ms));
@@ -153,8 +155,10 @@ fn session(ttl_ms: Option<u64>) -> PutRequest {
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_longest_ttl_tombstones_go_early_and_an_old_disk_brings_nothing_back() {
     let mut nodes = cluster_with(3, |_, config| {
-        (config.tombstone_grace_s, config.hint_age_max_s) = (32, 30);
-        (config.tombstone_interval_ms, config.exchange_interval_ms) = (100, 100);
+        config.tombstone_grace_s = 32;
+        config.hint_age_max_s = 30;
+        config.tombstone_interval_ms = 100;
+        config.exchange_interval_ms = 100;
         memory()
     })
     .await;

@@ -126,7 +126,8 @@ async fn the_keys(address: &str) {
     for key in &written {
         assert_eq!(put(address, key, "v", None).await.status, 204);
     }
-    let (mut after, mut listed) = (String::new(), Vec::new());
+    let mut after = String::new();
+    let mut listed = Vec::new();
     loop {
         let page = format!("/v1/keyspaces/default/keys?prefix=list-&limit=3&after={after}");
         let page = http::send(address, "GET", &page, &[], "").await;
@@ -259,7 +260,8 @@ async fn a_gateway_hides_the_failure_of_a_node() {
 async fn a_gateway_has_metrics_and_is_ready_while_a_node_answers() {
     let mut nodes = cluster(3).await;
     let gateway = gateway(&nodes).await;
-    let (address, admin) = (gateway.http_address(), gateway.admin_address().unwrap());
+    let address = gateway.http_address();
+    let admin = gateway.admin_address().unwrap();
     for n in 0..10 {
         let written = put(address, &format!("key-{n}"), "v", None).await;
         assert_eq!(written.status, 204);
@@ -317,7 +319,9 @@ async fn a_gateway_can_start_before_the_cluster() {
     let mut founder = config("n1");
     founder.bootstrap = true;
     founder.listen = seed;
-    (founder.replicas, founder.read_quorum, founder.write_quorum) = (1, 1, 1);
+    founder.replicas = 1;
+    founder.read_quorum = 1;
+    founder.write_quorum = 1;
     let _cell = TestNode::start(founder).await;
     eventually("the cluster is found", async || {
         put(address, "milk", "2 l", None).await.status == 204

@@ -12,7 +12,8 @@ use crate::support::{Client, TestNode, bodies, cluster, eventually};
 const ROOM: &str = "room:42";
 
 fn item(sort: &str) -> Option<ItemKey> {
-    let (key, sort) = (ROOM.into(), sort.to_owned().into());
+    let key = ROOM.into();
+    let sort = sort.to_owned().into();
     Some(ItemKey { key, sort })
 }
 

@@ -194,7 +194,8 @@ async fn votes_only_after_it_has_caught_up(
 ) {
     let disks = [(); 3].map(|()| FaultEngine::new(Family::CLUSTER));
     let mut nodes = cluster_with(3, |number, config| {
-        (config.exchange_interval_ms, config.require_catch_up) = (50, is_required);
+        config.exchange_interval_ms = 50;
+        config.require_catch_up = is_required;
         Arc::new(disks[number - 1].clone())
     })
     .await;
@@ -250,7 +251,8 @@ async fn keys_move_to_new_owners_and_no_majority_of_them_is_removed_by_accident(
     assert_eq!(listed.len(), KEYS);
 
     grow(&mut nodes, 5).await;
-    let (first, second) = (nodes[0].id(), nodes[1].id());
+    let first = nodes[0].id();
+    let second = nodes[1].id();
     nodes[0].kill().await;
     for (key, version) in versions.into_iter().enumerate() {
         assert_eq!(client.get(key.to_string()).await.unwrap().version, version);
@@ -405,7 +407,8 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
 
     // The last turn may be in progress.
     let journal = written();
-    let (lines, mut last) = (journal.lines().collect::<Vec<_>>(), 0);
+    let lines = journal.lines().collect::<Vec<_>>();
+    let mut last = 0;
     for turn in lines.chunks_exact(2) {
         let number: u64 = turn[0].strip_suffix(" acquired").unwrap().parse().unwrap();
         assert_eq!(turn[1], format!("{number} released"));

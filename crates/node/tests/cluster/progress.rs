@@ -33,7 +33,8 @@ async fn listed(node: &TestNode) -> Result<BTreeSet<String>, Status> {
     let channel = Channel::from_shared(format!("http://{}", node.address())).unwrap();
     let mut client = KvClient::new(channel.connect_lazy());
     let pages = client.list_keys(ListKeysRequest::default()).await;
-    let (mut pages, mut keys) = (pages?.into_inner(), BTreeSet::new());
+    let mut pages = pages?.into_inner();
+    let mut keys = BTreeSet::new();
     while let Some(page) = pages.message().await? {
         let page = page.keys.into_iter();
         keys.extend(page.map(|key| String::from_utf8(key.to_vec()).unwrap()));
@@ -67,7 +68,8 @@ async fn all_have(nodes: &[TestNode], keys: &[String], value: &str) {
 async fn a_cluster_works_with_thousands_of_partitions() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut nodes = cluster_with(3, |number, config| {
-        (config.partitions, config.exchange_interval_ms) = (16_384, 1_000);
+        config.partitions = 16_384;
+        config.exchange_interval_ms = 1_000;
         match number {
             3 => Arc::new(disk.clone()),
             _ => memory(),
@@ -85,7 +87,8 @@ async fn a_cluster_works_with_thousands_of_partitions() {
         })
         .await;
     }
-    let (keys, client) = (names(30), nodes[0].client());
+    let keys = names(30);
+    let client = nodes[0].client();
     for key in &keys {
         eventually("it is written", async || {
             client.put(key, "v", b"").await.is_ok()
@@ -199,7 +202,8 @@ async fn a_key_larger_than_a_message_reaches_every_owner_and_delays_no_other() {
 async fn anti_entropy_repairs_a_key_larger_than_a_message_in_both_directions() {
     let mut nodes = cluster_with(2, |id, config| {
         narrow(config);
-        (config.id, config.replicas) = (Some(format!("{id:016x}")), 2);
+        config.id = Some(format!("{id:016x}"));
+        config.replicas = 2;
         config.exchange_interval_ms = 100;
         memory()
     })
@@ -292,7 +296,8 @@ impl Snapshot for RottenSnapshot<'_> {
 
     /// A scan fails at the record.
     fn range(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>, Error> {
-        let (family, mut has_ended) = (family.clone(), false);
+        let family = family.clone();
+        let mut has_ended = false;
         let entries = self.snapshot.range(&family, range)?;
         Ok(Box::new(entries.map_while(move |entry| {
             let is_bad = entry
@@ -317,7 +322,8 @@ async fn an_unreadable_record_delays_no_other_and_is_reported() {
     third.id = Some(format!("{:016x}", u64::MAX));
     nodes.push(TestNode::try_start(third, disk.clone()).await.unwrap());
     settle(&nodes, 3).await;
-    let (bad, keys) = ("bad", names(100));
+    let bad = "bad";
+    let keys = names(100);
     let client = nodes[0].client();
     let mut contexts = Vec::new();
     for key in keys.iter().map(String::as_str).chain([bad]) {
@@ -328,7 +334,8 @@ async fn an_unreadable_record_delays_no_other_and_is_reported() {
 
     // The node misses a write to each key, and has lost one that only anti-entropy can restore.
     let partition = async |key: &str| client.ring(Some(key)).await.location.unwrap().partition;
-    let (mut lost, apart) = (String::new(), partition(bad).await);
+    let mut lost = String::new();
+    let apart = partition(bad).await;
     for n in 0.. {
         lost = format!("lost-{n}");
         let partition = partition(&lost).await;

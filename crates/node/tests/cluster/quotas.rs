@@ -48,7 +48,9 @@ async fn await_usage(nodes: &[TestNode], expected: (u64, u64)) {
 /// Returns their number, and the last refusal.
 async fn fill(nodes: &[TestNode]) -> (u64, Status) {
     let writers = nodes.iter().enumerate().map(async |(writer, node)| {
-        let (client, mut written, mut refusals) = (node.client(), 0, Vec::new());
+        let client = node.client();
+        let mut written = 0;
+        let mut refusals = Vec::new();
         while refusals.len() < 50 {
             let key = format!("{writer}-{written:06}");
             match client.put_request(put(&key, 92)).await {
@@ -174,7 +176,8 @@ async fn the_nodes_share_one_limit_of_requests() {
     set_keyspace(&nodes, KEYSPACE, "requests-per-second=40").await;
     let clients: Vec<Client> = nodes.iter().map(TestNode::client).collect();
     let time_of = async |reads: usize| {
-        let (began, mut accepted) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut accepted = 0;
         let is_done = holds_within(Duration::from_secs(10), async || {
             accepted += read_through(&clients).await;
             accepted >= reads

@@ -31,7 +31,8 @@ async fn send(address: &str, method: &str, path: &str) -> (u16, Json) {
 
 /// Sends a request again with each cursor, and returns all responses.
 async fn pages(address: &str, method: &str, path: &str) -> Vec<Json> {
-    let (mut pages, mut cursor) = (Vec::new(), String::new());
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
     loop {
         let path = format!("{path}&timeout_ms=60000&cursor={cursor}");
         let (status, page) = send(address, method, &path).await;
@@ -158,13 +159,15 @@ async fn the_client_trims_a_queue_and_finds_each_partition_key_once() {
     let mut listed: Vec<_> = client.partition_keys("room:").try_collect().await.unwrap();
     listed.sort();
     assert_eq!(listed, rooms);
-    let (mut cursor, mut count) = (None, 0);
+    let mut cursor = None;
+    let mut count = 0;
     loop {
         let page = client
             .partition_keys_page(cursor.as_ref(), 4)
             .await
             .unwrap();
-        (cursor, count) = (page.cursor, count + page.keys.len());
+        cursor = page.cursor;
+        count = count + page.keys.len();
         if cursor.is_none() {
             break;
         }

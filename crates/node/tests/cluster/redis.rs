@@ -125,7 +125,8 @@ async fn a_first_write_names_the_member_that_is_down_and_reads_go_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_notices_each_change_of_its_key() {
     let nodes = cluster().await;
-    let (mut ours, mut theirs) = (at(&nodes[0]).await, at(&nodes[1]).await);
+    let mut ours = at(&nodes[0]).await;
+    let mut theirs = at(&nodes[1]).await;
     for (meanwhile, result) in [
         ("SET k 1; DEL k", "*-1"),
         ("DEL k; SET other 1", "*2 :1 +PONG"),
@@ -157,10 +158,8 @@ async fn several_keys_go_one_by_one_and_some_need_the_setting() {
             expected,
         )
         .await;
-    let (both, refusal) = (
-        "MULTI; INCR a; INCR b; EXEC",
-        "-CROSSSLOT…update other --non-atomic",
-    );
+    let both = "MULTI; INCR a; INCR b; EXEC";
+    let refusal = "-CROSSSLOT…update other --non-atomic";
     redis
         .check(both, &format!("+OK; +QUEUED; {refusal}; -EXECABORT…"))
         .await;
@@ -202,7 +201,8 @@ async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
     let mut keys: Vec<String> = (0..450).map(|number| format!("k{number}")).collect();
     let fill = format!("MSET {} 1; SADD kset 1; SET other 1", keys.join(" 1 "));
     clients[0].check(&fill, "+OK; :1; +OK").await;
-    let (mut cursor, mut found) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut found = Vec::new();
     for turn in 0.. {
         let page = clients[turn % 4]
             .say(&format!("SCAN {cursor} MATCH k* TYPE string"))
@@ -236,7 +236,8 @@ async fn a_scan_goes_on_at_any_node_and_has_each_key_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_never_expires_early() {
     let nodes = cluster().await;
-    let (mut holder, mut rival) = (at(&nodes[0]).await, at(&nodes[1]).await);
+    let mut holder = at(&nodes[0]).await;
+    let mut rival = at(&nodes[1]).await;
     holder
         .check("SET far 1 EX 2147483647; TTL far", "+OK; :214748364…")
         .await;
@@ -343,10 +344,8 @@ async fn with_one_owner_only_commands_that_write_what_they_read_fail() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_cannot_write_and_a_repeat_gets_its_reply_unless_that_is_long() {
     let nodes = cluster().await;
-    let (mut redis, store) = (
-        other(&nodes, "linearizable").await,
-        nodes[0].running().parts().service(),
-    );
+    let mut redis = other(&nodes, "linearizable").await;
+    let store = nodes[0].running().parts().service();
     let words = ["GETSET", "k", "new"].map(Bytes::from).into();
     let program = Program::new(vec![Command::parse(words).unwrap()], Protocol::Resp2).encode();
     let send = async |operation: Operation| {

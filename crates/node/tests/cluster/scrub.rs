@@ -20,7 +20,8 @@ fn records(disk: &dyn Engine) -> Vec<(Bytes, Bytes)> {
 /// Damages an object and a register of the third node, which has this disk.
 async fn damage_is_repaired(disk: Arc<dyn Engine>, cache_mib: usize) {
     let nodes = cluster_with(3, |number, config| {
-        (config.exchange_interval_ms, config.cache_mib) = (50, cache_mib);
+        config.exchange_interval_ms = 50;
+        config.cache_mib = cache_mib;
         match number {
             3 => Arc::clone(&disk),
             _ => memory(),
@@ -78,11 +79,13 @@ async fn a_changed_bit_in_the_log_is_mended_from_the_cache_without_another_repli
     let disk = LogEngine::open(folder.path(), Family::CLUSTER, &LogOptions::default());
     let disk: Arc<dyn Engine> = Arc::new(disk.unwrap());
     let nodes = cluster_with(1, |_, config| {
-        (config.exchange_interval_ms, config.replicas) = (50, 1);
+        config.exchange_interval_ms = 50;
+        config.replicas = 1;
         Arc::clone(&disk)
     })
     .await;
-    let (client, value) = (nodes[0].client(), "the only copy");
+    let client = nodes[0].client();
+    let value = "the only copy";
     client.put("key", value, b"").await.unwrap();
     let places = || {
         let mut places = Vec::new();

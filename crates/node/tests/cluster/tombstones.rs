@@ -37,7 +37,8 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
     // An owner misses the write, and another node keeps a hint for it, which must not reach the
     // other owners early.
     away.stop().await;
-    (away.config.hint_age_max_s, away.config.tombstone_grace_s) = (3_600, 7_200);
+    away.config.hint_age_max_s = 3_600;
+    away.config.tombstone_grace_s = 7_200;
     away.restart().await.unwrap();
     third.kill().await;
     let client = first.client();

@@ -85,7 +85,8 @@ impl rounds::Keys for Keys {
         let content = (!rng.one_in(5)).then(|| rng.bytes(VALUE_BYTES_MAX));
         let known = writer.known.entry((family, key.clone())).or_default();
         known.tried = Some(content.clone());
-        let (family, key) = (family.to_owned(), key.into());
+        let family = family.to_owned();
+        let key = key.into();
         match content.clone() {
             Some(value) => {
                 let value = value.into();

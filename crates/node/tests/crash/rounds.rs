@@ -45,7 +45,8 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
     let mut rng = SeededRng::new("DYNAMOKV_CRASH_SEED");
     let mut keys = K::default();
     let began = Instant::now();
-    let (mut killed, mut clean) = (0, 0);
+    let mut killed = 0;
+    let mut clean = 0;
     let acknowledged = Arc::new(AtomicUsize::new(0));
     while killed < kills {
         if rng.one_in(6) {
@@ -57,7 +58,8 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
         let ending = Arc::new(AtomicBool::new(false));
         let mut writing = JoinSet::new();
         for writer in keys.writers() {
-            let (address, ending) = (node.address.clone(), Arc::clone(&ending));
+            let address = node.address.clone();
+            let ending = Arc::clone(&ending);
             let count = Arc::clone(&acknowledged);
             writing.spawn(write::<K>(writer, address, rng.fork(), ending, count));
         }

@@ -16,7 +16,8 @@ const KEYS: u8 = 25;
 
 fn single() -> NodeConfig {
     let mut config = config("n1");
-    (config.single, config.exchange_interval_ms) = (true, 1_000);
+    config.single = true;
+    config.exchange_interval_ms = 1_000;
     config
 }
 
@@ -81,7 +82,8 @@ async fn a_restored_node_reads_all_keys_with_any_engine_as_soon_as_it_is_ready()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_the_engine_that_fails_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
-    let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+    let from = folder.path().join("from");
+    let to = folder.path().join("to");
     stopped(&from).await;
     let assert_refused = |engine, words| {
         let error = restore(&from, &to, engine).unwrap_err().to_string();

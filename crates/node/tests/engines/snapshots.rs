@@ -67,7 +67,8 @@ async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refil
     put(&nodes[0].client(), "later", "new").await;
     let before = nodes[1].client().status().await.generation;
 
-    let (data, address) = (folder.path().join("n2"), nodes[1].address.clone());
+    let data = folder.path().join("n2");
+    let address = nodes[1].address.clone();
     nodes[1].kill().await;
     std::fs::remove_dir_all(&data).unwrap();
     restore(&made, &data, None).unwrap();
@@ -262,7 +263,8 @@ async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_of_snapshots_and_restores_name_the_cause() {
     let folder = tempfile::tempdir().unwrap();
-    let (data, snapshots) = (folder.path().join("n1"), folder.path().join("snapshots"));
+    let data = folder.path().join("n1");
+    let snapshots = folder.path().join("snapshots");
     let mut node = Process::start(&data, "127.0.0.1:0", &["--bootstrap"]).await;
     let refused = snapshot(&node.client(), "a").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);

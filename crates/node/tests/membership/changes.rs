@@ -64,7 +64,8 @@ async fn order_replicas(client: &Client, replicas: usize) -> Result<(), tonic::S
 async fn write_and_read(client: Client, stop: Arc<AtomicBool>) -> u32 {
     let mut written = 0;
     while !stop.load(Ordering::Relaxed) {
-        let (key, value) = (format!("live-{written}"), written.to_string());
+        let key = format!("live-{written}");
+        let value = written.to_string();
         client.put(&key, &value, b"").await.unwrap();
         let request = GetRequest {
             key: key.clone().into(),
@@ -216,7 +217,8 @@ async fn a_new_weight_and_zone_move_data_and_survive_a_restart() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
     fill(&client, 200, "v").await;
-    let (light, before) = (nodes[2].id(), client.ring(None).await);
+    let light = nodes[2].id();
+    let before = client.ring(None).await;
     order(&nodes[2].client(), Some(50), None).await;
     let changed = async |number: u64| {
         eventually("the change is over", async || {
@@ -317,7 +319,8 @@ async fn a_preview_matches_the_change() {
     settle(&servers, 5).await;
     let after = client.ring(None).await;
     assert_eq!(after.fingerprint, said.fingerprint);
-    let (was, is) = (held(&before), held(&after));
+    let was = held(&before);
+    let is = held(&after);
     for node in &said.nodes {
         let of = |held: &BTreeMap<String, u32>| held.get(&node.node).copied().unwrap_or(0);
         assert_eq!(node.partitions, of(&was));

@@ -148,7 +148,8 @@ async fn a_single_node_serves_at_once_and_restarts_without_options() {
 #[tokio::test(flavor = "multi_thread")]
 async fn quorums_follow_the_cluster_and_settings_without_effect_are_reported() {
     let mut founder = config("n1");
-    (founder.bootstrap, founder.replicas) = (true, 5);
+    founder.bootstrap = true;
+    founder.replicas = 5;
     let mut nodes = vec![TestNode::start(founder).await];
     let joins = |name: &str, change: fn(&mut NodeConfig)| {
         let mut config = config(name);
@@ -158,8 +159,10 @@ async fn quorums_follow_the_cluster_and_settings_without_effect_are_reported() {
     };
     let follows = joins("n2", |_| {});
     let insists = joins("n3", |config| {
-        (config.partitions, config.replicas) = (1_024, 7);
-        (config.read_quorum, config.write_quorum) = (4, 6);
+        config.partitions = 1_024;
+        config.replicas = 7;
+        config.read_quorum = 4;
+        config.write_quorum = 6;
     });
     for config in [follows, insists] {
         nodes.push(TestNode::start(config).await);

@@ -309,7 +309,9 @@ async fn a_loss_of_power_makes_no_disk_too_old_however_long_it_lasts() {
     founder.bootstrap = true;
     founder.durability = DurabilityMode::Interval;
     founder.exchange_interval_ms = 50;
-    (founder.replicas, founder.read_quorum, founder.write_quorum) = (1, 1, 1);
+    founder.replicas = 1;
+    founder.read_quorum = 1;
+    founder.write_quorum = 1;
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut node = TestNode::try_start(founder, Arc::new(disk.clone()))
         .await
@@ -336,7 +338,8 @@ async fn a_single_copy_in_doubt_is_served_and_moved_although_a_change_is_open() 
     let mut founder = config("n1");
     founder.bootstrap = true;
     founder.durability = DurabilityMode::Interval;
-    (founder.exchange_interval_ms, founder.replicas) = (50, 1);
+    founder.exchange_interval_ms = 50;
+    founder.replicas = 1;
     let disk = FaultEngine::new(Family::CLUSTER);
     let mut node = TestNode::try_start(founder, Arc::new(disk.clone()))
         .await
@@ -406,10 +409,12 @@ async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
         let mut joining = config(name);
         joining.seeds = vec![nodes[0].address().to_owned()];
         // Liveness records are written several times a second then.
-        (joining.hint_age_max_s, joining.tombstone_grace_s) = (1, 4);
+        joining.hint_age_max_s = 1;
+        joining.tombstone_grace_s = 4;
         joining
     };
-    let (third, fourth) = (joining("n3"), joining("n4"));
+    let third = joining("n3");
+    let fourth = joining("n4");
     // The next node cannot join without this one's word, and the last one must wait for that.
     nodes[1].kill().await;
     let third = TestNode::start(third).await;
@@ -434,7 +439,8 @@ async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
         let store = node.running().parts().store();
         store.meta_get("cluster/alive").unwrap()
     };
-    let (began, first) = (heartbeats(&newcomer), record(&newcomer));
+    let began = heartbeats(&newcomer);
+    let first = record(&newcomer);
     eventually("it sends heartbeats, and saves that it runs", async || {
         heartbeats(&newcomer) > began + 2 && record(&newcomer) != first
     })
@@ -465,7 +471,8 @@ async fn expired_hints_for_a_live_node_go_to_the_other_owners() {
         hints.unwrap().into_inner().targets
     };
     eventually("the others have it", async || {
-        let (mut held, mut delivered) = (0, 0);
+        let mut held = 0;
+        let mut delivered = 0;
         for node in &nodes[..3] {
             for target in hints(node).await {
                 held += target.count;

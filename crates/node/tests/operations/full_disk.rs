@@ -32,7 +32,8 @@ impl World {
         let nodes = cluster_with(size, |number, config| {
             config.replicas = size;
             if (values, bytes) == SMALL {
-                (config.hint_age_max_s, config.tombstone_grace_s) = (1, 2);
+                config.hint_age_max_s = 1;
+                config.tombstone_grace_s = 2;
                 config.tombstone_interval_ms = 50;
             }
             let options = LogOptions {

@@ -16,7 +16,8 @@ const ATTEMPT: Duration = Duration::from_secs(1);
 async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
     let folder = tempfile::tempdir().unwrap();
     let nodes = three(folder.path(), &["--engine", "memory"]).await;
-    let (suspended, other) = (nodes[2].client(), nodes[0].client());
+    let suspended = nodes[2].client();
+    let other = nodes[0].client();
     suspended.put("before", "v", b"").await.unwrap();
 
     nodes[2].pause().await;

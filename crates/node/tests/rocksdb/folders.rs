@@ -131,7 +131,8 @@ async fn a_snapshot_is_restored_into_a_mount_point() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_restored_through_a_link_for_the_owner_of_the_folder() {
     let folder = tempfile::tempdir().unwrap();
-    let (link, real) = (folder.path().join("link"), folder.path().join("real"));
+    let link = folder.path().join("link");
+    let real = folder.path().join("real");
     std::fs::create_dir(&real).unwrap();
     symlink(&real, &link).unwrap();
     // Without the privilege the folder still belongs to this user.

@@ -103,7 +103,8 @@ async fn fills_up_and_recovers(options: &'static [&'static str]) {
     };
     let mut node = start(&disk, options).await;
     let store = Store::of(&node, options);
-    let (mut acknowledged, mut refusals) = (Vec::new(), Vec::new());
+    let mut acknowledged = Vec::new();
+    let mut refusals = Vec::new();
     // Several at a time, so that some sync while others are refused.
     for step in 0.. {
         let puts = (step * 8..step * 8 + 8).map(|n| {

@@ -23,7 +23,8 @@ struct Writers {
 impl Writers {
     /// Starts so many writers, through the nodes in turn.
     fn start(nodes: &[Process], writers: usize) -> Self {
-        let (stop, acknowledged) = (Arc::default(), Arc::default());
+        let stop = Arc::default();
+        let acknowledged = Arc::default();
         let through = nodes.iter().cycle().take(writers).enumerate();
         let tasks = through.map(|(name, node)| {
             write(

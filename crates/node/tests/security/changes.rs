@@ -24,9 +24,12 @@ impl Load {
             addresses,
         );
         let client = client.await.unwrap();
-        let (stop, requests) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let stop = Arc::<AtomicBool>::default();
+        let requests = Arc::<AtomicU64>::default();
         let work = |worker: u64| {
-            let (client, stop, requests) = (client.clone(), stop.clone(), requests.clone());
+            let client = client.clone();
+            let stop = stop.clone();
+            let requests = requests.clone();
             tokio::spawn(async move {
                 let mut failures = Vec::new();
                 while !stop.load(Relaxed) {
@@ -113,7 +116,8 @@ async fn open_connections_change_to_renewed_certificates_and_no_request_fails() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_authority_is_replaced_and_no_request_fails() {
-    let (old, new) = (Certificates::new(), Certificates::new());
+    let old = Certificates::new();
+    let new = Certificates::new();
     let mut nodes = cluster(&old).await;
     let addresses = nodes.iter().map(|node| node.address().to_owned()).collect();
     let load = Load::start(&old.client("shop write"), addresses).await;

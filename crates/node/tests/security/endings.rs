@@ -81,7 +81,8 @@ async fn port(
         ..SecuritySettings::default()
     };
     let (guard, _) = settings.load_as(Role::Node).unwrap();
-    let (tokens, topology) = (Arc::default(), Arc::new(Topology::of_proxy(1)));
+    let tokens = Arc::default();
+    let topology = Arc::new(Topology::of_proxy(1));
     let service = node.running().parts().service();
     let front_end = KvFrontEnd::new(service.clone(), move || Ok(Arc::clone(&topology)));
     let builder = ServerBuilder::new(ServerConfig::default())
@@ -108,10 +109,8 @@ async fn a_denied_certificate_is_refused_by_nodes_and_through_gateways() {
     let [lost, peer, proxy] = paths
         .each_ref()
         .map(|path| with_certificate(path, TlsMode::Required));
-    let (open, behind) = (
-        stream(&lost, &address).await,
-        through(&gateway, &lost).await,
-    );
+    let open = stream(&lost, &address).await;
+    let behind = through(&gateway, &lost).await;
     behind.put("cart", "tea").await.unwrap();
 
     let serial = |path: &PathBuf| serial_number(&CertificateInfo::read(path).unwrap().serial);

@@ -13,7 +13,8 @@ async fn far_node(
     seed: Option<&str>,
 ) -> (TestNode, String) {
     let mut config = loopback(name, seed);
-    (config.replicas, config.partitions) = (2, 4);
+    config.replicas = 2;
+    config.partitions = 4;
     config.tls_cert = Some(certificates.issue(&format!("{name} node")));
     config.listen = reserved_address();
     let address = far_link(&config.listen, ROUND_TRIP).await;
@@ -34,7 +35,8 @@ async fn far_nodes_join_and_serve_clients_and_gateways() {
     let writer = certificates.client("writer write");
     eventually("a new client writes at its first attempt", async || {
         let mut config = ClientConfig::default();
-        (config.attempts_max, config.timeout) = (1, config.attempt_timeout * 3);
+        config.attempts_max = 1;
+        config.timeout = config.attempt_timeout * 3;
         // By another name, so that no connection to an owner exists yet.
         let seed = far_link(&seed, Duration::ZERO).await;
         let client = dynamokv_client::Client::connect_secured(writer.clone(), config, [seed]);
@@ -62,7 +64,8 @@ async fn a_node_and_a_client_say_which_step_was_late() {
 
     let mut hasty = config("n2");
     hasty.tls_cert = Some(certificates.issue("n2 node"));
-    (hasty.seeds, hasty.connect_timeout_ms) = (vec![seed.clone()], 100);
+    hasty.seeds = vec![seed.clone()];
+    hasty.connect_timeout_ms = 100;
     let hasty = TestNode::start(hasty).await;
     let operator = certificates.client("operator operate");
     eventually("the node names reason and setting", async || {

@@ -179,13 +179,16 @@ async fn a_gateway_gives_roles_to_dns_names() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_and_gateways_refuse_names_that_are_not_allowed() {
     let certificates = Certificates::new();
-    let (hosts, optional) = (vec!["kv.test".to_owned()], Some(TlsMode::Optional));
+    let hosts = vec!["kv.test".to_owned()];
+    let optional = Some(TlsMode::Optional);
     let node = single(certificates.issue("n1 node"), |config| {
-        (config.allowed_hosts, config.tls_clients) = (hosts.clone(), optional);
+        config.allowed_hosts = hosts.clone();
+        config.tls_clients = optional;
     })
     .await;
     let gateway = gateway_with(&certificates, vec![node.address().to_owned()], |config| {
-        (config.allowed_hosts, config.tls_clients) = (hosts, optional);
+        config.allowed_hosts = hosts;
+        config.tls_clients = optional;
     })
     .await;
     for address in [node.running().admin_address(), gateway.admin_address()] {

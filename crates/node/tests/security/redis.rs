@@ -29,7 +29,8 @@ async fn by_tls(certificates: &Certificates, address: &str) -> Redis<TlsStream<T
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_has_its_roles_until_it_is_revoked() {
-    let (certificates, any) = (Certificates::new(), Some("127.0.0.1:0".to_owned()));
+    let certificates = Certificates::new();
+    let any = Some("127.0.0.1:0".to_owned());
     let local = ["localhost".to_owned()];
     let issue = |identity: &str| {
         let authority = Authority::open(certificates.0.path()).unwrap();
@@ -38,7 +39,8 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
     };
     let node = single(issue("n1 node"), |config| config.redis_listen = any.clone()).await;
     let gateway = gateways::gateway_with(&certificates, vec![node.address().into()], |config| {
-        (config.redis_listen, config.tls_cert) = (any, Some(issue("front gateway")));
+        config.redis_listen = any;
+        config.tls_cert = Some(issue("front gateway"));
     })
     .await;
     let mut admin = raw(&certificates.client("operator operate"), node.address()).admin();
@@ -57,7 +59,8 @@ async fn a_token_has_its_roles_until_it_is_revoked() {
                 .into_inner()
                 .token
         };
-        let (writer, reader) = (create("write/redis/cart").await, create("read").await);
+        let writer = create("write/redis/cart").await;
+        let reader = create("read").await;
         let keeper = create("maintain").await;
         let neighbour = create("write/blog").await;
         let mut plain = Redis::connect(address).await;

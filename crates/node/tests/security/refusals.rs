@@ -53,7 +53,8 @@ impl Logged {
 /// A certificate that signed itself.
 fn self_signed(certificates: &Certificates) -> ClientSecurity {
     let folder = certificates.0.path();
-    let (key, path) = (KeyPair::generate().unwrap(), folder.join("self.crt"));
+    let key = KeyPair::generate().unwrap();
+    let path = folder.join("self.crt");
     let signed = CertificateParams::new(Vec::new())
         .unwrap()
         .self_signed(&key);
@@ -76,7 +77,8 @@ fn trusting_too(certificate: &Path, ours: &Certificates, authority: &str) -> Cli
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
-    let (ours, foreign) = (Certificates::new(), Certificates::new());
+    let ours = Certificates::new();
+    let foreign = Certificates::new();
     let folder = tempfile::tempdir().unwrap();
     let own = ours.issue("n1 node");
     let node = Logged::start(folder.path(), &["--tls-cert", own.to_str().unwrap()]).await;
@@ -194,7 +196,9 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         status.is_ok_and(|status| status.into_inner().ready)
     })
     .await;
-    let (good, short, revoked) = (create(3_600).await, create(1).await, create(3_600).await);
+    let good = create(3_600).await;
+    let short = create(1).await;
+    let revoked = create(3_600).await;
     let id = revoked.id.clone();
     admin.revoke_token(RevokeTokenRequest { id }).await.unwrap();
     let other = Token::create(7).unwrap();
@@ -257,7 +261,8 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         Some(address.trim_matches('"').to_owned())
     });
     let admin_port = admin_port.unwrap();
-    let (long, wrong) = ("/a".repeat(30_000), [("authorization", "Bearer x")]);
+    let long = "/a".repeat(30_000);
+    let wrong = [("authorization", "Bearer x")];
     let answer = http::send(&admin_port, "GET", &long, &wrong, "").await;
     assert_eq!(answer.status, 401);
     node.says("long path", "... (60004 bytes)").await;

@@ -43,10 +43,8 @@ async fn each_role_opens_only_its_own_requests() {
     // In a pipeline, only the operations without permission fail.
     let pipeline = carts.pipeline(8);
     let put = |key: &'static str| dynamokv_client::Operation::put(key, "milk", Context::new());
-    let (good, bad) = (
-        pipeline.submit(put("eu-2")).await,
-        pipeline.submit(put("us-2")).await,
-    );
+    let good = pipeline.submit(put("eu-2")).await;
+    let bad = pipeline.submit(put("us-2")).await;
     good.await.unwrap();
     assert!(matches!(bad.await, Err(dynamokv_client::Error::Denied(_))));
 

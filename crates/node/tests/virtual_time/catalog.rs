@@ -17,7 +17,8 @@ use tokio::time::sleep;
 use crate::network::{Network, keyspace, members, order, put, until};
 
 async fn values(through: &Parts<Network>, key: &ObjectKey) -> Result<usize, Error> {
-    let (key, options) = (key.clone(), Options::default());
+    let key = key.clone();
+    let options = Options::default();
     let reply = through.service().get(GetRequest { key, options }).await?;
     Ok(visible_values(&reply.state).len())
 }
@@ -186,7 +187,8 @@ async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one(
     let network = Network::default();
     let nodes: [_; 3] = members(3, &network).await;
     let deny = async |node: &Parts<Network>, value: Option<&str>| {
-        let (name, value) = ("certificate/0A".to_owned(), value.map(str::to_owned));
+        let name = "certificate/0A".to_owned();
+        let value = value.map(str::to_owned);
         let changes = vec![SettingChange { name, value }];
         node.service()
             .change_settings(ChangeSettingsRequest {

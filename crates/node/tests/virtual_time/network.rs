@@ -300,7 +300,8 @@ fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
         Arc::new(MemoryEngine::new(Family::CLUSTER))
     };
     // Tombstones can be deleted within the test.
-    (config.tombstone_grace_s, config.hint_age_max_s) = (12, 6);
+    config.tombstone_grace_s = 12;
+    config.hint_age_max_s = 6;
     config.tombstone_interval_ms = 500;
     // The test checks whether hints arrive before the owners compare their replicas.
     config.exchange_interval_ms = 60_000;

@@ -72,9 +72,11 @@ async fn a_rival_gets_a_lock_right_after_its_ttl_through_any_node() {
     let nodes = cluster(&network).await;
     sleep(Duration::from_secs(30)).await;
     for (index, ttl_ms) in [1, 20, 900, 5_000, 1, 20].into_iter().enumerate() {
-        let (key, ttl) = (index.to_string(), Duration::from_millis(ttl_ms));
+        let key = index.to_string();
+        let ttl = Duration::from_millis(ttl_ms);
         let mut take = Write::put("holder");
-        (take.if_version, take.ttl) = (Some(0), Some(ttl));
+        take.if_version = Some(0);
+        take.ttl = Some(ttl);
         let asked = Instant::now();
         write(&nodes[index % 3], &key, take.clone()).await.unwrap();
         while write(&nodes[index / 2], &key, take.clone()).await.is_err() {

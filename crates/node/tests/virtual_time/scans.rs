@@ -33,7 +33,8 @@ async fn fill(through: &Parts<Network>) -> Vec<ObjectKey> {
 }
 
 async fn list(through: &Parts<Network>) -> Result<Vec<ObjectKey>, Error> {
-    let (mut keys, mut after) = (Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut after = None;
     loop {
         let request = KeysRequest {
             keyspace: Keyspace::new("shop").unwrap(),
@@ -87,7 +88,8 @@ async fn a_listing_and_a_range_do_not_wait_for_a_slow_owner() {
     let network = Network::default();
     let nodes = cluster(&network, 2).await;
     let keys = fill(&nodes[0]).await;
-    let (began, delay) = (Instant::now(), Duration::from_secs(600));
+    let began = Instant::now();
+    let delay = Duration::from_secs(600);
     network.delays.lock().insert(nodes[1].id(), delay);
     assert_eq!(list(&nodes[0]).await.unwrap(), keys);
     range(&nodes[0], Options::default()).await.unwrap();
@@ -177,7 +179,8 @@ async fn a_page_is_not_empty_behind_more_expired_items_than_an_owner_reads_at_on
     let live = item(9_000);
     put(&nodes[0], &live, Some("v"), CausalContext::new()).await;
     for number in 0..9_000 {
-        let (store, nothing) = (nodes[0].store(), CausalContext::new());
+        let store = nodes[0].store();
+        let nothing = CausalContext::new();
         store
             .put(&item(number), expired.clone(), &nothing, |_| {})
             .unwrap();

@@ -43,7 +43,8 @@ pub(super) struct Header {
 
 impl Header {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let (format, last_id) = (self.format.to_le_bytes(), self.last_id.to_le_bytes());
+        let format = self.format.to_le_bytes();
+        let last_id = self.last_id.to_le_bytes();
         with_checksum([&MAGIC[..], &format, &last_id].concat(), 0)
     }
 
@@ -83,7 +84,8 @@ impl Frame {
     }
 
     pub(super) fn encode(&self, offset: u64) -> Vec<u8> {
-        let (length, checksum) = (self.length.to_le_bytes(), self.checksum.to_le_bytes());
+        let length = self.length.to_le_bytes();
+        let checksum = self.checksum.to_le_bytes();
         with_checksum([&length[..], &checksum].concat(), offset)
     }
 

@@ -55,7 +55,8 @@ impl Index {
     }
 
     fn insert(&mut self, id: u64, offset: u64, entry: &[u8]) {
-        let (length, checksum) = (entry.len(), xxh3_64(entry));
+        let length = entry.len();
+        let checksum = xxh3_64(entry);
         self.places.insert(
             id,
             Place {

@@ -109,7 +109,8 @@ impl Log {
 
     /// Returns the bytes of an entry.
     pub(super) fn read(&self, place: &Place) -> Result<Vec<u8>, Error> {
-        let (mut file, mut entry) = (&self.file, vec![0; place.length]);
+        let mut file = &self.file;
+        let mut entry = vec![0; place.length];
         file.seek(SeekFrom::Start(place.offset))
             .and_then(|_| file.read_exact(&mut entry))
             .map_err(failed_at(&self.path))?;

@@ -54,7 +54,8 @@ impl FileStore {
         let folder = path::absolute(folder).map_err(failed_at(folder))?;
         disk::create_folder(&folder).map_err(failed_at(&folder))?;
         let lock = lock(&folder)?;
-        let (path, draft) = (folder.join(LOG), folder.join(DRAFT));
+        let path = folder.join(LOG);
+        let draft = folder.join(DRAFT);
         if !path.try_exists().map_err(failed_at(&path))? {
             Log::draft(&draft, 0)?.publish(&path)?;
         }
@@ -93,7 +94,8 @@ impl FileStore {
     }
 
     fn compact_if_due(&mut self) {
-        let (size, live) = (self.log.end, self.log.index.bytes);
+        let size = self.log.end;
+        let live = self.log.index.bytes;
         // Without messages there is nothing to copy, so another attempt costs little.
         let is_postponed = size < self.compact_from && live > 0;
         if size - live < live.max(GARBAGE_MIN) || is_postponed {
@@ -135,7 +137,8 @@ impl<M: Serialize + DeserializeOwned> Store<M> for FileStore {
     }
 
     fn read(&mut self, _: &str, ids: &[u64], bytes_max: usize) -> Result<Vec<Message<M>>, Error> {
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         for &id in ids {
             let (message, size) = match self.message(id) {
                 Ok(read) => read,

@@ -83,7 +83,8 @@ fn a_push_is_one_write_one_sync_and_the_seal() {
 
 /// Creates a store, pushes, and compacts. Returns the ids that must wait and those that must not.
 fn life(folder: &Path) -> (Vec<u64>, Vec<u64>) {
-    let (mut kept, mut discarded) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut discarded = Vec::new();
     let Ok(outbox) = open(folder) else {
         return (kept, discarded);
     };

@@ -18,7 +18,8 @@ fn outboxes_and_batches_cross_threads() {
 
 #[test]
 fn the_back_off_doubles_despite_pushes_until_there_is_progress() {
-    let (outbox, mut now) = (filled(Config::default(), 2), Instant::now());
+    let outbox = filled(Config::default(), 2);
+    let mut now = Instant::now();
     for (accepted, factor) in [(false, 1), (false, 2), (false, 4), (true, 1)] {
         let batch = outbox.poll(now).unwrap().unwrap();
         outbox.settle(batch, &[accepted], now).unwrap();
@@ -31,7 +32,8 @@ fn the_back_off_doubles_despite_pushes_until_there_is_progress() {
 
 #[test]
 fn a_dropped_batch_is_offered_again_after_a_back_off() {
-    let (outbox, start) = (filled(Config::default(), 1), Instant::now());
+    let outbox = filled(Config::default(), 1);
+    let start = Instant::now();
     let batch = outbox.poll(start).unwrap().unwrap();
     let now = outbox
         .next_wakeup(start)
@@ -57,7 +59,8 @@ fn a_batch_of_another_outbox_deletes_nothing() {
 
 #[test]
 fn hanging_receivers_hold_up_no_other() {
-    let (outbox, now) = (Outbox::in_memory(), Instant::now());
+    let outbox = Outbox::in_memory();
+    let now = Instant::now();
     outbox
         .push_all((0..100).map(|n| (n.to_string(), n)))
         .unwrap();
@@ -67,7 +70,8 @@ fn hanging_receivers_hold_up_no_other() {
 
 #[test]
 fn a_stream_of_new_messages_does_not_starve_a_refused_one() {
-    let (outbox, now) = (filled(config(Order::Unordered, 1), 3), Instant::now());
+    let outbox = filled(config(Order::Unordered, 1), 3);
+    let now = Instant::now();
     let mut offered = Vec::new();
     for _ in 0..4 {
         let batch = outbox.poll(now).unwrap().unwrap();
@@ -82,7 +86,8 @@ fn a_stream_of_new_messages_does_not_starve_a_refused_one() {
 fn a_rate_limit_spaces_the_batches() {
     let mut config = config(Order::InOrder, 5);
     config.messages_per_second = NonZeroU64::new(10);
-    let (outbox, now) = (filled(config, 8), Instant::now());
+    let outbox = filled(config, 8);
+    let now = Instant::now();
     let batch = outbox.poll(now).unwrap().unwrap();
     outbox.settle(batch, &[true; 5], now).unwrap();
     assert_eq!(
@@ -104,7 +109,8 @@ fn a_visitor_may_discard_and_push() {
 
 #[test]
 fn threads_that_push_and_deliver_keep_the_order() {
-    let (outbox, arrived) = (Outbox::in_memory(), std::sync::Mutex::new(Vec::new()));
+    let outbox = Outbox::in_memory();
+    let arrived = std::sync::Mutex::new(Vec::new());
     let work = || {
         for _ in 0..500 {
             outbox.push("a", ()).unwrap();

@@ -37,7 +37,8 @@ fn recover(folder: &Path, log: &[u8]) -> Result<Vec<u32>, Error> {
 
 #[test]
 fn a_log_cut_at_any_length_keeps_the_whole_writes_and_takes_more() {
-    let (history, folder) = (history(), tempfile::tempdir().unwrap());
+    let history = history();
+    let folder = tempfile::tempdir().unwrap();
     let (log, _) = history.last().unwrap();
     for length in 0..=log.len() {
         let recovered = recover(folder.path(), &log[..length]);
@@ -57,7 +58,8 @@ fn a_log_cut_at_any_length_keeps_the_whole_writes_and_takes_more() {
 
 #[test]
 fn a_write_of_which_only_one_end_reached_the_disk_is_cut() {
-    let (history, folder) = (history(), tempfile::tempdir().unwrap());
+    let history = history();
+    let folder = tempfile::tempdir().unwrap();
     let [(before, kept), (after, _)] = &history[1..3] else {
         unreachable!()
     };
@@ -76,7 +78,8 @@ fn a_write_of_which_only_one_end_reached_the_disk_is_cut() {
 
 #[test]
 fn a_flipped_byte_is_an_error_even_in_the_last_write() {
-    let ((log, all), folder) = (history().pop().unwrap(), tempfile::tempdir().unwrap());
+    let (log, all) = history().pop().unwrap();
+    let folder = tempfile::tempdir().unwrap();
     for (at, bits) in (0..log.len()).flat_map(|at| [(at, 0x01), (at, 0xff)]) {
         let mut flipped = log.clone();
         flipped[at] ^= bits;

@@ -92,7 +92,8 @@ impl<S: Store<String>> World<S> {
             );
             return false;
         };
-        let (receiver, offered) = (batch.receiver(), ids(&batch));
+        let receiver = batch.receiver();
+        let offered = ids(&batch);
         assert!(is_due && !self.unreachable.contains(receiver));
         assert!(
             self.under_way
@@ -184,7 +185,8 @@ fn run<S: Store<String>>(seed: u64, store: S, reopen: impl Fn(S) -> S) {
     let mut rng = Rng::with_seed(seed);
     let order = [Order::InOrder, Order::Unordered][rng.usize(..2)];
     let mut config = config(order, rng.usize(1..5));
-    (config.messages_max, config.receiver_messages_max) = (14, 8);
+    config.messages_max = 14;
+    config.receiver_messages_max = 8;
     let mut world = World {
         outbox: Outbox::open(store, config.clone()).unwrap(),
         config,

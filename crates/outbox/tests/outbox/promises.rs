@@ -33,7 +33,8 @@ fn messages_arrive_in_order_despite_a_refusal() {
         (Order::InOrder, [1, 2, 3, 4, 5, 6, 7, 8, 9]),
         (Order::Unordered, [1, 2, 4, 5, 6, 7, 8, 9, 3]),
     ] {
-        let (outbox, start) = (filled(config(order, 4), 9), Instant::now());
+        let outbox = filled(config(order, 4), 9);
+        let start = Instant::now();
         let mut arrived = Vec::new();
         for now in [start, start + BACKOFF] {
             let report = outbox.deliver_due(now, |_, message| {

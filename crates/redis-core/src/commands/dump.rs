@@ -55,9 +55,11 @@ fn unpack(payload: &Bytes) -> Option<(Bytes, Option<String>)> {
 }
 
 fn restore(key: &mut Key, words: &[Bytes]) -> Outcome {
-    let (mut replaces, mut scale) = (false, PX);
+    let mut replaces = false;
+    let mut scale = PX;
     // No key is evicted, so these two options are only checked.
-    let (mut has_idle_time, mut has_frequency) = (false, false);
+    let mut has_idle_time = false;
+    let mut has_frequency = false;
     let mut options = Options::new(&words[4..]);
     while let Some(option) = options.next() {
         match &*option {

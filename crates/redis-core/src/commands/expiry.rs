@@ -127,10 +127,8 @@ fn ttl(key: &Key, scale: Scale) -> Outcome {
     let Some(end_ms) = key.expires_ms() else {
         return Ok(Reply::Integer(if key.exists() { -1 } else { -2 }));
     };
-    let (ms, unit_ms) = (
-        end_ms.saturating_sub(scale.origin_ms(key)),
-        u64::from(scale.unit_ms),
-    );
+    let ms = end_ms.saturating_sub(scale.origin_ms(key));
+    let unit_ms = u64::from(scale.unit_ms);
     Ok(Reply::count(ms.saturating_add(unit_ms / 2) / unit_ms))
 }
 

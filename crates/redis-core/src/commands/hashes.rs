@@ -77,7 +77,9 @@ fn value_of(hash: &Hash, field: &Bytes) -> Reply {
 fn put(key: &mut Key, pairs: &[[Bytes; 2]]) -> Outcome {
     let hash = key.search::<Hash>(WRITE_SEARCHES * pairs.len())?;
     let last_values: BTreeMap<_, _> = pairs.iter().map(|[field, value]| (field, value)).collect();
-    let (mut new_fields, mut added, mut freed) = (0, 0, 0);
+    let mut new_fields = 0;
+    let mut added = 0;
+    let mut freed = 0;
     for (field, value) in last_values {
         added += element::size(value);
         if let Some(old) = hash.get(field) {

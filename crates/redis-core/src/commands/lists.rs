@@ -132,7 +132,8 @@ fn lset(key: &mut Key, words: &[Bytes]) -> Outcome {
 }
 
 fn lrange(key: &mut Key, words: &[Bytes]) -> Outcome {
-    let (first, last) = (integer(&words[2])?, integer(&words[3])?);
+    let first = integer(&words[2])?;
+    let last = integer(&words[3])?;
     let positions = positions(first, last, key.read::<List>()?.len());
     ReplySize::of_elements(positions.len() as u64)
         .check()
@@ -144,7 +145,8 @@ fn lrange(key: &mut Key, words: &[Bytes]) -> Outcome {
 }
 
 fn ltrim(key: &mut Key, words: &[Bytes]) -> Outcome {
-    let (first, last) = (integer(&words[2])?, integer(&words[3])?);
+    let first = integer(&words[2])?;
+    let last = integer(&words[3])?;
     key.shrink(|list: &mut List| {
         let kept = positions(first, last, list.len());
         list.remove(kept.end..list.len(), |_| true);
@@ -229,7 +231,9 @@ fn lpos(key: &mut Key, words: &[Bytes]) -> Outcome {
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
          negative to start from the end of the list",
     );
-    let (mut rank, mut count, mut within) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut within = 0;
     let mut options = Options::new(&words[3..]);
     while let Some(option) = options.next() {
         match &*option {

@@ -95,7 +95,8 @@ impl<'a> Cut<'a> {
 /// Returns the ranks from the lowest score on. A reverse range begins at its high end.
 fn ranks(key: &mut Key, words: &[Bytes], by: By, is_reverse: bool) -> Result<Range<usize>, Reply> {
     if by == Rank {
-        let (first, last) = (integer(&words[2])?, integer(&words[3])?);
+        let first = integer(&words[2])?;
+        let last = integer(&words[3])?;
         let len = key.read::<SortedSet>()?.len();
         let Range { start, end } = positions(first, last, len);
         return Ok(if is_reverse {
@@ -141,7 +142,8 @@ fn range(
     mut by: Option<By>,
     mut is_reverse: Option<bool>,
 ) -> Outcome {
-    let (mut with_scores, mut limit) = (false, (0, -1));
+    let mut with_scores = false;
+    let mut limit = (0, -1);
     let mut options = Options::new(&words[4..]);
     while let Some(option) = options.next() {
         match &*option {
@@ -150,13 +152,15 @@ fn range(
             b"byscore" if by.is_none() => by = Some(Score),
             b"bylex" if by.is_none() => by = Some(Lex),
             b"limit" => {
-                let (offset, count) = (options.value()?, options.value()?);
+                let offset = options.value()?;
+                let count = options.value()?;
                 limit = (integer(offset)?, integer(count)?);
             }
             _ => return Err(errors::SYNTAX),
         }
     }
-    let (by, is_reverse) = (by.unwrap_or(Rank), is_reverse.unwrap_or(false));
+    let by = by.unwrap_or(Rank);
+    let is_reverse = is_reverse.unwrap_or(false);
     if by == Rank && limit.1 != -1 {
         return Err(error(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",

@@ -114,7 +114,9 @@ fn zadd(key: &mut Key, words: &[Bytes], incr: bool) -> Outcome {
 
     let set = key.search::<SortedSet>(WRITE_SEARCHES * pairs.len())?;
     let mut changes = BTreeMap::new();
-    let (mut count, mut added_bytes, mut last_score) = (0, 0, None);
+    let mut count = 0;
+    let mut added_bytes = 0;
+    let mut last_score = None;
     for (given, member) in scored {
         let old = changes.get(member).copied().or_else(|| set.score(member));
         last_score = flags.new_score(old, given)?;

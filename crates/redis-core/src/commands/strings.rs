@@ -50,7 +50,8 @@ fn getdel(key: &mut Key, _: &[Bytes]) -> Outcome {
 }
 
 fn getrange(key: &mut Key, words: &[Bytes]) -> Outcome {
-    let (first, mut last) = (integer(&words[2])?, integer(&words[3])?);
+    let first = integer(&words[2])?;
+    let mut last = integer(&words[3])?;
     let string = key.string()?.cloned().unwrap_or_default();
     // Unlike the range of a list, one that ends before the string has its first byte.
     if position(last, string.len()).is_none() && (first >= 0 || first <= last) {
@@ -72,7 +73,8 @@ fn setrange(key: &mut Key, words: &[Bytes]) -> Outcome {
 
 /// Writes into the string, after zeros if that is too short, and replies with its length.
 fn write_at(key: &mut Key, offset: usize, part: &[u8]) -> Outcome {
-    let (old_len, end) = (len(key)?, offset.saturating_add(part.len()));
+    let old_len = len(key)?;
+    let end = offset.saturating_add(part.len());
     let new_len = old_len.max(end);
     key.edit_string(new_len, |string| {
         let mut string = BytesMut::from(string);

@@ -103,10 +103,8 @@ pub(crate) fn command(name: &str, rng: &mut Rng) -> Vec<Bytes> {
         rng,
     );
     while rng.u8(..6) == 0 && words.len() > 1 {
-        let (position, junk) = (
-            rng.usize(1..words.len()),
-            choose(pool("?"), rng).to_owned().into(),
-        );
+        let position = rng.usize(1..words.len());
+        let junk = choose(pool("?"), rng).to_owned().into();
         match rng.u8(..5) {
             0 => drop(words.remove(position)),
             1 => words.insert(position + 1, junk),

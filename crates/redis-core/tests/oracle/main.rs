@@ -39,7 +39,8 @@ fn compare_random_commands(protocol: Protocol, seed: u64) {
     let specs: Vec<_> = Spec::all()
         .filter(|spec| spec.group != Group::Scripts)
         .collect();
-    let (mut compared, mut outcomes) = (0, BTreeSet::new());
+    let mut compared = 0;
+    let mut outcomes = BTreeSet::new();
     while compared < setting("ORACLE_COMMANDS", 20_000) {
         let (group, name, form) = rng.choice(FILLS).unwrap();
         let own: Vec<_> = specs
@@ -84,7 +85,8 @@ fn random_commands_in_resp3() {
 
 #[test]
 fn scores_of_any_bits_are_printed_alike() {
-    let (mut pair, mut rng) = (Pair::start(Protocol::Resp3), Rng::with_seed(1));
+    let mut pair = Pair::start(Protocol::Resp3);
+    let mut rng = Rng::with_seed(1);
     for _ in 0..1000 {
         for score in [
             f64::from_bits(rng.u64(..)),

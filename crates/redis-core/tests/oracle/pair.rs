@@ -81,7 +81,8 @@ impl Pair {
             _ => {}
         }
         self.context = Context::at(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
-        (self.context.seed, self.context.value_bytes_max) = (seed, 4096);
+        self.context.seed = seed;
+        self.context.value_bytes_max = 4096;
         self.key = Key::new("k".into(), self.stored.clone(), self.context);
         self.has_trimmed = false;
         self.server.ask("watch k");
@@ -172,7 +173,8 @@ impl Pair {
 
     /// Returns whether different replies are both right, and makes the two keys equal again.
     fn reconcile(&mut self, command: &[Bytes], ours: &Reply, theirs: &Reply) -> bool {
-        let (mut our, mut their) = (leaves(ours), leaves(theirs));
+        let mut our = leaves(ours);
+        let mut their = leaves(theirs);
         match (&*name(command), ours, theirs) {
             (_, Reply::Error(ours), Reply::Error(theirs)) => {
                 !self.is_redis_7_0 || (theirs.starts_with(b"ERR DUMP") && ours.starts_with(theirs))

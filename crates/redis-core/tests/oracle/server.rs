@@ -69,7 +69,8 @@ impl Server {
         self.stream
             .write_all(&encode(&request, Protocol::Resp2))
             .unwrap();
-        let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut received = Vec::new();
+        let mut buffer = [0; 4096];
         loop {
             let len = self.stream.read(&mut buffer).unwrap();
             assert!(len > 0, "Redis has closed the connection after {words:?}");

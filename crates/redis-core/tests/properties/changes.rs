@@ -32,7 +32,8 @@ fn a_write_says_what_becomes_of_media_type_and_expiry() {
         ("del k; incr k", "1", false, Unstated),
         ("expire k 0; set k v keepttl", "v", false, Unstated),
     ] {
-        let (body, media_type) = (body.into(), keeps_media_type.then(|| "text/plain".into()));
+        let body = body.into();
+        let media_type = keeps_media_type.then(|| "text/plain".into());
         assert_eq!(
             change(text(Some(NOW_MS + 5)), lines),
             Change::Write {
@@ -47,7 +48,8 @@ fn a_write_says_what_becomes_of_media_type_and_expiry() {
 
 #[test]
 fn other_changes_carry_no_value() {
-    let (ending, list) = (text(Some(NOW_MS + 5)), Some(entry("list", "\x01a")));
+    let ending = text(Some(NOW_MS + 5));
+    let list = Some(entry("list", "\x01a"));
     for (found, lines, expected) in [
         (&ending, "pexpire k 7", Change::Expire(After(7))),
         (&ending, "getex k exat 2000", Change::Expire(At(2_000_000))),

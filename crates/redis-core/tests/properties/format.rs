@@ -23,13 +23,16 @@ fn collections_have_these_bytes() {
         b"\x01b\x00\x01a",
     ];
     for ((kind, write, read), body) in KINDS.into_iter().zip(bodies) {
-        let (mut written, stored) = (key(None), entry(kind, body));
+        let mut written = key(None);
+        let stored = entry(kind, body);
         run(&mut written, write);
         assert_eq!(
             run(&mut written, read),
             run(&mut key(Some(stored.clone())), read)
         );
-        let (body, media_type, expiry) = (stored.body, stored.media_type, Expiry::Unstated);
+        let body = stored.body;
+        let media_type = stored.media_type;
+        let expiry = Expiry::Unstated;
         assert_eq!(
             written.finish(),
             Change::Write {
@@ -69,7 +72,9 @@ fn a_payload_has_these_bytes_and_is_refused_with_any_other() {
 
 #[test]
 fn an_invalid_body_can_be_replaced_but_not_read() {
-    let (repeats, nan, cut_off) = ("\x01a".repeat(4), [&[0xff; 8][..], b"\0"].concat(), "\x02a");
+    let repeats = "\x01a".repeat(4);
+    let nan = [&[0xff; 8][..], b"\0"].concat();
+    let cut_off = "\x02a";
     let bodies = [
         repeats.as_bytes(),
         repeats.as_bytes(),

@@ -28,7 +28,8 @@ proptest! {
     #[test]
     fn exactly_the_commands_that_exceed_the_limit_fail_and_leave_no_trace(lines in lines()) {
         const LIMIT: usize = 32;
-        let (mut tested, mut passed) = (limited(LIMIT), "type k".to_owned());
+        let mut tested = limited(LIMIT);
+        let mut passed = "type k".to_owned();
         for line in lines {
             let mut free = key(None);
             let reply = run(&mut free, &format!("{passed}; {line}"));

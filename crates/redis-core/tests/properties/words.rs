@@ -77,7 +77,8 @@ fn random_members_depend_on_the_seed_alone() {
 
 #[test]
 fn many_stars_take_no_exponential_time() {
-    let (pattern, text) = ("a*".repeat(100), "a".repeat(10_000));
+    let pattern = "a*".repeat(100);
+    let text = "a".repeat(10_000);
     assert!(matches(pattern.as_bytes(), text.as_bytes()));
     assert!(!matches((pattern + "b").as_bytes(), text.as_bytes()));
 }

@@ -56,7 +56,9 @@ impl Attempts {
         coordinator: &Coordinator<S, M, T>,
         miss: Miss,
     ) -> Result<(), QuorumError> {
-        let (needed, answers, deadline) = (miss.needed, miss.answers, self.deadline);
+        let needed = miss.needed;
+        let answers = miss.answers;
+        let deadline = self.deadline;
         if Instant::now() >= deadline {
             // A repetition may have had too little time for the nodes that work.
             let answers = self.previous.take().unwrap_or(answers);

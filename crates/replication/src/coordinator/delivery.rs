@@ -72,7 +72,8 @@ async fn deliver<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     let mut under_way = FuturesUnordered::new();
     let mut answered: Option<Answered<S>> = None;
     loop {
-        let (hints, answers) = (Arc::clone(queue), answered.take());
+        let hints = Arc::clone(queue);
+        let answers = answered.take();
         let now = Instant::now().into_std();
         let turn = spawn_blocking(move || {
             if let Some((target, batch, accepted)) = answers

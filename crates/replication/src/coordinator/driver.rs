@@ -137,7 +137,8 @@ where
     ) {
         // The time that the store of this node has taken makes no other node slow.
         let slow = Instant::now() + self.shared.config.slow_after;
-        let (mut first, mut last) = (slow, self.began);
+        let mut first = slow;
+        let mut last = self.began;
         for slot in self.slots.iter_mut().flatten() {
             last = last.max(slot.operation.deadline());
             slot.alarm = slot.alarm.min(slow);
@@ -307,7 +308,9 @@ where
     /// Gives each node its list.
     fn send(&mut self, calls: &mut OpenCalls<'a, O::Answer>) {
         for list in self.turn.lists.drain(..) {
-            let (node, slots, asked) = (list.node, list.slots, Instant::now());
+            let node = list.node;
+            let slots = list.slots;
+            let asked = Instant::now();
             let timed =
                 move |(request, by): (_, Instant)| (request, by.saturating_duration_since(asked));
             let requests = list.requests.into_iter().map(timed);
@@ -323,8 +326,10 @@ where
 
     /// Passes the answers that have come to their slots. Returns whether more will come.
     fn receive(&mut self, call: &mut Call<'a, O::Answer>, context: &mut Context<'_>) -> bool {
-        let (shared, node) = (self.turn.shared, call.node);
-        let (is_peer, mut is_noted) = (node != self.turn.view.me, false);
+        let shared = self.turn.shared;
+        let node = call.node;
+        let is_peer = node != self.turn.view.me;
+        let mut is_noted = false;
         loop {
             let (index, answer) = match call.answers.poll_next_unpin(context) {
                 Poll::Ready(Some(answer)) => answer,

@@ -124,7 +124,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_own_zone_comes_first_however_slow_and_other_zones_are_not_probed() {
-        let (latencies, view) = (Latencies::default(), view(&["a", "b", "b", "a"]));
+        let latencies = Latencies::default();
+        let view = view(&["a", "b", "b", "a"]);
         assert_eq!(
             order(&latencies, &view, [3, 2, 4, 1]),
             ([1, 4, 2, 3], false)
@@ -141,7 +142,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_node_is_asked_last_and_probed_once_a_second_until_it_is_fast() {
-        let (latencies, view) = (Latencies::default(), view(&[""; 4]));
+        let latencies = Latencies::default();
+        let view = view(&[""; 4]);
         let asked = || order(&latencies, &view, [2, 3, 4, 1]);
         for (node, ms) in [(2, 3), (3, 1), (4, 1), (2, 9)] {
             note(&latencies, node, ms);

@@ -189,7 +189,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     }
 
     fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict> {
-        let (shared, me, fence) = (turn.shared, turn.view.me, turn.view.fence);
+        let shared = turn.shared;
+        let me = turn.view.me;
+        let fence = turn.view.fence;
         let mut repairs = Vec::new();
         let mut verdict = None;
         while let Some(action) = self.asking.op.poll_action() {

@@ -121,12 +121,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         scan: &Q,
         deadline: Instant,
     ) -> (Result<Scanned<Q::Answer>, Vec<Answer>>, Option<NodeId>) {
-        let (mut calls, mut refused_by) = (Calls::new(), None);
+        let mut calls = Calls::new();
+        let mut refused_by = None;
         let slow_after = self.shared.config.slow_after;
         let mut slow = Instant::now() + slow_after;
         while !op.is_finished() {
             while let Some(ask) = op.poll_ask() {
-                let (number, node) = (ask.number, ask.node);
+                let number = ask.number;
+                let node = ask.node;
                 let asked = Instant::now();
                 let timeout = deadline.saturating_duration_since(asked);
                 let answer = scan.ask(view, ask, op.answer_of(view.me), timeout);

@@ -100,7 +100,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let again = may_succeed.then(|| self.begin_writes(1));
             let again = again.and_then(|mut writes| writes.push(put, None).ok().map(|()| writes));
             let Some(writes) = again else {
-                let (needed, answers) = (miss.needed, miss.answers);
+                let needed = miss.needed;
+                let answers = miss.answers;
                 return Err(QuorumError::Unknown { needed, answers });
             };
             (put, miss) = match batch::only(writes.batch.run(None).enumerate()).await {
@@ -179,7 +180,8 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         self,
         durable: impl Future<Output = Result<(), ReplicaError>> + Send + 'static,
     ) -> impl Stream<Item = (usize, Result<Reply<()>, QuorumError>)> + Send + Unpin + 'a {
-        let (coordinator, count) = (self.coordinator, self.applied.len());
+        let coordinator = self.coordinator;
+        let count = self.applied.len();
         let answers = durable.map(move |result| stream::repeat(result).take(count).enumerate());
         let own = (count > 0).then(|| (self.applied, answers.flatten_stream().boxed()));
         let progress = self.batch.run(own).map(|verdict| match verdict {

@@ -94,7 +94,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     }
 
     fn act(&mut self, slot: usize, turn: &mut Turn<'_, S, M, T, Self>) -> Option<Self::Verdict> {
-        let (put, me, fence) = (&self.put, turn.view.me, turn.view.fence);
+        let put = &self.put;
+        let me = turn.view.me;
+        let fence = turn.view.fence;
         let mut own = self.unstored.take().map(|role| PutAction::Send {
             to: me,
             hint_for: match role {
@@ -116,7 +118,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                     turn.ask(slot, to, request, self.copies_deadline);
                 }
                 PutAction::KeepMarker { target } => {
-                    let (key, value) = (put.key.clone(), put.value.clone());
+                    let key = put.key.clone();
+                    let value = put.value.clone();
                     let kept = turn.shared.replica.keep(Some(target), key, value);
                     turn.add_chore(timeout_at(self.copies_deadline, kept).map(move |kept| {
                         if let Ok(Err(error)) = kept {

@@ -55,8 +55,10 @@ async fn a_batch_has_the_results_and_the_times_of_single_requests() {
                 )
             };
             let requests: Vec<_> = (0..12).map(request).collect();
-            let (node, value) = (&nodes[0], || Set::from([7]));
-            let (writes, reads) = (requests[..6].iter().copied(), requests[6..].iter().copied());
+            let node = &nodes[0];
+            let value = || Set::from([7]);
+            let writes = requests[..6].iter().copied();
+            let reads = requests[6..].iter().copied();
             if is_batch {
                 let writes = writes.map(|(key, options)| (key, value(), options));
                 return tokio::join!(timed(node.put_all(writes)), timed(node.get_all(reads)));

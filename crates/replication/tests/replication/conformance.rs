@@ -63,7 +63,8 @@ impl Transport<u64, Set> for Json {
 async fn check_json(change: fn(&mut Write<u64, Set>)) {
     let (network, nodes) = cluster(3, &Config::default());
     network.nodes.detach(&nodes[1]);
-    let (replica, absent) = (nodes[0].replica(), nodes[1].id());
+    let replica = nodes[0].replica();
+    let absent = nodes[1].id();
     check_transport(&Json(network, change), replica, absent, &KEYS, &values()).await;
 }
 

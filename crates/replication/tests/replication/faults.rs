@@ -11,7 +11,8 @@ const KEYS: usize = 3;
 
 #[tokio::test(start_paused = true)]
 async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_date() {
-    let (mut reads, mut failures) = (0, 0);
+    let mut reads = 0;
+    let mut failures = 0;
     for seed in 0..150 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (network, nodes) = cluster(random.usize(3..=6), &Config::default());
@@ -53,7 +54,8 @@ async fn strict_reads_see_strict_writes_and_hints_alone_bring_all_owners_up_to_d
             if seed % 2 == 0 {
                 network.heal();
                 network.fail(random.choice(&nodes).unwrap(), Fault::Down);
-                let (key, reader) = (random.usize(..KEYS), random.choice(&nodes).unwrap());
+                let key = random.usize(..KEYS);
+                let reader = random.choice(&nodes).unwrap();
                 let read = reader.get_with(key as u64, Options::default()).await;
                 let read = read.unwrap().value.unwrap_or_default();
                 assert!(

@@ -90,7 +90,8 @@ async fn a_full_outbox_fails_no_write_and_a_dead_node_is_called_rarely() {
 #[tokio::test(start_paused = true)]
 async fn hints_on_disk_survive_a_restart() {
     let (network, mut nodes) = cluster(3, &Config::default());
-    let (folder, store) = (tempfile::tempdir().unwrap(), MemoryStore::new());
+    let folder = tempfile::tempdir().unwrap();
+    let store = MemoryStore::new();
     network.fail(&nodes[2], Fault::Down);
     for number in 0..20 {
         nodes.remove(0).stop().await;
@@ -125,7 +126,8 @@ impl Store for Slow {
 #[tokio::test(start_paused = true)]
 async fn a_slow_store_gets_the_write_of_its_own_node_which_has_no_hint() {
     let (network, _nodes) = cluster(3, &Config::default());
-    let (values, hints) = (MemoryStore::new(), outbox::MemoryStore::new());
+    let values = MemoryStore::new();
+    let hints = outbox::MemoryStore::new();
     let slow = Slow(values.clone());
     let node = Coordinator::start(Config::default(), members(0, 3), network, slow, hints).unwrap();
     node.put(1_u64, [1].into()).await.unwrap();

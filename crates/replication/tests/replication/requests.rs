@@ -70,7 +70,9 @@ async fn the_defaults_fit_one_member_and_two() {
 async fn wrong_options_are_refused_before_anything_is_written() {
     let (_, nodes) = cluster(3, &Config::default());
     let put = |options| nodes[0].put_with(1_u64, [1].into(), options);
-    let (field, value, limit) = ("w", 4, 3);
+    let field = "w";
+    let value = 4;
+    let limit = 3;
     let refused = put(Options::default().quorum(4)).await;
     assert_eq!(
         refused,
@@ -89,7 +91,8 @@ async fn wrong_options_are_refused_before_anything_is_written() {
 async fn a_node_with_another_list_of_members_is_told_so_at_once() {
     let (network, nodes) = cluster(3, &Config::default());
     let other = FixedMembership::new("x", ["a", "b", "x"], 3).unwrap();
-    let (store, hints) = (MemoryStore::new(), outbox::MemoryStore::new());
+    let store = MemoryStore::new();
+    let hints = outbox::MemoryStore::new();
     let stranger = start(&network, (Config::default(), other), store, hints);
     let began = tokio::time::Instant::now();
     let error = stranger.put(1_u64, [1].into()).await.unwrap_err();
@@ -101,17 +104,16 @@ async fn a_node_with_another_list_of_members_is_told_so_at_once() {
 #[tokio::test(start_paused = true)]
 async fn a_replica_answers_a_batch_in_order_and_refuses_single_requests() {
     let (_, nodes) = cluster(6, &Config::default());
-    let (node, fence) = (&nodes[0], members(0, 6).view().fence);
+    let node = &nodes[0];
+    let fence = members(0, 6).view().fence;
     let is_own = |key: &u64| {
         owners(&nodes, *key)
             .0
             .iter()
             .any(|each| each.id() == node.id())
     };
-    let (own, foreign) = (
-        (0..).find(is_own).unwrap(),
-        (0..).find(|key| !is_own(key)).unwrap(),
-    );
+    let own = (0..).find(is_own).unwrap();
+    let foreign = (0..).find(|key| !is_own(key)).unwrap();
     let mut writes = [own, foreign, foreign, own].map(|key| Write::new(fence, key, Set::from([5])));
     writes[2].hint_for = Some(owners(&nodes, foreign).0[0].id());
     let refused = ReplicaError::from(Refusal::NotOwner);

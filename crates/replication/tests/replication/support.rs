@@ -125,7 +125,8 @@ pub(crate) fn start(
 pub(crate) fn cluster(size: usize, config: &Config) -> (Network, Vec<Node>) {
     let network = Network::default();
     let node = |at| {
-        let (store, hints) = (MemoryStore::new(), outbox::MemoryStore::new());
+        let store = MemoryStore::new();
+        let hints = outbox::MemoryStore::new();
         start(&network, (config.clone(), members(at, size)), store, hints)
     };
     let nodes = (0..size).map(node).collect();

@@ -150,7 +150,8 @@ impl Loads {
 
     /// Returns the used part of the limit, as a number to compare.
     fn fullness(&self, member: u32) -> u64 {
-        let (taken, room) = (self.taken[member as usize], self.room[member as usize]);
+        let taken = self.taken[member as usize];
+        let room = self.room[member as usize];
         (u64::from(taken) << 32) / u64::from(room.max(1))
     }
 
@@ -219,10 +220,8 @@ impl Candidates {
     }
 
     fn of(&self, partition: u32) -> &[Candidate] {
-        let (start, end) = (
-            self.starts[partition as usize],
-            self.starts[partition as usize + 1],
-        );
+        let start = self.starts[partition as usize];
+        let end = self.starts[partition as usize + 1];
         &self.entries[start as usize..end as usize]
     }
 }
@@ -346,8 +345,8 @@ mod tests {
                     .copied()
                     .filter(|&member| admitted(&list, member))
                     .min_by(|&a, &b| {
-                        let (of_a, of_b) =
-                            (taken[a as usize] * bound(b), taken[b as usize] * bound(a));
+                        let of_a = taken[a as usize] * bound(b);
+                        let of_b = taken[b as usize] * bound(a);
                         of_a.cmp(&of_b)
                     });
                 list.extend(emptiest);

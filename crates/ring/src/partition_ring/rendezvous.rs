@@ -162,7 +162,8 @@ pub(crate) fn neg_log2(value: u64) -> u64 {
     let mantissa = value << zeros;
     let step = ((mantissa >> 55) & 0xff) as usize;
     let rest = mantissa & ((1 << 55) - 1);
-    let (low, high) = (LOG2[step], LOG2[step + 1]);
+    let low = LOG2[step];
+    let high = LOG2[step + 1];
     let fraction = low + ((u128::from(high - low) * u128::from(rest)) >> 55) as u64;
     (u64::from(zeros + 1) << LOG_BITS) - fraction
 }
@@ -250,7 +251,8 @@ mod tests {
             limit: u64,
             scale in 0u32..64,
         ) {
-            let (node, limit) = (RendezvousNode::new(NodeId(id), rate, bits), limit >> scale);
+            let node = RendezvousNode::new(NodeId(id), rate, bits);
+            let limit = limit >> scale;
             let found: BTreeSet<(u32, u64)> = node.within(limit).collect();
             let expected: BTreeSet<(u32, u64)> = (0..1 << bits)
                 .map(|partition| (partition, node.cost(partition)))

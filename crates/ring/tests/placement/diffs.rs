@@ -26,7 +26,8 @@ proptest! {
         } else {
             PartitionRing::new(1 << bits, replicas_after, after).unwrap()
         };
-        let (moves, released) = (diff(&current, &next).unwrap(), releases(&current, &next).unwrap());
+        let moves = diff(&current, &next).unwrap();
+        let released = releases(&current, &next).unwrap();
 
         let mut table = owned(&current);
         for release in &released {

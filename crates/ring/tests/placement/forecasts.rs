@@ -33,7 +33,8 @@ proptest! {
         let forecast = Forecast::of(&current, &next).unwrap();
         prop_assert_eq!(&forecast.moves, &diff(&current, &next).unwrap());
         prop_assert_eq!(&forecast.releases, &releases(&current, &next).unwrap());
-        let (gained, lost) = (forecast.gained(), forecast.lost());
+        let gained = forecast.gained();
+        let lost = forecast.lost();
         for id in current.members().iter().chain(next.members()).map(|member| member.id) {
             let of = |counts: &BTreeMap<NodeId, usize>| counts.get(&id).copied().unwrap_or(0);
             prop_assert_eq!(owned(&current, id) + of(&gained), owned(&next, id) + of(&lost));

@@ -75,9 +75,11 @@ fn growing_node_by_node_moves_close_to_the_least() {
     let ring = |nodes: u64| {
         PartitionRing::new(1024, 3, (1..=nodes).map(|id| Member::new(NodeId(id)))).unwrap()
     };
-    let (mut moved, mut least) = (0, 0);
+    let mut moved = 0;
+    let mut least = 0;
     for nodes in 3..24 {
-        let (current, next) = (ring(nodes), ring(nodes + 1));
+        let current = ring(nodes);
+        let next = ring(nodes + 1);
         moved += diff(&current, &next).unwrap().len();
         least += owned(&next, NodeId(nodes + 1));
     }

@@ -36,7 +36,8 @@ proptest! {
         });
         let ring = PartitionRing::new(2048, 3, members).unwrap();
         for node in Balance::of(&ring).nodes {
-            let (held, share) = (node.owned * 2048.0, node.share * 2048.0);
+            let held = node.owned * 2048.0;
+            let share = node.share * 2048.0;
             prop_assert!(held <= share * 1.25 + 1.0, "{} of {}", held, share);
             prop_assert!(held >= share * 0.6 - 1.0, "{} of {}", held, share);
         }

@@ -41,9 +41,11 @@ proptest! {
             let partitions = f64::from(ring.partitions());
             let copies = replicas.min(ring.members().len()) as f64;
             for node in Balance::of(&ring).nodes {
-                let (held, share) = ((node.owned * partitions).round(), node.feasible * partitions);
+                let held = (node.owned * partitions).round();
+                let share = node.feasible * partitions;
                 prop_assert!((held - share).abs() < 1.001, "{} for {}", held, share);
-                let (first, part) = ((node.primary * partitions).round(), held / copies);
+                let first = (node.primary * partitions).round();
+                let part = held / copies;
                 prop_assert!((first - part).abs() < 1.0, "{} for {}", first, part);
             }
         }
@@ -54,7 +56,8 @@ proptest! {
         history in histories(),
         bits in 0u32..=7,
     ) {
-        let (mut ring, mut mirror) = (empty(bits), empty(bits));
+        let mut ring = empty(bits);
+        let mut mirror = empty(bits);
         for (replicas, members) in history {
             ring = ring.next(replicas, members.clone()).unwrap();
             mirror = mirror.next(replicas, members.into_iter().rev()).unwrap();
@@ -110,7 +113,8 @@ proptest! {
         for (before, after) in [(&members, &rest), (&rest, &members)] {
             let current = empty(9).next(replicas, before.clone()).unwrap();
             let next = current.next(replicas, after.clone()).unwrap();
-            let (moved, least) = (diff(&current, &next).unwrap().len(), least_moves(&current, &next));
+            let moved = diff(&current, &next).unwrap().len();
+            let least = least_moves(&current, &next);
             prop_assert!(moved >= least, "{} for {}", moved, least);
             // The lower bound ignores which member can take a partition from which, so it is loose
             // for uneven weights in uneven zones.
@@ -123,9 +127,11 @@ proptest! {
 fn least_moves(current: &PartitionRing, next: &PartitionRing) -> usize {
     let partitions = f64::from(next.partitions());
     let copies = next.replicas_wanted().min(next.members().len());
-    let (mut wanted, mut kept) = (0, 0);
+    let mut wanted = 0;
+    let mut kept = 0;
     for node in Balance::of(next).nodes {
-        let (held, share) = (owned(current, node.id), node.feasible * partitions);
+        let held = owned(current, node.id);
+        let share = node.feasible * partitions;
         wanted += ((share - 1e-3).floor() as usize).saturating_sub(held);
         kept += held.min((share + 1e-3).ceil() as usize);
     }
@@ -175,13 +181,12 @@ fn balance_and_movement_stay_the_same_through_a_long_history() {
     let mut ring = empty(10)
         .next(3, (0..20).map(|id| Member::new(NodeId(id))))
         .unwrap();
-    let (mut moved, mut least) = (0, 0);
+    let mut moved = 0;
+    let mut least = 0;
     for turn in 0..200u64 {
         // The oldest node leaves and a new one joins; now and then only one of the two.
-        let (leaves, joins) = (
-            turn % 3 != 0 || ring.members().len() > 22,
-            turn % 5 != 0 || ring.members().len() < 18,
-        );
+        let leaves = turn % 3 != 0 || ring.members().len() > 22;
+        let joins = turn % 5 != 0 || ring.members().len() < 18;
         let members = ring.members().iter().skip(usize::from(leaves)).cloned();
         let members: Vec<Member> = members
             .chain(joins.then(|| Member::new(NodeId(100 + turn))))

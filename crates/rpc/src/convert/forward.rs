@@ -62,8 +62,10 @@ impl TryFrom<pb::ForwardPutRequest> for (Forwarded, Terms) {
 
     fn try_from(message: pb::ForwardPutRequest) -> Result<Self> {
         let mut terms = Terms::default();
-        (terms.last_writer, terms.repeated) = (message.last_writer, message.repeated);
-        (terms.time, terms.expires_ms) = (message.time.map(HybridTime), message.expires_ms);
+        terms.last_writer = message.last_writer;
+        terms.repeated = message.repeated;
+        terms.time = message.time.map(HybridTime);
+        terms.expires_ms = message.expires_ms;
         Ok((message.try_into()?, terms))
     }
 }
@@ -146,8 +148,10 @@ pub(crate) fn forwarded_outcome(verdict: Result<PutReply, PutError>) -> Outcome 
             limit,
             ..
         } => {
-            (sent.node, sent.message) = (Some(node.0), message);
-            (sent.reason, sent.limit) = (reason.into(), limit);
+            sent.node = Some(node.0);
+            sent.message = message;
+            sent.reason = reason.into();
+            sent.limit = limit;
         }
         error => sent.message = error.to_string(),
     }

@@ -32,7 +32,8 @@ impl TryFrom<pb::FetchItemsRequest> for (Fence, ItemScan) {
     type Error = Error;
 
     fn try_from(message: pb::FetchItemsRequest) -> Result<Self> {
-        let (highs, lows) = (message.known_high, message.known_low);
+        let highs = message.known_high;
+        let lows = message.known_low;
         if highs.len() != lows.len() {
             return Err(Error::field("known", "its lists differ in length"));
         }

@@ -78,11 +78,13 @@ impl<S: KvService> Store for ServiceStore<S> {
                     Reply::Put(service.put_if(put, condition).await?)
                 }
                 Call::Put(_, _, Some(amendment), _) => {
-                    let (field, rule) = (amendment.field(), "not supported here; leave it out");
+                    let field = amendment.field();
+                    let rule = "not supported here; leave it out";
                     return Err(Error::Malformed { field, rule });
                 }
                 Call::Run(_) => {
-                    let (field, rule) = ("program", "not supported here");
+                    let field = "program";
+                    let rule = "not supported here";
                     return Err(Error::Malformed { field, rule });
                 }
                 Call::Range(mut range) => {

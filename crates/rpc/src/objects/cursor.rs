@@ -109,7 +109,8 @@ mod tests {
 
         #[test]
         fn a_page_without_keys_advances_to_a_round_token(start: u64, span: u64, shift in 0..64_u32) {
-            let (ours, other) = (keyspace("ours"), keyspace("other"));
+            let ours = keyspace("ours");
+            let other = keyspace("other");
             let span = (span >> shift).min(u64::MAX - start);
             let end = key_at(&other, Token(start + span)).unwrap();
             let start = key_at(&ours, Token(start)).unwrap();

@@ -42,7 +42,8 @@ impl Listing {
     where
         F: Future<Output = Result<KeyPage, Error>>,
     {
-        let (keyspace, start) = (&self.keyspace, &self.after);
+        let keyspace = &self.keyspace;
+        let start = &self.after;
         let first = start.as_ref().map_or(Token::MIN, ObjectKey::token);
         let limit = self.limit.unwrap_or(usize::MAX);
         let mut scan_limit = if self.prefix.is_empty() {
@@ -55,7 +56,8 @@ impl Listing {
         let began = Instant::now();
         let time_max = self.options.timeout.unwrap_or(Method::TIMEOUT_MAX) / 2;
         let mut found: Vec<ObjectKey> = Vec::new();
-        let (mut after, mut scans) = (start.clone(), 0);
+        let mut after = start.clone();
+        let mut scans = 0;
         let next = loop {
             let request = KeysRequest {
                 keyspace: keyspace.clone(),
@@ -83,7 +85,8 @@ impl Listing {
             }
             // Keys of other keyspaces count towards the limit of a scan, so a small one may find
             // none.
-            (after, scan_limit) = (Some(end), PAGE_KEYS);
+            after = Some(end);
+            scan_limit = PAGE_KEYS;
         };
         Ok(KeyPage { keys: found, next })
     }

@@ -234,7 +234,8 @@ impl Responder {
                 let degraded = reply.is_degraded();
                 let page = |state, seen, more| {
                     let mut values = Values::new(context(seen), reply.answers, reply.coordinator);
-                    (values.version, values.more) = (version, more);
+                    values.version = version;
+                    values.more = more;
                     values.degraded = degraded;
                     with_state(values, Some(state)).into()
                 };

@@ -26,7 +26,8 @@ pub(super) fn call(
         timeout: request.timeout,
         ttl: None,
     };
-    let (key, sort) = (request.key, request.sort);
+    let key = request.key;
+    let sort = request.sort;
     let mut after = CausalContext::new();
     let call = match request.operation {
         Operation::Get(get) if !get.program.is_empty() => {
@@ -84,7 +85,8 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
         return Err(StorageError::ValueLength { bytes, limit }.into());
     }
     let amendment = Amendment::of(&write)?;
-    let (is_put, repeated) = (write.value.is_some(), write.is_repeat());
+    let is_put = write.value.is_some();
+    let repeated = write.is_repeat();
     let ttl = write.ttl.filter(|_| is_put).map(ttl).transpose()?;
     let request = PutRequest {
         context: match write.if_version {
@@ -111,7 +113,8 @@ fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<C
 }
 
 fn program(mut write: Write) -> Result<(Bytes, Option<Attempt>), Failure> {
-    let (repeated, age) = (write.is_repeat(), write.age.take());
+    let repeated = write.is_repeat();
+    let age = write.age.take();
     let attempt = Attempt {
         idempotency_key: idempotency_key(std::mem::take(&mut write.idempotency_key), age)?,
         repeated,
@@ -119,7 +122,8 @@ fn program(mut write: Write) -> Result<(Bytes, Option<Attempt>), Failure> {
         deadline_ms: write.deadline_ms.take(),
     };
     let program = write.value.take().unwrap_or_default();
-    (write.is_program, write.repeated) = (false, false);
+    write.is_program = false;
+    write.repeated = false;
     if write != Write::default() {
         let message = "is_program: the commands say what is written; leave the other fields empty";
         return Err(Failure::malformed(message));
@@ -204,7 +208,8 @@ fn idempotency_key(key: Bytes, age: Option<Duration>) -> Result<Option<Bytes>, F
         let message = "age_ms: a repeat needs the idempotency key of its first attempt";
         return Err(Failure::malformed(message));
     }
-    let (bytes, limit) = (key.len(), IDEMPOTENCY_KEY_BYTES_MAX);
+    let bytes = key.len();
+    let limit = IDEMPOTENCY_KEY_BYTES_MAX;
     if bytes > limit {
         let message = format!("idempotency_key: {bytes} bytes; the limit is {limit}");
         return Err(Failure::beyond(Reason::Length, limit as u64, message));
@@ -213,7 +218,9 @@ fn idempotency_key(key: Bytes, age: Option<Duration>) -> Result<Option<Bytes>, F
 }
 
 fn ttl(ttl: Duration) -> Result<Duration, Failure> {
-    let (ms, min, max) = (ttl.as_millis(), TTL_MS_MIN, TTL_MS_MAX);
+    let ms = ttl.as_millis();
+    let min = TTL_MS_MIN;
+    let max = TTL_MS_MAX;
     let limit = match u64::try_from(ms) {
         _ if ttl.is_zero() => return Ok(ttl),
         Ok(..TTL_MS_MIN) => min,

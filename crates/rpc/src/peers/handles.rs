@@ -57,7 +57,8 @@ mod tests {
     fn an_address_is_looked_up_again_after_the_cache_time() {
         let look_ups = |cache_ms, times_ms: &[u64]| {
             let handles = Handles::new(Duration::from_millis(cache_ms));
-            let (began, count) = (Instant::now(), Cell::new(0));
+            let began = Instant::now();
+            let count = Cell::new(0);
             for ms in times_ms {
                 let look_up = || {
                     count.set(count.get() + 1);

@@ -77,7 +77,9 @@ mod tests {
     proptest! {
         #[test]
         fn behaves_like_a_map_with_a_counter(steps in prop::collection::vec((0..4, 0..40_u64), 0..200)) {
-            let (mut in_flight, mut map, mut next) = (InFlight::default(), BTreeMap::new(), 0);
+            let mut in_flight = InFlight::default();
+            let mut map = BTreeMap::new();
+            let mut next = 0;
             for (step, number) in steps {
                 match step {
                     0 | 1 => {

@@ -211,16 +211,19 @@ impl SendQueue {
         now: Instant,
         list: impl ExactSizeIterator<Item = (Fence, pb::ReplicaRequest, Duration)>,
     ) -> PendingList {
-        let (missing, request_id) = (list.len(), RequestId::current());
+        let missing = list.len();
+        let request_id = RequestId::current();
         let mailbox = Mailbox(Mutex::new((VecDeque::with_capacity(missing), None)));
-        let (mailbox, mut deadline) = (Arc::new(mailbox), now + TIMEOUT_MAX);
+        let mailbox = Arc::new(mailbox);
+        let mut deadline = now + TIMEOUT_MAX;
         let mut requests = self.shared.requests.lock();
         let first = requests.waiting.next_id();
         for (index, (fence, mut request, timeout)) in list.enumerate() {
             if let Some(id) = &request_id {
                 request.request_id = id.as_str().to_owned();
             }
-            let (mailbox, limit) = (Arc::clone(&mailbox), Limit::new(now, timeout));
+            let mailbox = Arc::clone(&mailbox);
+            let limit = Limit::new(now, timeout);
             deadline = deadline.min(limit.deadline);
             let waiting = Waiting {
                 mailbox,
@@ -507,7 +510,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_request_fails_at_its_own_deadline_and_tells_whether_it_was_sent() {
-        let (queue, began) = (SendQueue::default(), Instant::now());
+        let queue = SendQueue::default();
+        let began = Instant::now();
         let timer = tokio::spawn(queue.clone().time_out_requests());
         let send = |ms| {
             only(send(&queue, 0, Default::default(), ms)).map(move |outcome| {

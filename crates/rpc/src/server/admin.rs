@@ -38,7 +38,8 @@ macro_rules! admin {
                 let (_, extensions, message) = request.into_parts();
                 let unknown = || status::denied("no server has identified the caller");
                 let caller = extensions.get::<Access>().ok_or_else(unknown).map_err(status_of)?;
-                let (keyspace, key) = (message.keyspace.clone(), message.key.clone());
+                let keyspace = message.keyspace.clone();
+                let key = message.key.clone();
                 let read = dynamokv_api::Request::new(keyspace, key, Get::default());
                 caller.authorize(&read).map_err(|failure| status_of(failure.into()))?;
                 answer(self.service.read_local(message).await)

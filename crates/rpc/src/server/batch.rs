@@ -25,8 +25,11 @@ pub(super) async fn run_all(
     let is_single = operations.len() == 1;
     let mut results = vec![pb::Reply::default(); operations.len()];
     let mut operations = operations.into_iter().enumerate();
-    let (received, mut bytes) = (Instant::now(), 0_usize);
-    let (mut running, mut room, mut waited) = (SelectAll::new(), AT_ONCE_MAX, Duration::ZERO);
+    let received = Instant::now();
+    let mut bytes = 0_usize;
+    let mut running = SelectAll::new();
+    let mut room = AT_ONCE_MAX;
+    let mut waited = Duration::ZERO;
     loop {
         if operations.len() > 0 {
             let some = operations.by_ref().take(std::mem::take(&mut room));

@@ -307,7 +307,8 @@ impl pb::kv_server::Kv for KvFrontEnd {
     ) -> Result<Response<Self::ListKeysStream>, Status> {
         let permit = request.extensions().get::<Permit>().cloned();
         let pages = async {
-            let (store, caller) = (self.store(&request), self.caller(&mut request)?);
+            let store = self.store(&request);
+            let caller = self.caller(&mut request)?;
             let carried = self.carried(&request);
             keys::list(store, caller, (request.into_inner(), carried), permit).await
         };

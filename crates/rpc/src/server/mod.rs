@@ -331,7 +331,8 @@ impl ServerBuilder {
         health.report().await;
         self.routes.add_service(health_service);
 
-        let (routes, streams_max) = (self.routes.routes(), self.config.streams_max);
+        let routes = self.routes.routes();
+        let streams_max = self.config.streams_max;
         let grpc = Grpc::new(
             routes,
             self.front_end,

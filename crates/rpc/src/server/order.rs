@@ -161,7 +161,8 @@ fn describe(changes: &[(String, String)]) -> String {
 impl Drop for Record {
     fn drop(&mut self) {
         let request = self.request.as_ref().map(RequestId::as_str);
-        let (caller, identity) = (&self.caller, self.identity.as_deref());
+        let caller = &self.caller;
+        let identity = self.identity.as_deref();
         if let Some((witness, event)) = &self.witness
             && let Some(tell) = witness.get()
         {
@@ -268,7 +269,9 @@ impl Order for pb::CreateTokenRequest {
     const METHOD: &str = "CreateToken";
 
     fn changes(&self) -> Vec<(String, String)> {
-        let (name, roles, seconds) = (&self.name, self.roles.join(" "), self.valid_for_s);
+        let name = &self.name;
+        let roles = self.roles.join(" ");
+        let seconds = self.valid_for_s;
         one("token", format!("create for {seconds} s: {name} {roles}"))
     }
 

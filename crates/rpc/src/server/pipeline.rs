@@ -144,7 +144,8 @@ where
         self.in_progress += count;
         let rest = self.waiting.split_off(count);
         let some = std::mem::replace(&mut self.waiting, rest).into_iter();
-        let (shared, times) = (Arc::clone(&self.shared), (None, self.waited));
+        let shared = Arc::clone(&self.shared);
+        let times = (None, self.waited);
         let charge = if self.waiting.is_empty() {
             self.charge.take()
         } else {
@@ -213,7 +214,8 @@ where
         self.shared.stream.register(context.waker());
         while let Poll::Ready(Some(())) = self.batches.poll_next_unpin(context) {}
         let mut finished = self.shared.finished.lock();
-        let (mut results, mut bytes) = (Vec::with_capacity(finished.len()), 0);
+        let mut results = Vec::with_capacity(finished.len());
+        let mut bytes = 0;
         while bytes < MESSAGE_BYTES
             && let Some(result) = finished.pop_front()
         {
@@ -237,7 +239,8 @@ where
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
             if let Err(failure) = self.fill(context) {
-                (self.input, self.failure) = (None, Some(failure));
+                self.input = None;
+                self.failure = Some(failure);
             }
             let results = self.finished(context);
             if !results.is_empty() {
@@ -364,7 +367,8 @@ mod tests {
         };
         for bad in [Ok(too_long), Err(Status::out_of_range("too large"))] {
             let input = stream::iter([message(1_000), bad, message(1_000)]).map_ok(Charged::free);
-            let (store, never) = (Arc::new(Slow::default()), crate::server::never());
+            let store = Arc::new(Slow::default());
+            let never = crate::server::never();
             let answers = Pipeline::new(
                 (store.clone(), Arc::new(Trusted)),
                 || None,

@@ -19,7 +19,8 @@ where
             caller.authorize(&request)?;
             if request.method() != Method::Get || request.sort.is_some() {
                 let message = "this service only reads single keys: send a get without a sort key";
-                let (kind, reason) = (ErrorKind::Precondition, Reason::KeyspaceKind);
+                let kind = ErrorKind::Precondition;
+                let reason = Reason::KeyspaceKind;
                 return Err(Failure::new(kind, reason, message));
             }
             let timeout = Method::Get.timeout(request.timeout)?;

@@ -58,7 +58,8 @@ impl<S: PeerService, I> Replication<S, I> {
             }
         };
         let count = message.requests.len();
-        let (mut ids, mut writes) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut writes = Vec::new();
         for request in message.requests {
             let id = request.id;
             // A span costs as much as a small read, so it is only made when a log line needs it.
@@ -199,7 +200,8 @@ async fn ask_encoded<S: PeerService>(
     fence: Fence,
     request: pb::ReplicaRequest,
 ) -> pb::ReplicaResult {
-    let (id, encoded) = (request.id, request.delta.unwrap_or_default());
+    let id = request.id;
+    let encoded = request.delta.unwrap_or_default();
     let answered = if request.for_catalog {
         // Boxed, so that the future of a vote stays small.
         Box::pin(service.ask_catalog(fence, encoded)).await

@@ -19,7 +19,8 @@ impl RunningServer {
         listener: impl Listener,
         readiness: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
-        let (load, health) = (builder.load(), builder.health());
+        let load = builder.load();
+        let health = builder.health();
         let grace = builder.config.stop_grace;
         let running = Running::spawn(|stop| async move {
             let readiness = async {

@@ -135,7 +135,8 @@ async fn many_calls_that_arrive_cancelled_leave_the_connection_open() {
     let endpoint = Endpoint::from_shared(format!("http://{ADDRESS}")).unwrap();
     let client = KvClient::new(channel_over(&endpoint, Caller(sender)));
     let get = || {
-        let (mut client, key) = (client.clone(), "key".into());
+        let mut client = client.clone();
+        let key = "key".into();
         let request = pb::GetRequest {
             key,
             ..Default::default()
@@ -158,11 +159,10 @@ async fn connections_from_before_a_pause_are_closed_unread() {
     let (sender, receiver) = unbounded_channel();
     let caller = Caller(sender);
     let fake = Arc::new(FakePeer::default());
-    let (pauses, millis) = (
-        Arc::new(PauseDetector::default()),
-        Arc::new(AtomicU64::new(0)),
-    );
-    let (start, hands) = (Instant::now(), Arc::clone(&millis));
+    let pauses = Arc::new(PauseDetector::default());
+    let millis = Arc::new(AtomicU64::new(0));
+    let start = Instant::now();
+    let hands = Arc::clone(&millis);
     pauses.set_clock(Arc::new(move || {
         start + Duration::from_millis(hands.load(Relaxed))
     }));
@@ -171,7 +171,8 @@ async fn connections_from_before_a_pause_are_closed_unread() {
         .close_after_pauses(Arc::clone(&pauses));
     let load = server.load();
     tokio::spawn(server.serve(Pipes(receiver), std::future::pending()));
-    let (peer, idle) = (peers(ADDRESS, &caller), peers(ADDRESS, &caller));
+    let peer = peers(ADDRESS, &caller);
+    let idle = peers(ADDRESS, &caller);
     for peer in [&peer, &idle] {
         in_time(peer.write(NODE, write("before"), TIMEOUT))
             .await

@@ -120,7 +120,9 @@ async fn each_page_of_a_large_key_has_the_context_of_its_values() {
     fake.states
         .lock()
         .insert(large.clone(), siblings(9, 4 << 20));
-    let (mut delivered, mut after, mut pages) = (Vec::new(), Bytes::new(), 0);
+    let mut delivered = Vec::new();
+    let mut after = Bytes::new();
+    let mut pages = 0;
     loop {
         let request = pb::GetRequest {
             after,
@@ -350,7 +352,8 @@ async fn the_deadline_of_a_call_limits_the_operation() {
             fake.options.lock().pop().unwrap().timeout.unwrap()
         }
     };
-    let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
+    let second = Duration::from_secs(1);
+    let minute = Duration::from_secs(60);
     assert_eq!(
         with(None, 10 * second).await,
         10 * second - Duration::from_millis(50)
@@ -653,7 +656,8 @@ async fn keys_are_listed_in_pages_with_cursors() {
     keys.sort();
     assert_eq!(keys, names);
     // Two at a time, from the cursor of the last page.
-    let (mut cursor, mut again) = (Bytes::new(), Vec::new());
+    let mut cursor = Bytes::new();
+    let mut again = Vec::new();
     loop {
         let request = list(cursor.clone(), Some(2));
         let mut pages = client.list_keys(request).await.unwrap().into_inner();
@@ -705,14 +709,16 @@ async fn listing_by_prefix_returns_only_matching_keys() {
             limit,
             ..Default::default()
         };
-        let (mut found, mut pages) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut pages = 0;
         loop {
             let mut listing = client
                 .list_keys(request.clone())
                 .await
                 .unwrap()
                 .into_inner();
-            let (mut came, mut cursor) = (0, Bytes::new());
+            let mut came = 0;
+            let mut cursor = Bytes::new();
             while let Some(page) = listing.message().await.unwrap() {
                 came += page.keys.len();
                 pages += 1;

@@ -455,10 +455,8 @@ async fn a_restarted_peer_is_reached_again() {
 #[tokio::test]
 async fn a_peer_is_reached_at_its_new_address() {
     let fake = Arc::new(FakePeer::default());
-    let (first, second) = (
-        Running::start(builder(&fake)).await,
-        Running::start(builder(&fake)).await,
-    );
+    let first = Running::start(builder(&fake)).await;
+    let second = Running::start(builder(&fake)).await;
     let book = Arc::new(Book::default());
     let config = PeersConfig {
         addresses_max: 1,

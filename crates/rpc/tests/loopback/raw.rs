@@ -70,7 +70,8 @@ fn scan(start: &'static str, end: &'static str, limit: Option<u32>) -> pb::RawSc
 #[tokio::test]
 async fn keys_are_written_read_and_removed_in_their_family() {
     let (mut client, _server) = server().await;
-    let (users, key) = ("users".to_owned(), Bytes::from("k"));
+    let users = "users".to_owned();
+    let key = Bytes::from("k");
     put(&mut client, "users", "k", "v").await.unwrap();
     let get = |family: &str| pb::RawGetRequest {
         family: family.to_owned(),

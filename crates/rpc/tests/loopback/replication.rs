@@ -107,7 +107,8 @@ async fn large_copies_from_the_cache_do_not_hold_back_an_earlier_read() {
     messages.extend((2..20).map(|id| message(&[(id, "cached")])));
     let mut client = DynamoRpcClient::new(server.channel());
     let answers = client.replicate(futures_util::stream::iter(messages));
-    let (mut answers, mut ids) = (in_time(answers).await.unwrap().into_inner(), Vec::new());
+    let mut answers = in_time(answers).await.unwrap().into_inner();
+    let mut ids = Vec::new();
     while let Some(answer) = in_time(answers.message()).await.unwrap() {
         ids.extend(answer.results.iter().map(|result| result.id));
     }

@@ -21,7 +21,8 @@ pub(crate) fn check(told: &[Told], unknown: &[Duration]) -> Result<(), String> {
     let mut told = told.to_vec();
     told.sort_unstable();
     for pair in told.windows(2) {
-        let (one, next) = (pair[0], pair[1]);
+        let one = pair[0];
+        let next = pair[1];
         if one.number == next.number && !next.is_read {
             return Err(format!("two increments have one number: {pair:?}"));
         }
@@ -29,7 +30,8 @@ pub(crate) fn check(told: &[Told], unknown: &[Duration]) -> Result<(), String> {
             return Err(format!("the versions do not follow the numbers: {pair:?}"));
         }
     }
-    let (mut applied, mut latest) = (0, Duration::ZERO);
+    let mut applied = 0;
+    let mut latest = Duration::ZERO;
     for told in told {
         if told.ended < latest {
             return Err(format!("a call of {latest:?} is placed before {told:?}"));

@@ -19,7 +19,8 @@ pub fn check(before: &FaultEngine, kept_min: usize, found: &FaultEngine) -> Resu
     if kept.any(|kept| is_same(&before.image(kept), found)) {
         return Ok(());
     }
-    let (least, found) = (before.image(kept_min), found.snapshot());
+    let least = before.image(kept_min);
+    let found = found.snapshot();
     let least = least.snapshot();
     let differences = Family::CLUSTER.into_iter().flat_map(|family| {
         let keys = [&*least, &*found].map(|view| keys(view, &family));
@@ -45,7 +46,8 @@ pub fn check(before: &FaultEngine, kept_min: usize, found: &FaultEngine) -> Resu
 const DIFFERENCES: usize = 5;
 
 fn is_same(one: &FaultEngine, other: &FaultEngine) -> bool {
-    let (one, other) = (one.snapshot(), other.snapshot());
+    let one = one.snapshot();
+    let other = other.snapshot();
     Family::CLUSTER.iter().all(|family| {
         let views = [&*one, &*other].map(|view| view.range(family, EVERYTHING));
         let [Ok(one), Ok(other)] = views else {

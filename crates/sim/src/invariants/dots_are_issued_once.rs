@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn a_ledger_knows_a_value_again_under_its_own_key_and_dot() {
         let mut ledger = Ledger::default();
-        let (tea, milk) = (value(Some("tea")), value(Some("milk")));
+        let tea = value(Some("tea"));
+        let milk = value(Some("milk"));
         for _ in 0..2 {
             assert_eq!(ledger.see(KEY, dot(1, 1), &tea), Ok(()));
             assert_eq!(ledger.see(KEY, dot(1, 2), &milk), Ok(()));

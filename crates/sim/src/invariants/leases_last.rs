@@ -119,7 +119,8 @@ mod tests {
             leaps.note_start(Duration::from_secs(start_s));
             check(&[lease(1, 200), lease(2, 204)], &leaps) == Ok(1)
         };
-        let (most, one) = ([9_000, 9_000, 0], [9_000, 0, 0]);
+        let most = [9_000, 9_000, 0];
+        let one = [9_000, 0, 0];
         assert!(is_excused(&most, 201, 202));
         assert!(!is_excused(&one, 201, 202));
         assert!(!is_excused(&most, 201, 190));

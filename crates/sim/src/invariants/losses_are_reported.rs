@@ -50,7 +50,8 @@ mod tests {
     use super::*;
 
     fn holding(entries: &[(&'static str, &'static str)]) -> FaultEngine {
-        let (disk, mut batch) = (FaultEngine::new(Family::CLUSTER), Batch::new());
+        let disk = FaultEngine::new(Family::CLUSTER);
+        let mut batch = Batch::new();
         for (key, value) in entries {
             batch.put(&Family::OBJECTS, *key, *value);
         }
@@ -66,8 +67,10 @@ mod tests {
             check(&before, "a file is missing", reported, &holding(found)).is_ok()
         };
         let loss = |entry| [Loss::new("log", "is missing", entry)];
-        let (named, unnamed) = (loss(Some((Family::OBJECTS, "a".into()))), loss(None));
-        let (rest, older) = ([("b", "new")], [("a", "old"), ("b", "new")]);
+        let named = loss(Some((Family::OBJECTS, "a".into())));
+        let unnamed = loss(None);
+        let rest = [("b", "new")];
+        let older = [("a", "old"), ("b", "new")];
         assert!(holds(None, &[("a", "new"), ("b", "new")]) && !holds(None, &rest));
         assert!(holds(Some(&named), &rest) && !holds(Some(&named), &[]));
         assert!(holds(Some(&unnamed), &older) && !holds(Some(&named), &older));

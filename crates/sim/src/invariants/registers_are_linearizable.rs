@@ -68,7 +68,8 @@ pub(crate) fn check(calls: &[Call]) -> Result<(), String> {
     let writes: Vec<Step> = writes.into_values().collect();
     let all = |steps: &[Step]| (0..steps.len()).collect::<Vec<_>>();
     let mut open = vec![(0, 0, all(&looks), all(&deletes))];
-    let (mut tried, mut furthest) = (BTreeSet::new(), Duration::ZERO);
+    let mut tried = BTreeSet::new();
+    let mut furthest = Duration::ZERO;
     while let Some((present, written, mut unseen, unused)) = open.pop() {
         let fits = |step: &Step, until| {
             step.began <= until && step.needs.is_none_or(|version| version == present)
@@ -131,7 +132,8 @@ fn steps(calls: &[Call]) -> Result<Steps, String> {
             }
         }
     }
-    let (mut steps, mut unread) = (Steps::default(), Vec::new());
+    let mut steps = Steps::default();
+    let mut unread = Vec::new();
     for call in calls {
         let step = |ended, needs, leaves| Step {
             began: call.began,
@@ -229,7 +231,8 @@ mod tests {
 
     #[test]
     fn only_concurrent_calls_may_change_their_order() {
-        let (first, second) = (put(1, None, Applied(1)), put(2, None, Applied(2)));
+        let first = put(1, None, Applied(1));
+        let second = put(2, None, Applied(2));
         for events in [
             [first, second, read(1)],
             [second, first, read(2)],

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn who_left_does_not_rise_again_in_one_life() {
-        let (me, other) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
         let mut farewells = Farewells::default();
         assert_eq!(farewells.see(me, &view(&[me, other], 1, &[])), Ok(()));
         assert_eq!(farewells.see(me, &view(&[me], 1, &[other])), Ok(()));

@@ -332,7 +332,8 @@ impl Operator {
                 Place::Node(place),
                 format_args!("its disk is emptied, rolled back or restored"),
             );
-            let (now, grace) = (self.world.now(), self.world.plan().grace);
+            let now = self.world.now();
+            let grace = self.world.plan().grace;
             self.world.host(place, |host| match loss {
                 Loss::RolledBack => host.roll_back(),
                 Loss::Restored => host.restore_snapshot(now, grace),
@@ -373,7 +374,8 @@ impl Operator {
         let other = dice.pick(&others).copied()?;
         let snapshot = self.world.host(other, |host| host.snapshot());
         let seeds = self.addresses_but(place);
-        let (now, grace) = (self.world.now(), self.world.plan().grace);
+        let now = self.world.now();
+        let grace = self.world.plan().grace;
         self.world.host(place, |host| {
             let address = host.address().to_owned();
             host.become_clone(snapshot, seeds);
@@ -525,7 +527,8 @@ impl Operator {
             return;
         };
         replacement.outdated = self.world.host(place, |host| host.id);
-        let (loss, replacement) = (Loss::Empty, *replacement);
+        let loss = Loss::Empty;
+        let replacement = *replacement;
         self.world.history(|history| history.give_up());
         self.throw_disk_away(Replacement {
             place,
@@ -574,7 +577,8 @@ impl Operator {
         let Some(replacement) = &mut self.replacing else {
             return;
         };
-        let (place, gone) = (replacement.place, replacement.gone);
+        let place = replacement.place;
+        let gone = replacement.gone;
         if self.world.host(place, |host| host.turned_away) {
             replacement.loss = Loss::Empty;
             self.world.history(|history| history.give_up());

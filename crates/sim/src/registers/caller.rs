@@ -97,7 +97,8 @@ impl<K: Kv> Cluster<'_, K> {
 
     /// Sends one attempt.
     pub(super) async fn attempt(&self, place: usize, write: &Write, attempt: Attempt) -> Answer {
-        let (keyspace, key) = (KEYSPACE.to_owned(), write.key.clone());
+        let keyspace = KEYSPACE.to_owned();
+        let key = write.key.clone();
         let idempotency_key = write.idempotency_key.clone();
         let age = self.record.now() - write.sent;
         let age_ms = (attempt != Attempt::First).then(|| age.as_micros().div_ceil(1_000) as u64);
@@ -144,7 +145,8 @@ impl<K: Kv> Cluster<'_, K> {
                 answer => answer,
             },
         };
-        let (key, id) = (&write.key, &write.idempotency_key);
+        let key = &write.key;
+        let id = &write.idempotency_key;
         let story = format_args!("{key:?} {id:?}: {attempt:?} through n{place}: {answer:?}");
         self.record.note(Place::Everybody, story);
         answer
@@ -218,7 +220,8 @@ impl<'a, K: Kv> Caller<'a, K> {
         };
         while answer == Answer::Unknown && self.dice.chance(self.persistence) {
             sleep(self.dice.duration(Duration::ZERO, PAUSE_MAX)).await;
-            let (place, attempt) = (self.any_place(), self.further_attempt(has_receipt));
+            let place = self.any_place();
+            let attempt = self.further_attempt(has_receipt);
             answer = match cluster.attempt(place, write, attempt).await {
                 Answer::Refused(_) if !has_receipt => Answer::Unknown,
                 answer => answer,
@@ -240,7 +243,8 @@ impl<'a, K: Kv> Caller<'a, K> {
     /// must have the same answer.
     async fn race(&mut self, place: usize, write: &Write) -> Answer {
         let cluster = self.cluster;
-        let (other, attempt) = (self.any_place(), self.further_attempt(true));
+        let other = self.any_place();
+        let attempt = self.further_attempt(true);
         let patience = Duration::from_millis((1 << self.dice.below(6)) - 1);
         let second = async {
             if !patience.is_zero() {

@@ -145,7 +145,8 @@ impl Counters {
 
     /// Without faults, a write has a definite answer, and further attempts have the same.
     async fn answers_are_kept(&self, caller: &mut Caller<'_, impl Kv>, key: usize) {
-        let (cluster, place) = (caller.cluster, caller.any_place());
+        let cluster = caller.cluster;
+        let place = caller.any_place();
         let (write, first) = self.increment(caller, place, key).await;
         for attempt in [Attempt::Repeat, Attempt::Settle] {
             let answer = cluster.attempt(caller.any_place(), &write, attempt).await;

@@ -70,7 +70,8 @@ impl Leases {
             ttl_ms: Some(ttl.as_millis() as u64),
             ..PutRequest::default()
         };
-        let (record, place) = (caller.cluster.record, caller.any_place());
+        let record = caller.cluster.record;
+        let place = caller.any_place();
         let write = caller.begin(name(key), Change::Put(Box::new(request)));
         let answer = caller.send(place, &write).await;
         let Answer::Applied { version, .. } = answer else {
@@ -89,7 +90,8 @@ impl Leases {
     }
 
     async fn hold(&self, caller: &mut Caller<'_, impl Kv>, key: usize, at: usize, ttl: Duration) {
-        let (record, granted) = (caller.cluster.record, &self.granted[key]);
+        let record = caller.cluster.record;
+        let granted = &self.granted[key];
         let mut version = granted.lock()[at].version;
         while caller.dice.chance(300) {
             sleep(caller.dice.duration(Duration::ZERO, ttl)).await;
@@ -108,7 +110,8 @@ impl Leases {
             let lease = &mut granted.lock()[at];
             match answer {
                 Answer::Applied { version: new, .. } => {
-                    (version, lease.until) = (new, write.sent + ttl);
+                    version = new;
+                    lease.until = write.sent + ttl;
                     record.count("leases renewed", 1);
                 }
                 Answer::Refused(_) => return lease.lost = Some(record.now()),
@@ -118,7 +121,8 @@ impl Leases {
             }
         }
         if caller.dice.chance(200) {
-            let (place, if_version) = (caller.any_place(), Some(version));
+            let place = caller.any_place();
+            let if_version = Some(version);
             let write = caller.begin(name(key), Change::Delete { if_version });
             let until = granted.lock()[at].until;
             granted.lock()[at].until = until.min(write.sent);
@@ -179,7 +183,8 @@ impl Leases {
                     return false;
                 }
                 Err(Answer::Refused(_)) if may_be_unseen => {
-                    (by, may_be_unseen) = (cluster.record.now() + ttl + SOON, false);
+                    by = cluster.record.now() + ttl + SOON;
+                    may_be_unseen = false;
                 }
                 // The client's own second attempt has come first.
                 Err(Answer::Final(Reason::Settled)) => {}

@@ -35,7 +35,8 @@ impl Values {
         loop {
             cluster.await_beat(BEAT).await;
             let among = if caller.dice.chance(700) { 2 } else { KEYS };
-            let (key, place) = (caller.dice.index(among), caller.any_place());
+            let key = caller.dice.index(among);
+            let place = caller.any_place();
             for _ in 0..caller.dice.within(1, 2) {
                 let seen = if caller.dice.chance(400) {
                     self.read(cluster, place, key).await
@@ -72,7 +73,8 @@ impl Values {
         key: usize,
         if_version: Option<u64>,
     ) -> Option<u64> {
-        let (record, dice) = (caller.cluster.record, &mut caller.dice);
+        let record = caller.cluster.record;
+        let dice = &mut caller.dice;
         let value = dice.chance(750).then(|| dice.number());
         let expires = value.is_some() && record.plan().has(Fault::Expiry) && dice.chance(300);
         let change = value.map_or(Change::Delete { if_version }, |value| {
@@ -156,7 +158,8 @@ impl Values {
     fn finish(&self, record: &Record, key: usize, index: usize, event: Event) {
         let mut histories = self.0.lock();
         let call = &mut histories.entry(key).or_default()[index];
-        (call.ended, call.event) = (record.now(), event);
+        call.ended = record.now();
+        call.event = event;
         record.note(Place::Everybody, format_args!("register-{key}: {call:?}"));
     }
 }

@@ -143,7 +143,8 @@ impl Nemesis {
                 self.down.insert(place, back);
             }
             Fault::CrashInBatch => {
-                let (after, logged) = (self.dice.below(20), self.dice.chance(500));
+                let after = self.dice.below(20);
+                let logged = self.dice.chance(500);
                 cell.disk(|disk| disk.lose_power_after(after, logged));
             }
             Fault::FailingDisk => {
@@ -178,7 +179,8 @@ impl Nemesis {
     }
 
     fn partition(&mut self, sim: &Sim<'_>) {
-        let (mut here, mut there) = (Vec::new(), Vec::new());
+        let mut here = Vec::new();
+        let mut there = Vec::new();
         for cell in &self.cells {
             let side = if self.dice.chance(500) {
                 &mut here

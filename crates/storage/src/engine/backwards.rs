@@ -100,7 +100,8 @@ mod tests {
             batch.put(&Family::DEFAULT, n.to_be_bytes().to_vec(), vec![0; bytes]);
         }
         engine.write(batch).unwrap();
-        let (first, last) = (100_u16.to_be_bytes(), 2_900_u16.to_be_bytes());
+        let first = 100_u16.to_be_bytes();
+        let last = 2_900_u16.to_be_bytes();
         let range = (
             Bound::Included(first.as_slice()),
             Bound::Excluded(last.as_slice()),

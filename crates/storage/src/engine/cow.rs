@@ -219,8 +219,10 @@ impl<V: Clone> Node<V> {
     /// Returns the upper half and a key between the halves. Neither half keeps spare capacity, so
     /// the order of the inserts does not matter for the memory.
     fn split(&mut self) -> (Vec<u8>, Self) {
-        let (half, keys) = (self.len() / 2, self.keys.all());
-        let (mut values, mut children) = (Vec::new(), Vec::new());
+        let half = self.len() / 2;
+        let keys = self.keys.all();
+        let mut values = Vec::new();
+        let mut children = Vec::new();
         let (between, lower) = if self.is_leaf() {
             values = snug::split_off(&mut self.values, half);
             let mut shortest = keys[half].concat();
@@ -241,7 +243,8 @@ impl<V: Clone> Node<V> {
 
     /// Merges the child with the next one, and splits them evenly if that is too much for one.
     fn merge_children(&mut self, at: usize, bytes: &mut usize) {
-        let (between, upper) = (self.keys.key(at), snug::remove(&mut self.children, at + 1));
+        let between = self.keys.key(at);
+        let upper = snug::remove(&mut self.children, at + 1);
         self.keys.remove(at);
         *bytes -= upper.heap_bytes();
         let upper = Arc::unwrap_or_clone(upper);
@@ -318,7 +321,8 @@ mod tests {
         ) {
             let keys = keys.into_iter().map(|(run, rest)| [vec![0xff; run], rest].concat());
             let keys = keys.map(Bytes::from);
-            let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
+            let mut map = CowMap::default();
+            let mut model = BTreeMap::new();
             for (value, key) in keys.enumerate() {
                 prop_assert_eq!(map.insert(&key, value), model.insert(key, value));
             }
@@ -331,7 +335,8 @@ mod tests {
             snapshot_at in 0usize..3_000,
             ranges in vec((0u16..4_000, 0u16..4_000), 8),
         ) {
-            let (mut map, mut model) = (CowMap::default(), BTreeMap::<Bytes, Bytes>::new());
+            let mut map = CowMap::default();
+            let mut model = BTreeMap::<Bytes, Bytes>::new();
             let mut frozen = None;
             for (at, (key, kind, value)) in ops.into_iter().enumerate() {
                 if at == snapshot_at {
@@ -357,7 +362,8 @@ mod tests {
                 prop_assert!(map.range(everything).eq(model.iter().map(owned)));
                 prop_assert!(map.range(everything).rev().eq(model.iter().rev().map(owned)));
                 for (start, end) in &ranges {
-                    let (start, end) = (start.to_be_bytes(), end.to_be_bytes());
+                    let start = start.to_be_bytes();
+                    let end = end.to_be_bytes();
                     for range in bounds(&start).flat_map(|start| bounds(&end).map(move |end| (start, end))) {
                         let within = model.iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&range, key.as_ref()));
                         prop_assert!(map.range(range).eq(within.clone().map(owned)));
@@ -435,7 +441,8 @@ mod tests {
             }
         }
 
-        let (mut map, copies) = (CowMap::default(), AtomicUsize::new(0));
+        let mut map = CowMap::default();
+        let copies = AtomicUsize::new(0);
         for number in 0..10_000 {
             map.insert(&key(number), Counted(&copies));
         }

@@ -34,15 +34,18 @@ impl PackedKeys {
         };
         let prefix_bytes = shared_bytes(*first, *last);
         let suffixes = keys.iter().map(|[a, b]| a.len() + b.len() - prefix_bytes);
-        let (mut slots, mut bytes) = (Vec::new(), Vec::new());
+        let mut slots = Vec::new();
+        let mut bytes = Vec::new();
         snug::fit(&mut slots, keys.len());
         snug::fit(&mut bytes, prefix_bytes + suffixes.sum::<usize>());
         bytes.extend(first.iter().copied().flatten().take(prefix_bytes));
         for [front, back] in keys {
-            let (start, skipped) = (bytes.len(), prefix_bytes.min(front.len()));
+            let start = bytes.len();
+            let skipped = prefix_bytes.min(front.len());
             bytes.extend_from_slice(&front[skipped..]);
             bytes.extend_from_slice(&back[prefix_bytes - skipped..]);
-            let (head, end) = (head_of(&bytes[start..]), bytes.len() as u32);
+            let head = head_of(&bytes[start..]);
+            let end = bytes.len() as u32;
             slots.push(Slot { head, end });
         }
         Self {
@@ -112,12 +115,14 @@ impl PackedKeys {
             *self = Self::new(&keys);
             return;
         };
-        let (start, length) = (self.start(at), self.bytes.len());
+        let start = self.start(at);
+        let length = self.bytes.len();
         snug::fit(&mut self.bytes, length + suffix.len());
         self.bytes.extend_from_slice(suffix);
         self.bytes.copy_within(start..length, start + suffix.len());
         self.bytes[start..start + suffix.len()].copy_from_slice(suffix);
-        let (head, end) = (head_of(suffix), start as u32);
+        let head = head_of(suffix);
+        let end = start as u32;
         snug::insert(&mut self.slots, at, Slot { head, end });
         for slot in &mut self.slots[at..] {
             slot.end += suffix.len() as u32;

@@ -31,7 +31,8 @@ impl Replicas {
     }
 
     fn send(&mut self, from: usize, to: usize) -> bool {
-        let (state, before) = (self.states[from].clone(), self.states[to].clone());
+        let state = self.states[from].clone();
+        let before = self.states[to].clone();
         assert_eq!(decode_state(&encode_state(&state).into()).unwrap(), state);
         let changed = join_states(&mut self.states[to], &state);
         assert_eq!(changed, self.states[to] != before);
@@ -188,7 +189,8 @@ proptest! {
         let state = replicas.converge();
         prop_assert!(!state.is_empty());
 
-        let (mut joined, mut seen) = (State::new(), CausalContext::new());
+        let mut joined = State::new();
+        let mut seen = CausalContext::new();
         while seen != *state.context() {
             let part = Part::after(state.clone(), &seen, 1);
             joined.join(decode_state(&encode_state(&part.state).into()).unwrap());

@@ -154,7 +154,8 @@ impl RawStore {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> Result<WriteSeq> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         self.check_key(&key)?;
         if value.len() > self.options.value_bytes_max {
             return Err(Error::ValueLength {

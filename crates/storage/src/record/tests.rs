@@ -77,7 +77,8 @@ proptest! {
             moved.join(crate::State::delta(dot, value, &CausalContext::new()));
             moved
         });
-        let (mut ab, mut ba) = (a.clone(), b.clone());
+        let mut ab = a.clone();
+        let mut ba = b.clone();
         ab.join_ref(&b);
         ba.join_ref(&a);
         ba.join_ref(&b);

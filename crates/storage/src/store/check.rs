@@ -124,7 +124,8 @@ impl ObjectStore {
     /// # Errors
     /// The engine's failure to begin. All other problems are in the report.
     pub fn verify(engine: &dyn Engine) -> Result<VerifyReport> {
-        let (lost_synced_writes, losses) = (engine.lost_synced_writes(), engine.losses());
+        let lost_synced_writes = engine.lost_synced_writes();
+        let losses = engine.losses();
         // An opening for writes sets these back to older values, and reports unknown keys.
         let mut entries = losses.iter().filter_map(|loss| loss.entry.as_ref());
         let has_lost_meta = entries.any(|(family, _)| *family == Family::META);

@@ -41,10 +41,8 @@ impl Epochs {
         if let Some(epoch) = lease.left.as_mut().and_then(Iterator::next) {
             return Ok(epoch);
         }
-        let (first, end) = (
-            lease.end,
-            lease.end.saturating_add(BLOCK).min(EpochLease::END),
-        );
+        let first = lease.end;
+        let end = lease.end.saturating_add(BLOCK).min(EpochLease::END);
         let mut batch = Batch::new();
         meta::stage_number(&mut batch, LEASE_END_ENTRY, end);
         sync.write(batch)?;

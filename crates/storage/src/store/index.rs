@@ -83,7 +83,8 @@ pub(super) fn page(
 ) -> Result<(Vec<Entry>, Option<Cursor>)> {
     let snapshot = engine.snapshot();
     let mut entries = snapshot.range(&Family::TOMBSTONES, range)?;
-    let (mut page, mut bytes) = (Vec::<Entry>::new(), 0);
+    let mut page = Vec::<Entry>::new();
+    let mut bytes = 0;
     while page.len() < limit.max(1)
         && bytes < PAGE_BYTES_MAX
         && let Some(entry) = entries.next().transpose()?

@@ -88,7 +88,8 @@ impl ObjectStore {
     ) -> Result<Option<WriteSeq>> {
         let entries = entries.into_iter().map(|(key, state)| (key, state.into()));
         let entries: PerKey<(&ObjectKey, Incoming<'_>)> = entries.collect();
-        let (mut newest, mut rest) = (None, entries.as_slice());
+        let mut newest = None;
+        let mut rest = entries.as_slice();
         while !rest.is_empty() {
             // A batch cannot read its own writes, so each key is in it once.
             let is_repeated =
@@ -102,7 +103,8 @@ impl ObjectStore {
             ) {
                 self.join_deletes(rest);
             }
-            (newest, rest) = (Some(joined?), later);
+            newest = Some(joined?);
+            rest = later;
         }
         Ok(newest)
     }

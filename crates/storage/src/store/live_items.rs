@@ -39,7 +39,8 @@ impl ObjectStore {
             floor: (!range.reverse).then(|| start.clone()),
             ..Found::default()
         };
-        let (mut damaged, mut flow) = (0, ControlFlow::Continue(()));
+        let mut damaged = 0;
+        let mut flow = ControlFlow::Continue(());
         while start < end {
             let known = runs().next((&start, &end), range.reverse, now_ms);
             let before = match &known {
@@ -138,6 +139,7 @@ impl Found {
     fn end_run(&mut self) {
         let is_long = |run: &Run| self.has_known || run.records >= RECORDS_MIN;
         self.runs.extend(self.open.take().filter(is_long));
-        (self.has_known, self.floor) = (false, None);
+        self.has_known = false;
+        self.floor = None;
     }
 }

@@ -163,7 +163,9 @@ impl ObjectStore {
         limit: usize,
     ) -> Result<(Records, Option<Cursor>)> {
         let snapshot = self.engine().snapshot();
-        let (mut found, mut last, mut bytes) = (Vec::new(), None, 0);
+        let mut found = Vec::new();
+        let mut last = None;
+        let mut bytes = 0;
         for (nth, entry) in self.records(snapshot.as_ref(), range)?.enumerate() {
             let (engine_key, stored) = entry?;
             if nth >= limit.max(1) || bytes >= PURGE_BYTES_MAX {

@@ -142,7 +142,8 @@ impl ObjectStore {
             let RegisterSpan { first, mut end } = range.into();
             let first = first.max(start.clone().unwrap_or_default());
             let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
-            let (mut last, mut is_damaged) = (None, false);
+            let mut last = None;
+            let mut is_damaged = false;
             for entry in snapshot.range(&Family::OBJECTS, bounds)? {
                 let intact = match entry {
                     Ok((at, stored)) => read(&at, &stored).ok().map(|read| (at, read)),

@@ -36,7 +36,8 @@ impl ObjectStore {
         let after = after.map(|after| Cursor(after.encode()));
         let snapshot = self.engine().snapshot();
         let mut page = Page::default();
-        let (mut items, mut bytes) = (0, 0);
+        let mut items = 0;
+        let mut bytes = 0;
         let mut last: Option<ObjectKey> = None;
         for entry in self.records(snapshot.as_ref(), bounds.after(after.as_ref()))? {
             let (engine_key, stored) = entry?;

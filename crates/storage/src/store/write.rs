@@ -438,7 +438,9 @@ impl ObjectStore {
         value: &Value,
         client: &CausalContext,
     ) -> Result<()> {
-        let (mut kept, mut bytes, mut bytes_before) = (0, body_bytes(value), 0);
+        let mut kept = 0;
+        let mut bytes = body_bytes(value);
+        let mut bytes_before = 0;
         for (dot, sibling) in state.values() {
             bytes_before += body_bytes(sibling);
             if !client.covers(dot) {
@@ -479,7 +481,8 @@ impl ObjectStore {
         entries_before: usize,
         after: &CausalContext,
     ) -> Result<()> {
-        let (entries, limit) = (after.len(), self.options.context_entries_max);
+        let entries = after.len();
+        let limit = self.options.context_entries_max;
         if entries > limit && entries > entries_before {
             return Err(Error::ContextTooLarge {
                 key: key.clone(),

@@ -91,7 +91,8 @@ impl GroupCommit {
             wake: Condvar::new(),
         });
         let worker = if threaded {
-            let (shared, interval) = (Arc::clone(&shared), durability.interval());
+            let shared = Arc::clone(&shared);
+            let interval = durability.interval();
             let thread = std::thread::Builder::new().name("dynamokv-sync".into());
             let spawned = thread.spawn(move || shared.serve(interval));
             Some(spawned.map_err(|error| Error::Thread {

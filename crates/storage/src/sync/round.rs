@@ -30,7 +30,8 @@ impl Rounds {
             Some((_, round)) => round,
             None => self.next.get_or_insert_default(),
         };
-        let (answer, nth) = (Arc::clone(&round.answer), round.waiters);
+        let answer = Arc::clone(&round.answer);
+        let nth = round.waiters;
         round.waiters += 1;
         Ticket { answer, nth }
     }

@@ -212,7 +212,8 @@ fn a_sync_does_not_wait_long_for_missing_writers() {
     let (_, sync) = manual(Durability::Sync);
     let _first = sync.wait_durable(write(&sync).unwrap());
     let mut queue = sync.shared.queue.lock();
-    let (short, long) = (Duration::from_millis(1), Duration::from_secs(3_600));
+    let short = Duration::from_millis(1);
+    let long = Duration::from_secs(3_600);
     // After the idle gap, and after the longest wait even if writers keep arriving.
     for window in [
         BatchingWindow::new(2, short, long),

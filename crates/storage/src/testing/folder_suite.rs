@@ -44,7 +44,8 @@ pub fn folder_suite(folder: &Path, open: impl Fn(&Path) -> Result<Box<dyn Engine
 }
 
 fn a_log_that_was_cut_short_is_reported_until_a_write(folder: &Path, open: Open<'_>) {
-    let (stopped, killed) = (folder.join("stopped"), folder.join("killed"));
+    let stopped = folder.join("stopped");
+    let killed = folder.join("killed");
     let mut dice = Dice::new(1);
     let [old, new] = [(); 2].map(|()| random(&mut dice, 100));
     let key = Bytes::from("key");
@@ -102,7 +103,8 @@ fn damage_each_file(
     times: usize,
     damage: fn(&Path, &mut Dice) -> String,
 ) {
-    let (whole, damaged) = (folder.join("whole"), folder.join("damaged"));
+    let whole = folder.join("whole");
+    let damaged = folder.join("damaged");
     let mut dice = Dice::new(2);
     let (last, history) = overwrite_and_delete(&whole, open, &mut dice);
     for file in files(&whole) {
@@ -126,7 +128,8 @@ fn overwrite_and_delete(
     open: Open<'_>,
     dice: &mut Dice,
 ) -> (Content, Vec<(Bytes, Bytes)>) {
-    let (mut last, mut history) = (Content::new(), Vec::new());
+    let mut last = Content::new();
+    let mut history = Vec::new();
     for _ in 0..3 {
         let engine = open(folder).unwrap();
         for number in 0..100 {

@@ -102,7 +102,8 @@ impl SimDisk {
     #[must_use]
     pub fn copy(&self, seed: u64) -> Self {
         let mut state = self.0.lock().clone();
-        (state.dice, state.process) = (Dice::new(seed), Process::default());
+        state.dice = Dice::new(seed);
+        state.process = Process::default();
         let copy = Self::holding(state);
         copy.restart();
         copy
@@ -233,8 +234,11 @@ impl SimDisk {
     /// Ends all faults, for the next process.
     pub fn restart(&self) {
         let mut state = self.0.lock();
-        (state.power_for, state.works_for, state.room) = (None, None, u64::MAX);
-        (state.fails_next_sync, state.open_files_max) = (false, usize::MAX);
+        state.power_for = None;
+        state.works_for = None;
+        state.room = u64::MAX;
+        state.fails_next_sync = false;
+        state.open_files_max = usize::MAX;
     }
 
     /// Flips a bit of the named file, or of any file without a name. Returns the file and the
@@ -527,7 +531,8 @@ impl Files for SimDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         self.call()?.rename(Renamed::Moved { from, to });
         Ok(())
     }
@@ -602,7 +607,8 @@ impl LogFile for SimFile {
             Fate::Fails | Fate::IsCutOff => state.dice.below(bytes.len() + 1),
         };
         if written > 0 {
-            let (offset, bytes) = (offset as usize, bytes[..written].to_vec());
+            let offset = offset as usize;
+            let bytes = bytes[..written].to_vec();
             state.files[self.file].change(Change::Written { offset, bytes });
         }
         fate.error().map_or(Ok(()), Err)

@@ -47,7 +47,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         }
         let mut covered = before.cover();
         let mut unsent = self.values.iter().filter(|(dot, _)| !covered.covers(dot));
-        let (mut values, mut filled) = (Vec::new(), 0_usize);
+        let mut values = Vec::new();
+        let mut filled = 0_usize;
         let end = loop {
             let Some((dot, value)) = unsent.next() else {
                 break None;
@@ -70,7 +71,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         before: &CausalContext<A>,
         values: &[(Dot<A>, V)],
     ) -> Option<CausalContext<A>> {
-        let (mut vector, mut beyond) = (VersionVector::new(), Vec::new());
+        let mut vector = VersionVector::new();
+        let mut beyond = Vec::new();
         let mut dots = 0_u64;
         for (actor, known) in self.context.vector().iter() {
             // All dots up to the first value of another part are one entry of the vector. Each

@@ -54,7 +54,8 @@ impl Coordinator {
 /// Without siblings, one acknowledged write of each pair is lost.
 #[test]
 fn concurrent_puts_through_one_coordinator_are_siblings() {
-    let (mut coordinator, mut replica) = (Coordinator::new(1), Coordinator::new(2));
+    let mut coordinator = Coordinator::new(1);
+    let mut replica = Coordinator::new(2);
     for pair in 0..200 {
         let seen = coordinator.state.context().clone();
         for value in [2 * pair, 2 * pair + 1] {
@@ -78,7 +79,8 @@ fn sequential_puts_through_two_coordinators_are_no_siblings() {
         let mut late = Vec::new();
         let mut reply = CausalContext::new();
         for value in 0..200 {
-            let (at, other) = ((value % 2) as usize, (value as usize + 1) % 2);
+            let at = (value % 2) as usize;
+            let other = (value as usize + 1) % 2;
             let delta = coordinators[at].put(value, &reply);
             reply = delta.context().clone();
             if delivered_at_once {
@@ -100,7 +102,8 @@ fn sequential_puts_through_two_coordinators_are_no_siblings() {
 /// as old.
 #[test]
 fn puts_of_a_restarted_coordinator_are_not_ignored() {
-    let (mut coordinator, mut replica) = (Coordinator::new(1), Coordinator::new(2));
+    let mut coordinator = Coordinator::new(1);
+    let mut replica = Coordinator::new(2);
     let mut reply = CausalContext::new();
     for value in 0..10 {
         let delta = coordinator.put(value, &reply);

@@ -13,8 +13,10 @@ proptest! {
 
     #[test]
     fn vectors_match_maps_of_maxima(a in some_dots(), b in some_dots()) {
-        let (mut x, y) = (vector(&a), vector(&b));
-        let (mut model, other) = (maxima(&a), maxima(&b));
+        let mut x = vector(&a);
+        let y = vector(&b);
+        let mut model = maxima(&a);
+        let other = maxima(&b);
         prop_assert_eq!(x.iter().collect::<BTreeMap<_, _>>(), model.clone());
         prop_assert_eq!((x.len(), x.is_empty()), (model.len(), model.is_empty()));
         for dot in &b {
@@ -22,7 +24,8 @@ proptest! {
             prop_assert_eq!((x.get(&dot.actor), x.covers(dot)), (known, dot.counter <= known));
             let next = Dot::new(dot.actor, known + 1);
             prop_assert_eq!(x.next_dot(dot.actor), Some(next));
-            let (mut named, mut learnt) = (x.clone(), x.clone());
+            let mut named = x.clone();
+            let mut learnt = x.clone();
             prop_assert_eq!((named.increment(dot.actor), learnt.advance(next)), (Some(next), true));
             prop_assert_eq!(named, learnt);
         }
@@ -44,8 +47,10 @@ proptest! {
 
     #[test]
     fn contexts_match_sets_of_dots(a in some_dots(), b in some_dots()) {
-        let (mut x, y) = (CausalContext::new(), context(&b));
-        let (mut model, other) = (Dots::new(), set(&b));
+        let mut x = CausalContext::new();
+        let y = context(&b);
+        let mut model = Dots::new();
+        let other = set(&b);
         for dot in &a {
             prop_assert_eq!(x.insert(*dot), model.insert(*dot));
             prop_assert_eq!(dots(&x), model.clone());
@@ -86,7 +91,8 @@ proptest! {
 #[test]
 fn a_dot_with_counter_0_is_no_write() {
     let nothing = Dot::new(7_u64, 0);
-    let (mut vector, mut context) = (VersionVector::new(), CausalContext::new());
+    let mut vector = VersionVector::new();
+    let mut context = CausalContext::new();
     assert!(vector.covers(&nothing) && !vector.advance(nothing) && vector.is_empty());
     assert!(context.covers(&nothing) && !context.insert(nothing) && context.is_empty());
 }

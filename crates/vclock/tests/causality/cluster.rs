@@ -173,7 +173,8 @@ impl Cluster {
         let client = self.contexts[context % self.contexts.len()].clone();
         let node = &mut self.nodes[at];
         let mut record = node.record.clone();
-        let (id, position) = (node.id, record.position);
+        let id = node.id;
+        let position = record.position;
         let random = &mut self.random;
         let Ok((dot, position)) = issue_dot(id, position, record.state.context(), &client, || {
             Ok::<_, Infallible>(node.fresh_epoch(random))

@@ -27,7 +27,8 @@ fn each_rule_is_needed() {
         node: 0,
         context: 0,
     };
-    let (sync, back_up) = (Step::Sync { node: 0 }, Step::BackUp { node: 0 });
+    let sync = Step::Sync { node: 0 };
+    let back_up = Step::BackUp { node: 0 };
     let restore = Step::Restore { node: 0, backup: 0 };
     let unnoticed = Rules {
         void_after_restore: false,

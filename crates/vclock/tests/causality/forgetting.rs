@@ -31,7 +31,8 @@ proptest! {
         macro_rules! check {
             ($clock:ty) => {
                 let [mut a, mut b] = known.clone().map(<$clock>::from_iter);
-                let (order, mut merged) = (a.partial_cmp(&b), a.clone());
+                let order = a.partial_cmp(&b);
+                let mut merged = a.clone();
                 let news = merged.merge(&b);
                 for clock in [&mut a, &mut b, &mut merged] {
                     prop_assert_eq!(clock.forget(&actor), !retired.is_empty());

@@ -31,7 +31,9 @@ proptest! {
     fn join_is_commutative_associative_and_idempotent(world in world()) {
         let state = |at: usize| world.replicas[at].state.clone();
         let join = |mut a: Siblings<u32>, b: Siblings<u32>| { a.join(b); a };
-        let (a, b, c) = (state(0), state(1), state(2));
+        let a = state(0);
+        let b = state(1);
+        let c = state(2);
         prop_assert_eq!(join(a.clone(), b.clone()), join(b.clone(), a.clone()));
         prop_assert_eq!(
             join(join(a.clone(), b.clone()), c.clone()),
@@ -51,7 +53,8 @@ proptest! {
             (Just(world), Just(twice).prop_shuffle())
         }),
     ) {
-        let (mut state, mut history) = (Siblings::new(), History::default());
+        let mut state = Siblings::new();
+        let mut history = History::default();
         for at in &order {
             let write = &world.writes[*at];
             state.join_ref(&write.delta);
@@ -86,7 +89,8 @@ proptest! {
     ) {
         let joined = world.replicas_joined(0..world.replicas.len());
         for state in world.replicas.iter().map(|replica| &replica.state).chain([&joined]) {
-            let (mut parts, mut before) = (Vec::new(), CausalContext::new());
+            let mut parts = Vec::new();
+            let mut before = CausalContext::new();
             let mut half_way = world.replicas[0].state.clone();
             while let Some(part) = state.part_after(&before, room, |_| 1) {
                 prop_assert!(part.len() <= room.max(1));
@@ -107,7 +111,8 @@ proptest! {
                 let at = swap.index(parts.len());
                 parts.rotate_left(at);
             }
-            let (mut whole, mut replica) = (Siblings::new(), world.replicas[0].state.clone());
+            let mut whole = Siblings::new();
+            let mut replica = world.replicas[0].state.clone();
             let mut expected = replica.clone();
             expected.join_ref(state);
             for part in &parts {
@@ -132,7 +137,8 @@ proptest! {
     fn causal_order_of_states_is_the_subset_order_of_their_histories(world in world()) {
         for a in &world.replicas {
             for b in &world.replicas {
-                let (x, y) = (a.history.dots(), b.history.dots());
+                let x = a.history.dots();
+                let y = b.history.dots();
                 prop_assert_eq!(a.state.context() <= b.state.context(), x.is_subset(&y));
                 prop_assert_eq!(a.state.context() >= b.state.context(), x.is_superset(&y));
             }

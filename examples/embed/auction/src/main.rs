@@ -56,7 +56,9 @@ async fn main() -> Result<(), Error> {
             .insert(NodeId::from_name(name), socket.local_addr()?);
         Ok(socket)
     };
-    let (_at_oslo, at_lima, at_pune) = (bind("oslo")?, bind("lima")?, bind("pune")?);
+    let _at_oslo = bind("oslo")?;
+    let at_lima = bind("lima")?;
+    let at_pune = bind("pune")?;
 
     let lima = start("lima", &root, &tcp)?;
     tokio::spawn(tcp::serve(at_lima.listen(128)?, lima));

@@ -19,7 +19,8 @@ struct Folder {
 
 impl Folder {
     fn read(path: &Path) -> Result<Self, Box<dyn Error>> {
-        let (mut files, trees) = (BTreeMap::new(), HashTrees::new(true));
+        let mut files = BTreeMap::new();
+        let trees = HashTrees::new(true);
         for entry in fs::read_dir(path)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let token = Token::of(b"", name.as_bytes());

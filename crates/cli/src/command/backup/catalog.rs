@@ -32,7 +32,8 @@ pub(super) async fn read(nodes: &Nodes) -> Result<Catalog> {
         let is_closed = |settings: KeyspaceSettings| settings.pending || settings.dropped.is_some();
         if !setting.value.parse().is_ok_and(is_closed) {
             let mut keyspace = Keyspace::default();
-            (keyspace.settings, keyspace.incarnation) = (setting.value, setting.incarnation);
+            keyspace.settings = setting.value;
+            keyspace.incarnation = setting.incarnation;
             catalog.keyspaces.insert(name.to_owned(), keyspace);
         }
     }
@@ -40,7 +41,8 @@ pub(super) async fn read(nodes: &Nodes) -> Result<Catalog> {
 }
 
 pub(super) async fn read_tokens(nodes: &Nodes) -> Result<Vec<String>> {
-    let (mut tokens, mut next) = (Vec::new(), Some(0));
+    let mut tokens = Vec::new();
+    let mut next = Some(0);
     while let Some(first) = next {
         let read = |node: Services, request| async { node.backups().read_tokens(request).await };
         let page = nodes.call(None, &ReadTokensRequest { first }, read).await?;
@@ -76,7 +78,8 @@ impl Additions {
                 .map(|record| (record.id, record))
                 .collect::<BTreeMap<_, _>>()
         };
-        let (mut tokens, now_s) = (records(&backup.catalog), now_ms()? / 1_000);
+        let mut tokens = records(&backup.catalog);
+        let now_s = now_ms()? / 1_000;
         for (id, record) in later.iter().flat_map(|catalog| records(catalog)) {
             if record.hash.is_none() && tokens.contains_key(&id) {
                 tokens.insert(id, record);

@@ -78,10 +78,8 @@ pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<(
 async fn plan(args: &CreateBackupArgs, nodes: &Nodes) -> Result<Manifest> {
     let mut plan = Manifest::default();
     plan.began_ms = now_ms()?;
-    (plan.cluster, plan.cluster_id) = (
-        nodes.status.cluster_name.clone(),
-        nodes.status.cluster_id.clone(),
-    );
+    plan.cluster = nodes.status.cluster_name.clone();
+    plan.cluster_id = nodes.status.cluster_id.clone();
     plan.selection = args.keyspaces.iter().cloned().collect();
     plan.catalog = catalog::read(nodes).await?;
     if !plan.selection.is_empty() {
@@ -187,10 +185,8 @@ async fn check_keyspaces(plan: &Manifest, nodes: &Nodes) -> Result<()> {
         .keys()
         .filter(|name| plan.selection.is_empty() || plan.selection.contains(*name));
     for name in wanted {
-        let (before, after) = (
-            is_linearizable(&plan.catalog, name),
-            is_linearizable(&now, name),
-        );
+        let before = is_linearizable(&plan.catalog, name);
+        let after = is_linearizable(&now, name);
         if before.unwrap_or(false) != after.unwrap_or(false) {
             let message = format!("keyspace {name:?} has got another kind during the backup");
             return Err(Error::NotDone(message).with_hint("repeat the command"));
@@ -233,8 +229,10 @@ impl Copying<'_> {
             ..self.request.clone()
         };
         let width = u64::MAX / u64::from(SHARDS) + 1;
-        let (first, share) = (width * u64::from(number), &self.shares[number as usize]);
-        let (mut writer, mut near) = (self.draft.shard(number, now_ms()?).await?, first);
+        let first = width * u64::from(number);
+        let share = &self.shares[number as usize];
+        let mut writer = self.draft.shard(number, now_ms()?).await?;
+        let mut near = first;
         while let Some(cursor) = writer.cursor() {
             let page = self.pages.read(&request, cursor, Some(Token(near))).await?;
             near = page.next_token.max(first);

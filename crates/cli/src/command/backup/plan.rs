@@ -41,7 +41,8 @@ pub(super) fn targets(
     present: &Catalog,
     replicas: u32,
 ) -> Result<Targets> {
-    let (usage, mut named) = (backup.usage(), args.keyspaces.clone());
+    let usage = backup.usage();
+    let mut named = args.keyspaces.clone();
     if named.is_empty() {
         named = usage
             .keys()
@@ -54,7 +55,8 @@ pub(super) fn targets(
             .get(ClusterSettings::REQUIRE_KEYSPACES)
             .is_some_and(|value| value == "on")
     };
-    let (mut targets, mut taken) = (Targets::new(), BTreeSet::new());
+    let mut targets = Targets::new();
+    let mut taken = BTreeSet::new();
     for (old, name) in named {
         let Some(&usage) = usage.get(&old) else {
             let known: Vec<&str> = usage.keys().map(String::as_str).take(20).collect();

@@ -31,7 +31,8 @@ const REFUSALS_SHOWN: u64 = 20;
 pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result<()> {
     let wanted = args.keyspaces.iter().map(|(old, _)| old.clone()).collect();
     let (repository, backup) = choose(&args.chosen, &wanted).await?;
-    let (manifest, nodes) = (backup.manifest(), Nodes::connect(&args.connect).await?);
+    let manifest = backup.manifest();
+    let nodes = Nodes::connect(&args.connect).await?;
     let present = catalog::read(&nodes).await?;
     let mut targets = plan::targets(args, manifest, &present, nodes.status.replicas)?;
     let checkpoints = Checkpoints::of(&nodes, &manifest.name, &targets);
@@ -284,7 +285,8 @@ impl Copying<'_> {
                     saved = Instant::now();
                 }
             }
-            (self.at.shard, self.at.records) = (self.at.shard + 1, 0);
+            self.at.shard = self.at.shard + 1;
+            self.at.records = 0;
         }
         self.checkpoint().await
     }

@@ -105,7 +105,8 @@ fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>)> {
 
 /// Passes on the rows up to the first error, for as long as they are taken.
 fn read(reader: Reader<impl Read>, to: &mpsc::Sender<Chunk>) {
-    let (mut chunk, mut bytes) = (Chunk::new(), 0);
+    let mut chunk = Chunk::new();
+    let mut bytes = 0;
     for row in reader {
         let is_last = row.is_err();
         bytes += row.as_ref().map_or(0, |row| row.text.len());

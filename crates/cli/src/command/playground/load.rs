@@ -33,7 +33,8 @@ async fn send(
 
 fn replacing(value: String, content_type: &str) -> Write {
     let mut write = Write::put(value);
-    (write.replace, write.content_type) = (true, Some(content_type.to_owned()));
+    write.replace = true;
+    write.content_type = Some(content_type.to_owned());
     write
 }
 
@@ -60,7 +61,8 @@ pub(super) async fn fill(client: &Client) -> Result<()> {
 
 /// Sends 50 requests a second, until it is dropped. Tea is in demand.
 pub(super) async fn run(client: &Client) {
-    let (mut ticks, mut sent) = (interval(EVERY), FuturesUnordered::new());
+    let mut ticks = interval(EVERY);
+    let mut sent = FuturesUnordered::new();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for number in 0_usize.. {
         loop {
@@ -124,7 +126,8 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
         let product = PRODUCTS[(2 * items.len() + side) % PRODUCTS.len()];
         items.push(product.to_owned());
         let mut write = Write::put(serde_json::json!(items).to_string());
-        (write.context, write.content_type) = (context, Some(JSON.to_owned()));
+        write.context = context;
+        write.content_type = Some(JSON.to_owned());
         let request = Request::new("default", "cart", write);
         let written: Result<Values, _> = node.send(&Access::default(), request).await;
         written.map_err(|failure| failed(format!("{}: {failure}", shown.name)))?;

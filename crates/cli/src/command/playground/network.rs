@@ -47,7 +47,8 @@ impl Connector for Plug {
         self.reaches(address)?;
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let (plug, to) = (self.clone(), address.to_owned());
+        let plug = self.clone();
+        let to = address.to_owned();
         Ok(Link { stream, plug, to })
     }
 }

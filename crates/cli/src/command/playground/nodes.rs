@@ -142,7 +142,8 @@ impl Nodes {
 
     pub(super) async fn kill(&self, name: &str) -> Result<String> {
         let _starting = self.has_ended.lock().await;
-        let (at, mut slots) = (self.find(name)?, self.slots.lock());
+        let at = self.find(name)?;
+        let mut slots = self.slots.lock();
         let others = slots
             .iter()
             .filter(|(shown, node)| shown.name != name && node.is_some());
@@ -218,13 +219,19 @@ impl Nodes {
         let others = self.all().into_iter().filter(|other| other.is_running);
         config.seeds = others.map(|other| other.address).collect();
         config.bootstrap = config.seeds.is_empty();
-        (config.cluster, config.name) = ("playground".to_owned(), shown.name.clone());
-        (config.listen, config.zone) = (shown.address.clone(), shown.zone.to_owned());
-        (config.engine, config.data_dir) = (EngineKind::Log, self.folder.join(&shown.name));
-        (config.gossip_interval_ms, config.partitions) = (GOSSIP_INTERVAL_MS, PARTITIONS);
+        config.cluster = "playground".to_owned();
+        config.name = shown.name.clone();
+        config.listen = shown.address.clone();
+        config.zone = shown.zone.to_owned();
+        config.engine = EngineKind::Log;
+        config.data_dir = self.folder.join(&shown.name);
+        config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
+        config.partitions = PARTITIONS;
         config.redis_listen = Some(shown.redis.clone());
-        let (own, cut_off) = (shown.address.clone(), Arc::clone(&self.cut_off));
-        let (plug, began) = (Plug { own, cut_off }, Instant::now());
+        let own = shown.address.clone();
+        let cut_off = Arc::clone(&self.cut_off);
+        let plug = Plug { own, cut_off };
+        let began = Instant::now();
         loop {
             match Node::builder(config.clone()).start_over(plug.clone()).await {
                 // The tasks of a killed node take a moment to end.

@@ -554,7 +554,8 @@ mod tests {
             number,
             proposer: NodeId(1),
         };
-        let (one, other) = (PartitionId(1), PartitionId(2));
+        let one = PartitionId(1);
+        let other = PartitionId(2);
         let positions = Positions([(NodeId(3), Position::Complete)].into());
         let load = |number, partition| load_transfer_progress(&store, change(number), partition);
         save_transfer_progress(&store, change(7), [(one, positions.clone())]).unwrap();
@@ -616,7 +617,8 @@ mod tests {
             weight: NonZeroU32::new(weight).unwrap(),
             zone: Zone::from(zone),
         };
-        let (configured, ordered) = (place(100, "a b"), place(300, ""));
+        let configured = place(100, "a b");
+        let ordered = place(300, "");
         assert_eq!(
             load_weight_and_zone(&store, &configured).unwrap(),
             configured

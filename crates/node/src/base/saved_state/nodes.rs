@@ -68,8 +68,11 @@ pub(super) fn nodes_from_text(
     }
     for line in processes.lines() {
         let mut fields = line.split(' ');
-        let (id, generation, process) = (fields.next()?, fields.next()?, fields.next()?);
-        let (generation, process): (u64, u64) = (generation.parse().ok()?, process.parse().ok()?);
+        let id = fields.next()?;
+        let generation = fields.next()?;
+        let process = fields.next()?;
+        let generation: u64 = generation.parse().ok()?;
+        let process: u64 = process.parse().ok()?;
         // Another release may have saved a later generation without its process.
         if let Some(node) = nodes.get_mut(&id.parse().ok()?)
             && node.generation == generation

@@ -300,7 +300,8 @@ fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
 }
 
 fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {
-    let (rings, mark) = (&inputs.rings, inputs.mark);
+    let rings = &inputs.rings;
+    let mark = inputs.mark;
     let facts = gossip.facts();
     let open = facts.and_then(ClusterFacts::open_id);
     let stage = open.and_then(|open| mark.and_then(|mark| mark.stage_of(open)));
@@ -416,12 +417,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_membership_of_a_node_conforms() {
-        let (me, now) = (NodeId(1), std::time::Instant::now());
+        let me = NodeId(1);
+        let now = std::time::Instant::now();
         let local = LocalNode::new(me, 1, "n1:7070");
         let mut gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
         let facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(me)).unwrap();
         gossip.set_facts(facts).unwrap();
-        let (quorums, gossip) = (NodeConfig::default().quorums(), GossipHandle::new(gossip));
+        let quorums = NodeConfig::default().quorums();
+        let gossip = GossipHandle::new(gossip);
         let members = ViewPublisher::new(me, quorums, gossip, None, [].into(), [].into());
         check_membership(&members.unwrap());
     }

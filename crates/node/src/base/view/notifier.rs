@@ -94,7 +94,8 @@ mod tests {
         let woken = Arc::<Mutex<Vec<usize>>>::default();
         let mut tasks = tokio::task::JoinSet::new();
         for number in 0..50 {
-            let (mut subscriber, woken) = (notifier.subscribe(), Arc::clone(&woken));
+            let mut subscriber = notifier.subscribe();
+            let woken = Arc::clone(&woken);
             tasks.spawn(async move {
                 subscriber.changed().await;
                 woken.lock().push(number);

@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn successes_are_reported_every_100_ms_at_most() {
-        let (throttle, begin) = (ReportThrottle::default(), Instant::now());
+        let throttle = ReportThrottle::default();
+        let begin = Instant::now();
         let should_report = |node, reached, ms| {
             throttle.should_report(NodeId(node), reached, begin + Duration::from_millis(ms))
         };

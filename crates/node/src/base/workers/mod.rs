@@ -172,7 +172,8 @@ impl Worker {
         };
         self.count_round();
         let _waiting = self.waiting(State::Backoff);
-        let (mut changes, before) = (self.cluster.changes(), self.cluster.view());
+        let mut changes = self.cluster.changes();
+        let before = self.cluster.view();
         let is_same = || {
             let now = self.cluster.view();
             now.live == before.live && now.fence == before.fence
@@ -211,13 +212,16 @@ impl Worker {
     /// Reports how much of a pass is done.
     pub(crate) fn progress(&self, done: usize, total: usize, unit: &'static str) {
         let mut status = self.status.lock();
-        (status.done, status.total, status.unit) = (done as u64, Some(total as u64), unit);
+        status.done = done as u64;
+        status.total = Some(total as u64);
+        status.unit = unit;
     }
 
     /// Adds to the work done since the start, for a worker without passes.
     pub(crate) fn did(&self, amount: u64, unit: &'static str) {
         let mut status = self.status.lock();
-        (status.done, status.unit) = (status.done + amount, unit);
+        status.done = status.done + amount;
+        status.unit = unit;
     }
 
     /// The status for operators.
@@ -228,7 +232,8 @@ impl Worker {
 
     fn count_round(&self) {
         let mut status = self.status.lock();
-        let (failure, before) = (status.failure.take(), status.failed_rounds);
+        let failure = status.failure.take();
+        let before = status.failed_rounds;
         status.rounds += 1;
         status.failed_rounds = failure.as_ref().map_or(0, |_| before.saturating_add(1));
         drop(status);

@@ -12,10 +12,12 @@ use crate::NodeConfig;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn worker(is_critical: bool) -> Arc<Worker> {
-    let (me, now) = (NodeId(1), Instant::now().into_std());
+    let me = NodeId(1);
+    let now = Instant::now().into_std();
     let local = LocalNode::new(me, 1, "n1:7070");
     let gossip = Gossip::new(Config::new("test"), local, Default::default(), 1, now).unwrap();
-    let (quorums, gossip) = (NodeConfig::default().quorums(), GossipHandle::new(gossip));
+    let quorums = NodeConfig::default().quorums();
+    let gossip = GossipHandle::new(gossip);
     let cluster = ViewPublisher::new(me, quorums, gossip, None, [].into(), [].into()).unwrap();
     let rules = Rules {
         is_critical,
@@ -31,7 +33,8 @@ fn worker(is_critical: bool) -> Arc<Worker> {
 
 /// Runs a loop that calls `begin` with the number of its start, and then has a round each second.
 fn spawn(worker: &Arc<Worker>, begin: fn(u32) -> Result<(), Error>) -> JoinHandle<Error> {
-    let (worker, mut starts) = (Arc::clone(worker), 0);
+    let worker = Arc::clone(worker);
+    let mut starts = 0;
     tokio::spawn(async move {
         let start = || {
             let worker = Arc::clone(&worker);

@@ -114,7 +114,8 @@ async fn fetch(
     catalog: &Catalog,
     from: NodeId,
 ) -> Result<(Standing, u64), ReplicaError> {
-    let (mut next, mut first) = (0, None);
+    let mut next = 0;
+    let mut first = None;
     loop {
         let question = Question::Fetch(catalog.state.lock().table.fetch(next));
         let page: Response = question.ask(base, from, TIMEOUT).await?;
@@ -130,7 +131,8 @@ async fn fetch(
             }
             return Ok((standing, digest));
         };
-        (next, first) = (further, Some((standing, digest)));
+        next = further;
+        first = Some((standing, digest));
     }
 }
 

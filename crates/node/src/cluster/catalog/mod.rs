@@ -91,7 +91,9 @@ impl Catalog {
                 state.table.merge(record);
             } else {
                 tracing::warn!("damaged record of the catalog");
-                (state.is_voter, state.has_copy, state.are_flags_unsaved) = (false, false, true);
+                state.is_voter = false;
+                state.has_copy = false;
+                state.are_flags_unsaved = true;
             }
         }
         let catalog = Self {
@@ -117,8 +119,10 @@ impl Catalog {
             state.unsaved.insert(record.name.clone());
             state.table.merge(record);
         }
-        (state.has_copy, state.is_voter) = (has_copy, is_voter);
-        (state.is_on, state.are_flags_unsaved) = (true, true);
+        state.has_copy = has_copy;
+        state.is_voter = is_voter;
+        state.is_on = true;
+        state.are_flags_unsaved = true;
         self.tell_all(&state);
     }
 
@@ -256,10 +260,12 @@ impl Catalog {
     fn promote(&self, losses: Option<u64>) {
         let mut state = self.state.lock();
         if losses == Some(state.losses) && !state.is_voter {
-            (state.is_voter, state.are_flags_unsaved) = (true, true);
+            state.is_voter = true;
+            state.are_flags_unsaved = true;
         }
         if !state.has_copy {
-            (state.has_copy, state.are_flags_unsaved) = (true, true);
+            state.has_copy = true;
+            state.are_flags_unsaved = true;
             self.tell(&state, &[]);
         }
     }

@@ -68,7 +68,8 @@ impl<'a> Order<'a> {
         name: &str,
         mut next: impl FnMut(&Entry) -> Result<Option<Next>, AdminError>,
     ) -> Result<Entry, AdminError> {
-        let (catalog, id) = (self.catalog, self.catalog.random());
+        let catalog = self.catalog;
+        let id = self.catalog.random();
         // The entry that this order was last proposed to follow.
         let mut follows: Option<Entry> = None;
         loop {
@@ -193,10 +194,8 @@ impl<'a> Order<'a> {
     /// Merges a record into all nodes that can be reached. With a ballot, waits only until a majority
     /// has granted it or a member has refused it.
     async fn round(&self, record: &Record, ballot: Option<Ballot>) -> Round {
-        let (cluster, until) = (
-            &self.base.cluster,
-            self.deadline.min(Instant::now() + ANSWER_MAX),
-        );
+        let cluster = &self.base.cluster;
+        let until = self.deadline.min(Instant::now() + ANSWER_MAX);
         let mut round = Round {
             members: Members::new(&cluster.view(), cluster.given_up()),
             reached: BTreeSet::new(),

@@ -168,7 +168,8 @@ mod tests {
                 .entry
                 .after((order as u64, 0), 0, Some(order.to_string()));
             let next = found.proposal.clone().map_or(own, |open| *open);
-            (*granted, *proposal) = (BTreeSet::new(), Some(Entry { ballot, ..next }));
+            *granted = BTreeSet::new();
+            *proposal = Some(Entry { ballot, ..next });
         }
 
         fn key(&self) -> String {
@@ -178,7 +179,9 @@ mod tests {
 
     #[test]
     fn in_no_interleaving_two_orders_are_confirmed_as_the_same_version() {
-        let (mut seen, mut open, mut both) = (BTreeSet::new(), vec![World::default()], 0);
+        let mut seen = BTreeSet::new();
+        let mut open = vec![World::default()];
+        let mut both = 0;
         while let Some(world) = open.pop() {
             if let [first, second] = &world.confirmed[..] {
                 assert!(first.version != second.version || first.orders == second.orders);

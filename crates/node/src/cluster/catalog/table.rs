@@ -125,7 +125,8 @@ impl Table {
 
     /// Returns the records of the buckets that differ, and the bucket at which the next page begins.
     pub(super) fn page(&self, fetch: &Fetch) -> (Vec<Record>, Option<u32>) {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for (id, bucket) in self.buckets.range(fetch.first..) {
             if bytes >= PAGE_BYTES {
                 return (page, Some(*id));
@@ -193,11 +194,14 @@ mod tests {
 
     /// Returns the numbers of records and pages that were fetched.
     fn pull(to: &mut Table, from: &Table) -> (usize, usize) {
-        let (mut next, mut records, mut pages) = (Some(0), 0, 0);
+        let mut next = Some(0);
+        let mut records = 0;
+        let mut pages = 0;
         while let Some(first) = next {
             let page;
             (page, next) = from.page(&to.fetch(first));
-            (records, pages) = (records + page.len(), pages + 1);
+            records = records + page.len();
+            pages = pages + 1;
             for record in page {
                 to.merge(record);
             }
@@ -206,7 +210,8 @@ mod tests {
     }
 
     fn token(number: u64, rank: u64) -> Record {
-        let (value, kept_until_s) = (Some("x".repeat(200)), Some(number));
+        let value = Some("x".repeat(200));
+        let kept_until_s = Some(number);
         let entry = Entry {
             rank,
             value,
@@ -223,7 +228,8 @@ mod tests {
             theirs in vec(record(), 0..8),
         ) {
             let all = table(ours.iter().chain(&theirs).rev().cloned());
-            let (mut ours, mut theirs) = (table(ours), table(theirs));
+            let mut ours = table(ours);
+            let mut theirs = table(theirs);
             pull(&mut ours, &theirs);
             pull(&mut theirs, &ours);
             for merged in [&ours, &theirs] {
@@ -236,7 +242,8 @@ mod tests {
 
     #[test]
     fn only_the_difference_is_fetched() {
-        let (mut ours, mut theirs) = (Table::default(), table((0..10_000).map(|n| token(n, 0))));
+        let mut ours = Table::default();
+        let mut theirs = table((0..10_000).map(|n| token(n, 0)));
         assert_eq!(pull(&mut ours, &theirs), (10_000, 3));
         assert_eq!(pull(&mut ours, &theirs), (0, 1));
         theirs.merge(token(5, 1));

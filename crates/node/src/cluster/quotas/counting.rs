@@ -30,7 +30,8 @@ pub(super) async fn count_owned(
     counted_under: &mut Option<Arc<View>>,
     worker: &Worker,
 ) -> Result<(), Error> {
-    let (all, view) = (quotas.tallies.load_full(), base.cluster.view());
+    let all = quotas.tallies.load_full();
+    let view = base.cluster.view();
     let before = counted_under.replace(Arc::clone(&view));
     // Between two changes a partition may have been lost and deleted, which no tally follows.
     let has_missed_ring = before
@@ -125,7 +126,8 @@ impl<'a> Reader<'a> {
             let mut after = None;
             loop {
                 self.pause_after_step().await;
-                let (from, began) = (after.take(), Instant::now());
+                let from = after.take();
+                let began = Instant::now();
                 let visit = |key: ObjectKey, usage, bytes| {
                     each(&key, usage);
                     *sums.entry(key.keyspace().clone()).or_default() += usage;

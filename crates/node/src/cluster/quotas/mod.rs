@@ -62,8 +62,10 @@ impl Quotas {
         &self,
         keyspaces: impl Iterator<Item = (&'a Keyspace, &'a KeyspaceSettings)>,
     ) {
-        let (known_tallies, known_rates) = (self.tallies.load(), self.rates.load());
-        let (mut tallies, mut rates) = (Map::default(), Map::default());
+        let known_tallies = self.tallies.load();
+        let known_rates = self.rates.load();
+        let mut tallies = Map::default();
+        let mut rates = Map::default();
         for (name, settings) in keyspaces {
             if settings.keys_max.or(settings.bytes_max).is_some() {
                 let known = known_tallies.get(name).cloned();

@@ -90,7 +90,8 @@ impl Tally {
             return self.sample();
         };
         let correction = |of: fn(&Usage) -> i64| {
-            let (recent, reported) = (|| self.recent.iter().map(of), of(&reported));
+            let recent = || self.recent.iter().map(of);
+            let reported = of(&reported);
             reported - reported.clamp(recent().min().unwrap_or(0), recent().max().unwrap_or(0))
         };
         self.sample()

@@ -22,7 +22,8 @@ pub(super) fn load(store: &ObjectStore, gossip: &GossipHandle) -> Result<(), Err
 /// Makes the store refuse writes to the keyspaces whose drop is agreed, and to no others.
 pub(crate) fn refuse_writes(store: &ObjectStore, gossip: &GossipHandle) {
     gossip.with(|gossip| {
-        let (refused, agreed) = (store.dropped_keyspaces(), gossip.agreed_drops());
+        let refused = store.dropped_keyspaces();
+        let agreed = gossip.agreed_drops();
         // A member that has agreed may be unknown again later, such as after its restart.
         let drops = gossip.settings().drops();
         let drops = drops.iter().filter_map(|(name, number)| {

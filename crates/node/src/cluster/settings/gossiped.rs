@@ -112,7 +112,8 @@ pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error
             return Err(Error::OlderDisk { why: why.into() });
         }
         save(base, features, &mut saving, &newer).await?;
-        let (version, writer) = (newer.version(), newer.writer());
+        let version = newer.version();
+        let writer = newer.writer();
         tracing::info!(version, %writer, "cluster settings changed");
     } else if !base.keyspaces.is_known() && gossip.with(|gossip| has_met_member(gossip)) {
         // Its cluster has no record.

@@ -83,7 +83,8 @@ impl InForce {
             .keyspaces()
             .into_iter()
             .filter_map(|(name, settings)| {
-                let (keyspace, settings) = (Keyspace::new(&name).ok()?, Some(settings));
+                let keyspace = Keyspace::new(&name).ok()?;
+                let settings = Some(settings);
                 Some(Defined {
                     keyspace,
                     settings,
@@ -96,7 +97,9 @@ impl InForce {
 
     /// Applies changes of the catalog.
     pub(super) fn apply(&self, changes: &Changes<'_>) {
-        let (mut listed, mut defined, mut tokens) = (self.listed.lock(), Vec::new(), Vec::new());
+        let mut listed = self.listed.lock();
+        let mut defined = Vec::new();
+        let mut tokens = Vec::new();
         let mut has_denials = false;
         for (name, entry) in &changes.entries {
             match (Name::of(name), entry.value.clone()) {
@@ -171,7 +174,8 @@ impl InForce {
                     .insert(defined.keyspace.as_str().into(), defined.into());
                 changes_quotas |= before.is_some_and(|before| has_quota(&before));
             }
-            (table.is_known, table.requires_creation) = (is_known, requires_creation);
+            table.is_known = is_known;
+            table.requires_creation = requires_creation;
         });
         if changes_quotas {
             self.quotas.apply(self.keyspaces.table().created());

@@ -65,7 +65,8 @@ impl std::ops::Deref for Features {
 impl Features {
     /// Loads and applies what was saved.
     pub(crate) fn open(base: &Base, quotas: Arc<Quotas>) -> Result<Self, Error> {
-        let (store, gossip) = (&base.store, base.cluster.gossip());
+        let store = &base.store;
+        let gossip = base.cluster.gossip();
         let supported = Feature::KNOWN
             .iter()
             .filter(|feature| !feature.needs_catalog() || base.transport.carries_catalog());

@@ -47,7 +47,8 @@ pub(crate) async fn change(
     }
     // Each change is checked as if the settings of the request held, and these are ordered first.
     let is_setting = |name: &str| matches!(Name::of(name), Name::Setting(_));
-    let (mut named, mut settings) = (Vec::new(), changes.to_vec());
+    let mut named = Vec::new();
+    let mut settings = changes.to_vec();
     settings.retain(|(name, _)| is_setting(name));
     for (name, value) in changes {
         let name = match Name::of(name) {
@@ -286,7 +287,8 @@ fn next_keyspace(
     entry: &Entry,
 ) -> Result<Option<Next>, AdminError> {
     Keyspace::new(keyspace).map_err(invalid)?;
-    let (order, saved) = (KeyspaceOrder::of(value), settings_in(entry));
+    let order = KeyspaceOrder::of(value);
+    let saved = settings_in(entry);
     let before = saved.filter(|settings| settings.dropped.is_none());
     let name = KeyspaceSettings::name_of(keyspace);
     let check = |value| {
@@ -359,7 +361,8 @@ async fn change_record(
         };
         let known =
             gossip.with(|gossip| gossip.newer_settings().unwrap_or_else(|| gossip.settings()));
-        let (mut changed, mut values) = (Changed::default(), Vec::new());
+        let mut changed = Changed::default();
+        let mut values = Vec::new();
         for (name, value) in changes {
             let before = known.get(name);
             changed

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn revoked_and_expired_tokens_take_no_room() {
-        let (tokens, hash) = (ClusterTokens::default(), Token::create(1).unwrap().hash());
+        let tokens = ClusterTokens::default();
+        let hash = Token::create(1).unwrap().hash();
         let values = [(1, 50, Some(hash)), (2, 50, None), (3, 9, Some(hash))].map(
             |(id, expires_s, hash)| {
                 let identity = "shop read".parse().unwrap();

@@ -148,7 +148,8 @@ impl Clock {
     /// Returns the present time with its bounds.
     pub(crate) fn read(&self) -> Reading {
         let mut history = self.history.lock();
-        let (machine_ms, at) = (self.machine_ms(), Instant::now());
+        let machine_ms = self.machine_ms();
+        let at = Instant::now();
         let reading = |time, basis| Reading {
             time,
             basis,
@@ -173,10 +174,13 @@ impl Clock {
             (time, members == Some(1))
         });
         if planted::is(Bug::ClockNotCorrected) {
-            (time.now_ms, time.earliest_ms, time.latest_ms) = (machine_ms, machine_ms, machine_ms);
+            time.now_ms = machine_ms;
+            time.earliest_ms = machine_ms;
+            time.latest_ms = machine_ms;
         }
         if planted::is(Bug::UncertaintyIgnored) {
-            (time.earliest_ms, time.latest_ms) = (time.now_ms, time.now_ms);
+            time.earliest_ms = time.now_ms;
+            time.latest_ms = time.now_ms;
         }
         history.is_outdated = true;
         if time.heard == 1 && !is_alone {
@@ -234,7 +238,8 @@ impl Clock {
     /// Compares the clock of the machine with those in all messages of members, which a node that
     /// they refuse gets too.
     pub(crate) fn check(&self) -> ClockCheck {
-        let (ms, now) = (self.machine_ms(), Instant::now().into_std());
+        let ms = self.machine_ms();
+        let now = Instant::now().into_std();
         self.gossip
             .with(|gossip| gossip.check_clock(now, ms, self.skew_max))
     }
@@ -255,12 +260,15 @@ impl Clock {
             let side = if ahead_ms < 0 { "behind" } else { "ahead of" };
             format!("it is {by:?} {side} the others'")
         };
-        let (reading, check) = (self.read(), self.check());
+        let reading = self.read();
+        let check = self.check();
         if reading.is_corrected() && reading.basis != Basis::Disputed {
             let apart = apart(reading.correction_ms().saturating_neg());
             return Some(format!("{apart}, and the node corrects it"));
         }
-        let (apart, agreeing, heard) = (apart(check.ahead_ms), check.agreeing, check.heard);
+        let apart = apart(check.ahead_ms);
+        let agreeing = check.agreeing;
+        let heard = check.heard;
         (!check.agrees()).then(|| {
             format!("{apart}, and agrees with {agreeing} of {heard} members, including this one")
         })
@@ -269,7 +277,8 @@ impl Clock {
     /// Describes why values may not expire on time; `None` if they do.
     pub(crate) fn doubt(&self) -> Option<String> {
         let Reading { time, basis, .. } = self.read();
-        let (uncertainty, disputed) = (time.uncertainty(), "no majority of the clocks agrees");
+        let uncertainty = time.uncertainty();
+        let disputed = "no majority of the clocks agrees";
         match basis {
             Basis::Majority if uncertainty <= NOTABLE => None,
             Basis::Majority => Some(format!("most clocks agree only within {uncertainty:?}")),

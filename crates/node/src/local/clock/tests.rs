@@ -20,8 +20,10 @@ struct Node {
 
 impl Node {
     fn among(members: u64) -> Self {
-        let (began, ahead_ms) = (Instant::now(), Arc::new(AtomicI64::new(0)));
-        let (local, now) = (LocalNode::new(NodeId(1), 1, "a:1"), began.into_std());
+        let began = Instant::now();
+        let ahead_ms = Arc::new(AtomicI64::new(0));
+        let local = LocalNode::new(NodeId(1), 1, "a:1");
+        let now = began.into_std();
         let mut gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
         let mut facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
         facts.current.members = (1..=members).map(|id| Member::new(NodeId(id))).collect();
@@ -49,7 +51,8 @@ impl Node {
             interval: Duration::from_secs(1),
             wall_clock_ms: NonZeroU64::new(true_ms(self.began).wrapping_add_signed(ahead_ms)),
         };
-        let (now, gossip) = (Instant::now().into_std(), &self.clock.gossip);
+        let now = Instant::now().into_std();
+        let gossip = &self.clock.gossip;
         gossip.with(|gossip| gossip.measure_clock(now, now, &response));
     }
 

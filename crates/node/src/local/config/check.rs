@@ -19,7 +19,8 @@ impl Settings for NodeConfig {
         self.redis()?;
         let secured = self.security().check();
         secured.map_err(|(key, reason)| ConfigError::new(key, reason))?;
-        let (replicas, hard) = (self.copies(), self.siblings_hard);
+        let replicas = self.copies();
+        let hard = self.siblings_hard;
         // A node that joins does not know the number of replicas yet.
         let fits = |quorum| !self.founds() || quorum <= replicas;
         let timeout_max_s = dynamokv_coordinator::Config::default()
@@ -176,7 +177,8 @@ mod tests {
                 c.tombstone_grace_s = c.hint_age_max_s
             }),
             ("tombstone-grace-s", |c| {
-                (c.hint_age_max_s, c.tombstone_grace_s) = (6, 90);
+                c.hint_age_max_s = 6;
+                c.tombstone_grace_s = 90;
                 c.idempotency_window_s = Some(30);
             }),
             ("idempotency-window-s", |c| c.idempotency_window_s = Some(0)),

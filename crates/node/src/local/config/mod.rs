@@ -443,7 +443,8 @@ impl NodeConfig {
         let config = dynamokv_redis::Config::new(&self.redis_databases);
         let mut config =
             config.map_err(|error| ConfigError::new("redis-databases", error.to_string()))?;
-        (config.runs_scripts, config.value_bytes_max) = (self.redis_scripts, self.value_bytes_max);
+        config.runs_scripts = self.redis_scripts;
+        config.value_bytes_max = self.value_bytes_max;
         config.timeout = Duration::from_millis(self.timeout_ms);
         Ok(config)
     }

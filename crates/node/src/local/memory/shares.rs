@@ -62,7 +62,8 @@ impl NodeConfig {
         if self.memory_mib == usual.memory_mib {
             self.memory_mib = usual.memory_mib.min(limit_mib / 4).max(4);
         }
-        let (cache_mib, memory_mib) = (self.cache_mib, self.memory_mib);
+        let cache_mib = self.cache_mib;
+        let memory_mib = self.memory_mib;
         tracing::info!(limit_mib, cache_mib, memory_mib, "memory limit");
     }
 

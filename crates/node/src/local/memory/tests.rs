@@ -22,7 +22,8 @@ fn set_resident(process: &Path, mib: u64) {
 fn keys_leave_a_part_of_the_limit_of_data_to_the_allocator() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path();
-    let (data, options) = (at.join("data"), LogOptions::default());
+    let data = at.join("data");
+    let options = LogOptions::default();
     let log = Arc::new(LogEngine::open(&data, [Family::DEFAULT], &options).unwrap());
     let refuses_at = |engine: Arc<dyn Engine>, limit_mib: u64, mib: u64| {
         let limits = format!("Max data size   {}  unlimited  bytes\n", limit_mib * MIB);
@@ -75,7 +76,8 @@ async fn a_warning_comes_first_then_new_keys_are_refused_and_last_tombstones() {
 #[test]
 fn memory_that_the_index_has_freed_counts_as_free_while_the_allocator_keeps_it() {
     let folder = tempfile::tempdir().unwrap();
-    let (data, options) = (folder.path().join("data"), LogOptions::default());
+    let data = folder.path().join("data");
+    let options = LogOptions::default();
     let engine = Arc::new(LogEngine::open(&data, [Family::DEFAULT], &options).unwrap());
     let mut batch = Batch::new();
     for number in 0..100 {

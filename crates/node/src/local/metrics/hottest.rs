@@ -56,7 +56,9 @@ impl Hottest {
             return;
         };
         if entry.hash != hash {
-            (entry.hash, entry.own, entry.hits) = (hash, 0.0, 0);
+            entry.hash = hash;
+            entry.own = 0.0;
+            entry.hits = 0;
             keyspace.clone_into(&mut entry.keyspace);
             key.clone_into(&mut entry.key);
         }
@@ -70,7 +72,8 @@ impl Hottest {
         let last = self.seen.load(Relaxed) | (PERIOD - 1);
         self.seen.store(last.wrapping_add(1), Relaxed);
         for entry in self.entries.lock().iter_mut() {
-            (entry.count, entry.own) = (entry.count * share, entry.own * share);
+            entry.count = entry.count * share;
+            entry.own = entry.own * share;
         }
     }
 

@@ -39,7 +39,8 @@ impl Requests {
     /// Counts the key of a request, and returns the label for its outcome. A caller without the role
     /// leaves no names here.
     pub(crate) fn arrived(&self, request: &Request, is_authorized: bool) -> Label {
-        let (keyspace, key) = (request.keyspace(), &request.key);
+        let keyspace = request.keyspace();
+        let key = &request.key;
         let is_key = !key.is_empty() && !matches!(request.operation, Operation::ListKeys(_));
         if is_authorized && is_key && key.len() + keyspace.len() <= HOT_BYTES_MAX {
             self.hottest.note(keyspace, key);

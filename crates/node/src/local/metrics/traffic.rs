@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn labels_are_bounded_and_no_request_is_lost() {
-        let (traffic, failed) = (Traffic::default(), Err(Error::NotMember.into()));
+        let traffic = Traffic::default();
+        let failed = Err(Error::NotMember.into());
         let note = |name: &str, may_add| {
             let label = traffic.label(name, may_add);
             traffic.note(label, Method::Put, &failed, Duration::from_micros(150));

@@ -69,7 +69,9 @@ mod tests {
     /// Returns the items that succeeded, in order, the items that were blamed, and the number of
     /// tries; `None` if no single item was the cause.
     fn run(items: &[usize], bad: &[usize]) -> Option<(Vec<usize>, Vec<usize>, usize)> {
-        let (mut through, mut blamed, mut tries) = (Vec::new(), Vec::new(), 0);
+        let mut through = Vec::new();
+        let mut blamed = Vec::new();
+        let mut tries = 0;
         let mut bisection = Bisection::of([items]);
         while let Some(some) = bisection.next() {
             tries += 1;

@@ -260,7 +260,8 @@ impl Problem {
 
     /// Describes the problem, its duration, and what an operator can do.
     pub(crate) fn sentence(&self) -> String {
-        let (lasts, help) = (self.lasts.as_secs(), self.help());
+        let lasts = self.lasts.as_secs();
+        let help = self.help();
         format!("{self}, for {lasts} s: {help}")
     }
 
@@ -319,7 +320,8 @@ impl Problems {
 
     /// Adds a problem, or updates its reason.
     pub(crate) fn set(&self, kind: Kind, subject: impl fmt::Display, reason: impl fmt::Display) {
-        let (key, reason) = ((kind, subject.to_string()), reason.to_string());
+        let key = (kind, subject.to_string());
+        let reason = reason.to_string();
         let mut known = self.known.lock();
         if let Some(known) = known.get_mut(&key) {
             known.reason = reason;
@@ -474,7 +476,9 @@ mod tests {
                 Effect::NotReady => "no",
                 Effect::Degraded | Effect::Observed => "yes",
             };
-            let (name, what, help) = (kind.name(), kind.what(), kind.help());
+            let name = kind.name();
+            let what = kind.what();
+            let help = kind.help();
             format!("| `{name}` | {ready} | {what} | {help} |\n")
         });
         let table = rows.collect::<String>();

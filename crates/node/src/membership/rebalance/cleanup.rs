@@ -108,7 +108,8 @@ async fn clean_up_range(
 ) -> Result<(), crate::Error> {
     let mut after: Option<ObjectKey> = None;
     // The number of objects that were not accepted, and the partition of the first one.
-    let (mut refused, mut first) = (0, None);
+    let mut refused = 0;
+    let mut first = None;
     let mut damaged = BTreeSet::new();
     loop {
         let (_guard, view) = base.coordinator.begin();

@@ -76,8 +76,10 @@ pub(crate) async fn run(
     while !transfer.is_complete() {
         let now = Instant::now();
         while let Some(pull) = transfer.poll(now.into_std()) {
-            let (partition, source) = (pull.partition, pull.source);
-            let (base, page_bytes) = (Arc::clone(base), config.page_bytes.get());
+            let partition = pull.partition;
+            let source = pull.source;
+            let base = Arc::clone(base);
+            let page_bytes = config.page_bytes.get();
             let blocking = base.blocking.clone();
             let fetch =
                 async move { (partition, source, fetch_page(&base, pull, page_bytes).await) };

@@ -48,7 +48,8 @@ pub(crate) fn read(
     wanted: &Wanted<'_>,
 ) -> Result<Page, dynamokv_storage::Error> {
     let mut page = Page::default();
-    let (mut bytes, mut end) = (0, Token::MIN);
+    let mut bytes = 0;
+    let mut end = Token::MIN;
     // Neighbouring partitions are read together: there may be many with few keys each.
     let ranges = wanted.partitions.iter().map(|id| ring.range_of(*id));
     for range in Ranges::union(ranges.collect()).iter() {

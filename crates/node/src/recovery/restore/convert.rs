@@ -35,7 +35,8 @@ pub(super) fn convert(snapshot: &Path, to: &Path, kind: EngineKind) -> Result<()
     // Only the node knows whether its cluster has left the older releases.
     target.hold_format(true);
     let entries = source.snapshot();
-    let (mut batch, mut bytes) = (Batch::new(), 0);
+    let mut batch = Batch::new();
+    let mut bytes = 0;
     for family in &families {
         for entry in entries.range(family, EVERYTHING)? {
             let (key, value) = entry.map_err(|error| match error {

@@ -23,7 +23,8 @@ use crate::{EngineKind, Error};
 /// [`Error::Restore`] names the folder that prevents the restore; [`Error::Storage`] if the
 /// snapshot cannot be opened.
 pub fn restore(order: &Restore) -> Result<(), Error> {
-    let (snapshot, data_dir) = (&order.snapshot, &order.data_dir);
+    let snapshot = &order.snapshot;
+    let data_dir = &order.data_dir;
     if FolderKind::of(snapshot).is_none() {
         return Err(refused(
             snapshot,
@@ -94,7 +95,8 @@ fn prepare(draft: &Path, order: &Restore) -> Result<(), Error> {
 #[cfg(unix)]
 fn share_owner(data_dir: &Path, draft: &Path) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt, chown};
-    let (owner, own) = (fs::metadata(data_dir)?, fs::metadata(draft)?);
+    let owner = fs::metadata(data_dir)?;
+    let own = fs::metadata(draft)?;
     if (owner.uid(), owner.gid()) == (own.uid(), own.gid()) {
         return Ok(());
     }

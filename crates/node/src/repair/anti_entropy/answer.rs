@@ -83,10 +83,8 @@ pub(crate) fn check_may_answer(
     range: TokenRange,
 ) -> Result<(), ReplicaError> {
     let ring = view.current.as_ref();
-    let (first, last) = (
-        ring.partition_of(range.first),
-        ring.partition_of(range.last),
-    );
+    let first = ring.partition_of(range.first);
+    let last = ring.partition_of(range.last);
     for partition in (first.0..=last.0).map(PartitionId) {
         if !ring.owns(view.me, partition) {
             return Err(Refusal::NotOwner.into());
@@ -109,12 +107,14 @@ fn difference(part: &AntiEntropy, listing: &Listing) -> Result<Difference<Entry>
     }
     let moment = part.store.snapshot();
     let mut matching = ListingDiff::new(listing);
-    let (mut full, mut has_items) = (false, false);
+    let mut full = false;
+    let mut has_items = false;
     for range in listing.ranges().iter() {
         // The first item of a partition key stands for all of them: the peer then compares them.
         let walked = moment.walk_first_items(range, None, |walked| {
             has_items |= walked.key.sort().is_some();
-            let (token, hash) = (walked.key.token(), walked.hash.0);
+            let token = walked.key.token();
+            let hash = walked.hash.0;
             let entry = Entry {
                 key: walked.key,
                 state: walked.state,

@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_difference_ages_until_the_replicas_are_equal() {
-        let (stats, began) = (ComparisonStats::default(), Instant::now());
+        let stats = ComparisonStats::default();
+        let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         let pair = |partition| Pair {
             partition: PartitionId(partition),

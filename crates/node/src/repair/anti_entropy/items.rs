@@ -60,7 +60,8 @@ impl Peer<'_> {
         let mut missing_there = own;
         missing_there.retain(|sort, _| rest.as_ref().is_none_or(|rest| !rest.contains(sort)));
 
-        let (mut moved, mut pulled) = (TransferCounts::default(), Vec::new());
+        let mut moved = TransferCounts::default();
+        let mut pulled = Vec::new();
         for ItemState { sort, hash, state } in theirs.items {
             let ours = missing_there.remove(&sort);
             if ours.as_ref().is_some_and(|ours| ours.hash == hash) {
@@ -103,7 +104,9 @@ impl Peer<'_> {
         item: &ObjectKey,
         range: &ItemRange,
     ) -> Result<(BTreeMap<Bytes, ScannedRecord>, Option<ItemRange>), crate::Error> {
-        let (mut found, mut bytes, mut rest) = (BTreeMap::new(), 0, None);
+        let mut found = BTreeMap::new();
+        let mut bytes = 0;
+        let mut rest = None;
         let snapshot = self.part.store.snapshot();
         snapshot.walk_items(item, range, |record| {
             let Some(sort) = record.key.sort().cloned() else {

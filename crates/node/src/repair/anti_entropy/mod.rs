@@ -99,7 +99,8 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
     });
     // Separate tasks, so that data from several peers is merged on all threads of the runtime.
     let mut under_way = JoinSet::new();
-    let (mut busy, mut known) = (BTreeSet::new(), BTreeSet::new());
+    let mut busy = BTreeSet::new();
+    let mut known = BTreeSet::new();
     loop {
         let next = Instant::now() + part.config.exchange_interval();
         let mut idle = None;

@@ -144,7 +144,8 @@ pub(super) async fn compare(
         }
     }
     let all: Vec<(PartitionId, Prefix)> = shared.led.union(&shared.forgotten).copied().collect();
-    let (mut equal, mut differing) = (Vec::new(), Vec::new());
+    let mut equal = Vec::new();
+    let mut differing = Vec::new();
     for ((partition, prefix), verdict) in all.iter().zip(peer.verdicts(&all).await?) {
         match verdict {
             Verdict::Same => equal.push(*partition),
@@ -266,7 +267,8 @@ pub(super) fn note_outcome(
 fn repair_order(view: &View, peer: NodeId, partition: PartitionId) -> u32 {
     let owners = view.current.owners_of(partition);
     let place = |node| owners.iter().position(|owner| *owner == node).unwrap_or(0);
-    let (at, all) = (partition.0, view.current.partitions());
+    let at = partition.0;
+    let all = view.current.partitions();
     match (place(view.me) + place(peer)) % 3 {
         0 => at,
         1 => all - 1 - at.min(all - 1),
@@ -285,7 +287,8 @@ struct Shared {
 impl Shared {
     fn of(view: &View, peer: NodeId) -> Self {
         let ring = view.current.as_ref();
-        let (mut led, mut forgotten) = (BTreeSet::new(), BTreeSet::new());
+        let mut led = BTreeSet::new();
+        let mut forgotten = BTreeSet::new();
         for partition in ring.partition_ids() {
             let range = ring.range_of(partition);
             let shared = ring.owns(view.me, partition) && ring.owns(peer, partition);

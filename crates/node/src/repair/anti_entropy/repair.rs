@@ -46,7 +46,8 @@ pub(super) async fn repair_partitions(
     let unknown = descent.has_unknown();
     let mut left = descent.into_ranges();
     let differing = left.clone();
-    let (mut mended, mut newest) = (false, None);
+    let mut mended = false;
+    let mut newest = None;
     let mut apart = BTreeSet::new();
     while !left.is_empty() {
         wait_for_rate_limit(rounds).await;
@@ -147,7 +148,9 @@ fn list(
 ) -> Result<(Listing, Token, Vec<ObjectKey>), crate::Error> {
     let moment = store.snapshot();
     let (mut items, mut first_items): (Vec<Item>, Vec<ObjectKey>) = Default::default();
-    let (mut bytes, mut full, mut end) = (0, false, Token::MIN);
+    let mut bytes = 0;
+    let mut full = false;
+    let mut end = Token::MIN;
     for range in left.iter().take(LISTED_ITEMS) {
         moment.walk_first_items(range, None, |walked| {
             let token = walked.key.token();
@@ -231,7 +234,8 @@ fn missing_at_peer(
 ) -> Result<(Vec<Entry>, bool), crate::Error> {
     let view = part.cluster.view();
     let moment = part.store.snapshot();
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for token in wanted {
         if !view.takes_writes(peer.id, token) {
             continue;

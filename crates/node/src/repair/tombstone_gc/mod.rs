@@ -181,8 +181,10 @@ impl Round<'_> {
     /// Takes a page of entries from the agenda. It forgets those that are outdated, and those that
     /// another node collects.
     fn take_due(&self, schedule: &Schedule<'_>) -> Due {
-        let (gc, now) = (self.gc, Instant::now());
-        let (mut due, mut bytes) = (Due::default(), 0);
+        let gc = self.gc;
+        let now = Instant::now();
+        let mut due = Due::default();
+        let mut bytes = 0;
         for (key, hash, at) in std::iter::from_fn(|| gc.agenda.take_due(now)).take(PAGE_ITEMS) {
             due.overdue.get_or_insert(now - at);
             if self.view.current.owners(key.token()).first() != Some(&gc.me) {
@@ -276,7 +278,8 @@ impl Round<'_> {
         if tombstones.is_empty() {
             return Ok(tombstones);
         }
-        let (gc, live) = (self.gc, Arc::clone(&self.view.live));
+        let gc = self.gc;
+        let live = Arc::clone(&self.view.live);
         let members = all_members(gc, &self.view);
         let tokens = tombstones.iter().map(|(key, _)| key.token());
         let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token, &members));

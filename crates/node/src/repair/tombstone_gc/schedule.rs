@@ -138,7 +138,8 @@ mod tests {
         assert_eq!(needs(None, Some(NOW_S - 180)), Needs::Removal);
         assert_eq!(needs(None, Some(NOW_S - 60)), time(120));
         assert_eq!(needs(None, Some(NOW_S + DAY_S)), time(DAY_S + 180));
-        let (next_year, long_ago) = (Some(NOW_S + 365 * DAY_S), NOW_S - 10 * DAY_S);
+        let next_year = Some(NOW_S + 365 * DAY_S);
+        let long_ago = NOW_S - 10 * DAY_S;
         assert_eq!(needs(None, next_year), Needs::Confirmation);
         assert_eq!(needs(Some((7, long_ago)), next_year), Needs::Removal);
     }

@@ -32,7 +32,8 @@ impl Search {
         (view, schedule): (&View, &Schedule<'_>),
         worker: &Worker,
     ) -> bool {
-        let (ring, change) = (&view.current, view.fence.number);
+        let ring = &view.current;
+        let change = view.fence.number;
         let began = self.began.filter(|(_, of)| *of == change);
         let is_due = |at: Instant| at.elapsed() >= schedule.horizon() || gc.agenda.take_missed();
         if began.is_none_or(|(at, _)| self.next.is_none() && is_due(at)) {
@@ -47,14 +48,16 @@ impl Search {
             let left = schedule.grace_left(key, proof);
             left.unwrap_or(Duration::ZERO) <= schedule.horizon()
         };
-        let (mut end, mut added) = (first.0, 0);
+        let mut end = first.0;
+        let mut added = 0;
         while end < ring.partitions().min(first.0 + PARTITIONS_AT_ONCE) && added < PAGE_ITEMS {
             let partition = PartitionId(end);
             end += 1;
             if ring.owners_of(partition).first() != Some(&gc.me) {
                 continue;
             }
-            let (range, after) = (ring.range_of(partition), after.take());
+            let range = ring.range_of(partition);
+            let after = after.take();
             let found = gc
                 .store
                 .tombstones_where(range, after.as_ref(), PAGE_ITEMS, is_wanted);

@@ -30,7 +30,9 @@ impl Gate {
         });
         let reads: Vec<GetRequest> = reads.collect();
         let found: Vec<_> = core.coordinator.get_all(reads.into_iter()).collect().await;
-        let (mut outcomes, mut writes, mut places) = (Outcomes::new(), Vec::new(), Vec::new());
+        let mut outcomes = Outcomes::new();
+        let mut writes = Vec::new();
+        let mut places = Vec::new();
         for (at, reply) in found {
             let planned = self.plan_writes(&records[at], reply, ttl).await;
             let outcome = planned.map(|(done, planned)| {
@@ -104,7 +106,8 @@ impl Gate {
         ttl: Option<Duration>,
         context: CausalContext,
     ) -> Result<(PutRequest, Terms), Failure> {
-        let (core, key) = (self.core.as_ref(), &record.key);
+        let core = self.core.as_ref();
+        let key = &record.key;
         let mut write = Write::put(value.value.clone());
         write.content_type.clone_from(&value.content_type);
         write.ttl = match value.expires_ms {
@@ -121,7 +124,8 @@ impl Gate {
             }
         };
         let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), write);
-        (request.sort, request.timeout) = (key.sort().cloned(), Some(TIMEOUT));
+        request.sort = key.sort().cloned();
+        request.timeout = Some(TIMEOUT);
         let (call, _) = parse(request, core.config.value_bytes_max)?;
         let admitted = self.admit(&core.cluster.view(), call)?;
         let (put, mut terms) = admitted.into_write(context).await?;

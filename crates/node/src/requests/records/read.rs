@@ -104,7 +104,8 @@ impl Gate {
 
 /// Returns the tokens of the shard of a request.
 fn shard(request: &pb::ReadRecordsRequest) -> Result<TokenRange, Failure> {
-    let (shard, shards) = (request.shard, request.shards.max(1));
+    let shard = request.shard;
+    let shards = request.shards.max(1);
     if shards > SHARDS_MAX || shard >= shards {
         return Err(Failure::malformed(format!(
             "shard: {shard} of {shards}, but must be below `shards`, which is at most {SHARDS_MAX}"
@@ -133,13 +134,15 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     async fn page(mut self, mut at: Cursor) -> Result<pb::ReadRecordsResponse, Error> {
-        let (began, mut start) = (Instant::now(), at.clone());
+        let began = Instant::now();
+        let mut start = at.clone();
         let next = loop {
             let Some(next) = self.step(&at).await? else {
                 break None;
             };
             if next.is_linearizable != start.is_linearizable {
-                (start, self.given) = (next.clone(), None);
+                start = next.clone();
+                self.given = None;
             }
             at = next;
             let is_full = self.page.scanned_bytes >= self.bytes_max / 2;
@@ -150,7 +153,8 @@ impl Reading<'_> {
             }
         };
         if let Some(next) = next {
-            (self.page.next_token, self.page.next) = (next.token, next.encode_to_vec().into());
+            self.page.next_token = next.token;
+            self.page.next = next.encode_to_vec().into();
         }
         let absent = self.absent.into_iter();
         let absent = absent.map(|(node, kind)| pb::Answer::from(&Answer { node, kind }));
@@ -163,7 +167,8 @@ impl Reading<'_> {
         if !self.has_kind(at.is_linearizable) {
             return Ok(self.next_kind(at));
         }
-        let (coordinator, mut options) = (&self.core.coordinator, Options::default());
+        let coordinator = &self.core.coordinator;
+        let mut options = Options::default();
         let (_, _permit) = coordinator.reserve(Some(TIMEOUT))?;
         // A membership change waits for the guard.
         let (guard, view) = coordinator.begin();
@@ -185,10 +190,8 @@ impl Reading<'_> {
             bytes_max: self.bytes_max,
             ..Scan::default()
         };
-        let (needed, absent) = (
-            self.quorum.unwrap_or(usual),
-            std::mem::take(&mut self.absent),
-        );
+        let needed = self.quorum.unwrap_or(usual);
+        let absent = std::mem::take(&mut self.absent);
         let gathered = gather(self.core, &view, (scan, first.0..=last), needed, absent).await?;
         drop(guard);
         self.absent = gathered.absent;
@@ -298,7 +301,8 @@ impl Reading<'_> {
 
     /// Reads registers until the page is full. Returns the last key if others are left.
     async fn add_registers(&mut self, keys: Vec<ObjectKey>) -> Result<Option<ObjectKey>, Error> {
-        let (core, mut options) = (self.core, Options::default());
+        let core = self.core;
+        let mut options = Options::default();
         options.timeout = Some(TIMEOUT);
         let read = |key: ObjectKey| async move {
             let request = GetRequest {

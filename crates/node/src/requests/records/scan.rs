@@ -26,7 +26,8 @@ pub(super) struct Filter {
 
 impl Filter {
     pub(super) fn accepts(&self, key: &ObjectKey) -> bool {
-        let (names, name) = (&self.keyspaces, key.keyspace().as_str());
+        let names = &self.keyspaces;
+        let name = key.keyspace().as_str();
         let is_named = || names.binary_search_by_key(&name, String::as_str).is_ok();
         key.key().starts_with(&self.prefix) && (names.is_empty() || is_named())
     }
@@ -159,7 +160,8 @@ impl Page<'_> {
         view: &View,
         partitions: &[PartitionId],
     ) -> Result<(), ReplicaError> {
-        let (snapshot, after) = (core.store.snapshot(), self.after.clone());
+        let snapshot = core.store.snapshot();
+        let after = self.after.clone();
         let ranges = partitions.iter().map(|id| view.current.range_of(*id));
         let mut flow = ControlFlow::Continue(());
         for range in Ranges::union(ranges.collect()).iter() {
@@ -183,14 +185,16 @@ impl Page<'_> {
         partitions: &[PartitionId],
     ) -> Result<(), ReplicaError> {
         self.scanned.version_floor = restore::floor(&core.registers, partitions)?;
-        let (acceptor, mut after) = (&core.registers.acceptor, self.after.clone());
+        let acceptor = &core.registers.acceptor;
+        let mut after = self.after.clone();
         loop {
             let page = acceptor.list(view.current.as_ref(), partitions, after.as_ref())?;
             for listed in page.listed {
                 let key = after.insert(ObjectKey::decode(&listed.key)?);
                 let floor = &mut self.scanned.version_floor;
                 *floor = listed.accepted.max(*floor);
-                let (hash, bytes) = (xxh3_128(&listed.key), listed.key.len());
+                let hash = xxh3_128(&listed.key);
+                let bytes = listed.key.len();
                 let is_full =
                     self.has_reached(key) && self.add(key, hash, bytes, Bytes::new).is_break();
                 if is_full || key.token().0 > self.scan.last_token {

@@ -83,8 +83,11 @@ impl Gate {
         if !self.core.cluster.view().has_member(self.core.me) {
             return Err(Error::NotMember.into());
         }
-        let (mut outcomes, mut written) = (Outcomes::new(), BTreeSet::new());
-        let (mut registers, mut joins, mut overwrites) = (Vec::new(), Vec::new(), Vec::new());
+        let mut outcomes = Outcomes::new();
+        let mut written = BTreeSet::new();
+        let mut registers = Vec::new();
+        let mut joins = Vec::new();
+        let mut overwrites = Vec::new();
         // Backwards, since the last record of a key holds.
         for (index, record) in records.into_iter().enumerate().rev() {
             match self.check_record(index, record, mode) {
@@ -118,7 +121,8 @@ impl Gate {
         record: pb::Record,
         mode: Mode,
     ) -> Result<Checked, Failure> {
-        let (core, version) = (self.core.as_ref(), record.version);
+        let core = self.core.as_ref();
+        let version = record.version;
         let has_state = !record.state.is_empty();
         if matches!(mode, Mode::Import(_)) && (has_state || version > 0) {
             return Err(Failure::malformed(
@@ -214,7 +218,9 @@ impl Gate {
     }
 
     async fn join(&self, records: Vec<Checked>) -> Outcomes {
-        let (core, mut indexes, mut joins) = (&self.core, Vec::new(), Vec::new());
+        let core = &self.core;
+        let mut indexes = Vec::new();
+        let mut joins = Vec::new();
         for record in records {
             let options = options(&record.settings, record.settings.write_quorum);
             indexes.push(record.index);
@@ -274,7 +280,8 @@ impl Gate {
                 Ok(Done::Expired) => summary.expired += 1,
                 Err(mut failure) => {
                     self.name_nodes(&mut failure);
-                    let (index, failure) = (index as u32, Some(failure.into()));
+                    let index = index as u32;
+                    let failure = Some(failure.into());
                     summary.failures.push(pb::RecordFailure { index, failure });
                 }
             }

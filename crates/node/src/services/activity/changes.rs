@@ -68,7 +68,8 @@ impl Look {
 
     /// The text has no details, since they may name keys.
     fn of_problem(&self, kind: &str, problem: &Problem) -> ClusterEvent {
-        let (node, what) = (problem.subject.parse().unwrap_or(self.me), problem.what());
+        let node = problem.subject.parse().unwrap_or(self.me);
+        let what = problem.what();
         self.event(kind, node, what.replace("this node", &self.me.to_string()))
     }
 

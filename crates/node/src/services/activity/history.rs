@@ -32,15 +32,18 @@ impl History {
         if last == number || now == began {
             return;
         }
-        let (seconds, mut sum) = ((now - began).as_secs_f64(), Counts::default());
+        let seconds = (now - began).as_secs_f64();
+        let mut sum = Counts::default();
         for (name, counts) in requests.traffic.counts() {
             let (before, faded) = self.keyspaces.entry(name.to_owned()).or_default();
             let new = counts.plus(-1.0, *before);
-            (*before, *faded) = (counts, Counts::default().plus(FADE, faded.plus(1.0, new)));
+            *before = counts;
+            *faded = Counts::default().plus(FADE, faded.plus(1.0, new));
             sum = sum.plus(1.0, new);
         }
         requests.hottest.fade(FADE);
-        (self.period, self.seconds) = (Some((now, number)), (self.seconds + seconds) * FADE);
+        self.period = Some((now, number));
+        self.seconds = (self.seconds + seconds) * FADE;
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
         }
@@ -89,12 +92,11 @@ mod tests {
 
     #[test]
     fn a_steady_load_has_its_rate_in_an_hour_of_samples_and_fades_after_its_end() {
-        let (requests, mut history, start) =
-            (Requests::default(), History::default(), Instant::now());
-        let (label, outcome) = (
-            requests.traffic.label("carts", true),
-            Err(Error::NotMember.into()),
-        );
+        let requests = Requests::default();
+        let mut history = History::default();
+        let start = Instant::now();
+        let label = requests.traffic.label("carts", true);
+        let outcome = Err(Error::NotMember.into());
         let at = |second| (start + Duration::from_secs(second), second * 1_000);
         for second in 0..4_002 {
             history.tick(&requests, 0, at(second));

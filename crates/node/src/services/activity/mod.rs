@@ -51,10 +51,12 @@ pub(crate) async fn run(
     (requests, hints): (&Requests, &Hints),
     worker: &Worker,
 ) -> Ended {
-    let (mut changes, mut count_at) = (base.cluster.changes(), Instant::now());
+    let mut changes = base.cluster.changes();
+    let mut count_at = Instant::now();
     let mut heard = orders::Heard::default();
     loop {
-        let (now, now_ms) = (Instant::now(), base.clock.now_ms());
+        let now = Instant::now();
+        let now_ms = base.clock.now_ms();
         if now >= count_at {
             // If the disk cannot be read, the problems say so.
             let held = |target| Some((target, hints.held(target).ok()?.hints));

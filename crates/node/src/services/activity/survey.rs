@@ -63,7 +63,8 @@ pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &
         let owned = ring.partition_ids().filter(|id| ring.owns(base.me, *id));
         let owned: Vec<_> = owned.collect();
         let is_first = survey.counted.lock().share == 0.0;
-        let (mut reader, mut counted) = (Reader::new(base, worker), Counted::default());
+        let mut reader = Reader::new(base, worker);
+        let mut counted = Counted::default();
         counted.began = Some(Instant::now());
         for (done, partition) in (1..).zip(&owned) {
             survey.until_wanted(worker).await;

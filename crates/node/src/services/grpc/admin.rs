@@ -125,8 +125,10 @@ impl AdminService for Services {
     }
 
     async fn hints(&self, _: pb::HintsRequest) -> Result<pb::HintsResponse, AdminError> {
-        let (hints, mut held) = (&self.hints, self.held()?);
-        let (deliveries, now_ms) = (hints.deliveries(), hints.now_ms());
+        let hints = &self.hints;
+        let mut held = self.held()?;
+        let deliveries = hints.deliveries();
+        let now_ms = hints.now_ms();
         for target in deliveries.keys() {
             held.entry(*target).or_default();
         }

@@ -40,10 +40,8 @@ pub(super) fn progress(core: &DataPath, drops: &RecentDrops) -> Vec<(String, Str
     if !core.features.catalog.is_on() {
         return Vec::new();
     }
-    let (table, record) = (
-        core.keyspaces.table(),
-        core.cluster.gossip().with(|gossip| gossip.settings()),
-    );
+    let table = core.keyspaces.table();
+    let record = core.cluster.gossip().with(|gossip| gossip.settings());
     let pending = table
         .created()
         .filter(|(_, settings)| settings.pending)
@@ -111,7 +109,8 @@ pub(super) async fn change(
 
 /// Returns the cluster settings that this node applies, with some of the keyspaces.
 pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::SettingsResponse {
-    let (features, gossip) = (&core.features, core.cluster.gossip());
+    let features = &core.features;
+    let gossip = core.cluster.gossip();
     let (record, mut settings) = gossip.with(|gossip| (gossip.settings(), of_cluster(gossip)));
     let has_catalog = record.is_on(Feature::Catalog);
     let table = core.keyspaces.table();

@@ -12,7 +12,8 @@ use crate::repair::anti_entropy::{AntiEntropy, led_pairs};
 /// Returns the results of the exchanges that this node leads, for partitions that both nodes still
 /// own.
 pub(super) fn report(part: &AntiEntropy) -> pb::ExchangesResponse {
-    let (rows, now) = (led_pairs(part), Instant::now());
+    let rows = led_pairs(part);
+    let now = Instant::now();
     let (counted, buckets) = part.trees.ready_share();
     let total = part.comparisons.total();
     let exchanges = rows.iter().map(|(pair, row)| pb::PartitionExchange {

@@ -75,8 +75,11 @@ pub(super) async fn count_own(
 
 fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, ReplicaError> {
     let first = Cursor::decode(cursor).map_err(|error| ReplicaError::Failed(error.to_string()))?;
-    let (view, snapshot) = (base.cluster.view(), base.store.snapshot());
-    let (mut sums, mut work, mut next) = (BTreeMap::<String, Usage>::new(), 0, Some(first.clone()));
+    let view = base.cluster.view();
+    let snapshot = base.store.snapshot();
+    let mut sums = BTreeMap::<String, Usage>::new();
+    let mut work = 0;
+    let mut next = Some(first.clone());
     while let Some(at) = next.clone().filter(|_| work < PART_BYTES) {
         let partition = view.current.partition_of(Token(at.token));
         if !view.current.owns(base.me, partition) || view.forgotten.contains(&partition) {

@@ -63,7 +63,8 @@ impl Sample {
         range: TokenRange,
         keyspace: &Keyspace,
     ) -> Result<(), dynamokv_storage::Error> {
-        let (mut last, mut read) = (range.last, 0);
+        let mut last = range.last;
+        let mut read = 0;
         let count = |key: ObjectKey, usage: Usage, bytes| {
             read += 1;
             if key.keyspace() == keyspace {

@@ -16,7 +16,8 @@ const VALUE_START_BYTES: usize = 256;
 
 impl MonitorService for Services {
     fn read_activity(&self, request: pb::ReadActivityRequest) -> pb::ReadActivityResponse {
-        let (core, activity) = (&self.core, &self.activity);
+        let core = &self.core;
+        let activity = &self.activity;
         let mut transfers = transfers(self.streaming.borrow().as_ref(), &core.config.transfer());
         transfers.streams.clear();
         let (backup, backup_began_ms) = backups::last(&core.features).unwrap_or_default();
@@ -61,7 +62,8 @@ impl MonitorService for Services {
         for (keyspace, usage) in counted.keyspaces {
             if usage.keys > 0 && !self.core.keyspaces.has_ended(&keyspace) {
                 let shown = keyspaces.entry(keyspace.as_str().to_owned()).or_default();
-                (shown.keys, shown.bytes) = (usage.keys.unsigned_abs(), usage.bytes.unsigned_abs());
+                shown.keys = usage.keys.unsigned_abs();
+                shown.bytes = usage.bytes.unsigned_abs();
             }
         }
         let named = |(name, usage)| pb::KeyspaceUsage { name, ..usage };

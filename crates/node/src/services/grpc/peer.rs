@@ -87,7 +87,8 @@ impl PeerService for Services {
     }
 
     async fn ask_catalog(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
-        let (core, features) = (&self.core, &self.core.features);
+        let core = &self.core;
+        let features = &self.core.features;
         if fence.cluster != core.cluster.fence().cluster {
             return Err(Refusal::OtherCluster.into());
         }
@@ -190,7 +191,8 @@ impl PeerService for Services {
             bytes,
             held_before_ms: None,
         };
-        let (hints, after) = (&self.hints, request.after.as_ref());
+        let hints = &self.hints;
+        let after = request.after.as_ref();
         let page = async { hints.page(request.target, after, &limits) };
         Ok(self.core.blocking.run(page).await?.page)
     }
@@ -207,7 +209,8 @@ impl PeerService for Services {
             self.core.replica.check_complete(&view, *partition)
         };
         let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
-        let (core, ring) = (&self.core, view.current.as_ref());
+        let core = &self.core;
+        let ring = view.current.as_ref();
         let wanted = Wanted {
             partitions: &partitions,
             after: request.after.as_ref(),

@@ -156,7 +156,8 @@ fn warnings(
     write_quorum: usize,
     live: &BTreeSet<NodeId>,
 ) -> Vec<String> {
-    let (members, wanted) = (target.members.len(), target.replicas);
+    let members = target.members.len();
+    let wanted = target.replicas;
     let mut warnings = Vec::new();
     if members < write_quorum {
         warnings.push(format!(
@@ -185,11 +186,10 @@ fn warnings(
 
 /// Warns of what R and W mean for another number of copies.
 fn other_copies(target: &RingMembers, quorums: Quorums) -> Vec<String> {
-    let (copies, members) = (target.replicas, target.members.len());
-    let (read, write) = (
-        quorums.read_of(copies).get(),
-        quorums.write_of(copies).get(),
-    );
+    let copies = target.replicas;
+    let members = target.members.len();
+    let read = quorums.read_of(copies).get();
+    let write = quorums.write_of(copies).get();
     let mut warnings = Vec::new();
     if read + write <= copies {
         warnings.push(format!(
@@ -250,7 +250,8 @@ fn answer(
     warnings: Vec<String>,
 ) -> pb::PreviewChangeResponse {
     let partitions = current.partitions();
-    let (gained, lost) = (forecast.gained(), forecast.lost());
+    let gained = forecast.gained();
+    let lost = forecast.lost();
     let concerned: BTreeSet<NodeId> = gained.keys().chain(lost.keys()).copied().collect();
     let of = |counts: &BTreeMap<NodeId, usize>, id| counts.get(&id).copied().unwrap_or_default();
     let node = |id: NodeId| {

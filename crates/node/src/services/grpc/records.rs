@@ -80,7 +80,8 @@ impl RecordService for Services {
         &self,
         request: pb::ReadTokensRequest,
     ) -> Result<pb::ReadTokensResponse, AdminError> {
-        let (core, features) = (&self.core, &self.core.features);
+        let core = &self.core;
+        let features = &self.core.features;
         // A revocation that this node has missed would be missing in the backup.
         if features.catalog.is_on() && !fetch::catch_up(core, &features.catalog).await {
             let reason = "this node reaches too few members to know all revocations";
@@ -123,7 +124,8 @@ impl RecordService for Services {
             let reason = format!("floor: {floor}; the limit is {VERSION_MAX}");
             return Err(AdminError::InvalidArgument(reason));
         }
-        let (core, view) = (&self.core, self.core.cluster.view());
+        let core = &self.core;
+        let view = self.core.cluster.view();
         let raise = |&node| async move {
             let is_raised = match node == core.me {
                 true => restore::raise_floor(&core.registers, floor).await.is_ok(),
@@ -147,7 +149,8 @@ impl RecordService for Services {
         &self,
         request: pb::CheckpointRequest,
     ) -> Result<pb::CheckpointResponse, AdminError> {
-        let (core, features) = (&self.core, &self.core.features);
+        let core = &self.core;
+        let features = &self.core.features;
         let mut restore = request.restore;
         for name in &request.keyspaces {
             let named = Keyspace::new(name);

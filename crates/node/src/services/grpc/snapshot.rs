@@ -19,8 +19,10 @@ pub(super) async fn write(
                 .to_owned(),
         )
     })?;
-    let (folder, path) = (folder.to_owned(), folder.join(name));
-    let (engine, to) = (Arc::clone(engine), path.clone());
+    let path = folder.join(name);
+    let folder = folder.to_owned();
+    let engine = Arc::clone(engine);
+    let to = path.clone();
     let written = tokio::task::spawn_blocking(move || {
         // A snapshot of RocksDB is private itself only once it is complete.
         let mut builder = std::fs::DirBuilder::new();

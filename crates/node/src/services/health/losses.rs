@@ -17,7 +17,8 @@ const NAMED_MAX: usize = 3;
 
 /// Checks the engine. O(losses).
 pub(super) fn check(health: &HealthChecks, view: &View) {
-    let (engine, problems) = (health.store.engine(), &health.problems);
+    let engine = health.store.engine();
+    let problems = &health.problems;
     let has_only_copies = lost::has_only_copies(view);
     health.registers.acceptor.keep_damaged(has_only_copies);
     let named = engine.losses().into_iter();

@@ -145,7 +145,8 @@ fn own<R>(reason: Option<R>) -> Option<(&'static str, R)> {
 /// Checks the node's place in the cluster.
 fn membership(health: &HealthChecks, view: &View) {
     let problems = &health.problems;
-    let (member, conflict) = (view.has_member(health.me), health.quarantine.is_conflict());
+    let member = view.has_member(health.me);
+    let conflict = health.quarantine.is_conflict();
     let starting = member && health.cluster.is_quarantined() && !conflict;
     let knows_one = view.fence.cluster != 0;
     let waits_for = || {
@@ -189,7 +190,8 @@ fn membership(health: &HealthChecks, view: &View) {
     let left = left.map(|left| format!("{left} are left"));
     problems.replace(Kind::Refill, own(left));
 
-    let (members, wanted) = (view.current.members().len(), view.current.replicas_wanted());
+    let members = view.current.members().len();
+    let wanted = view.current.replicas_wanted();
     let few = (member && members < wanted)
         .then(|| format!("{members} members cannot keep {wanted} copies of each key"));
     problems.replace(Kind::Copies, own(few));
@@ -206,8 +208,10 @@ fn membership(health: &HealthChecks, view: &View) {
 /// Returns settings that differ from the cluster's. One with the default value may not have been
 /// set at all.
 fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
-    let (usual, ring) = (NodeConfig::default(), &view.current);
-    let (partitions, replicas) = (ring.partitions() as usize, ring.replicas_wanted());
+    let usual = NodeConfig::default();
+    let ring = &view.current;
+    let partitions = ring.partitions() as usize;
+    let replicas = ring.replicas_wanted();
     let fixed = [
         (
             "partitions",
@@ -237,7 +241,8 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
 
 /// Checks whether the catalog is nine tenths full.
 fn room(health: &HealthChecks) {
-    let (keyspaces, tokens) = (KEYSPACES_MAX / 10 * 9, TOKENS_MAX / 10 * 9);
+    let keyspaces = KEYSPACES_MAX / 10 * 9;
+    let tokens = TOKENS_MAX / 10 * 9;
     let table = health.keyspaces.table();
     let now_s = health.clock.machine_ms() / 1_000;
     let scarce = [
@@ -262,7 +267,9 @@ fn room(health: &HealthChecks) {
 
 /// Checks whether the store can be written and read.
 fn store(health: &HealthChecks) {
-    let (store, probe, problems) = (&health.store, &health.probe, &health.problems);
+    let store = &health.store;
+    let probe = &health.probe;
+    let problems = &health.problems;
     let stalled = probe.stalled();
     let mut failure = stalled.map(|took| format!("a write has taken {} s", took.as_secs()));
     let mut full = store.is_full().then(String::new);
@@ -302,7 +309,8 @@ fn counts(health: &HealthChecks, view: &View) {
     health.problems.replace(Kind::Damage, own(damage));
 
     let soft = health.store.options().sibling_limit_soft as u64;
-    let (most, refused) = (counters.siblings_max, counters.siblings_refused);
+    let most = counters.siblings_max;
+    let refused = counters.siblings_refused;
     let beyond = if most >= soft { most } else { 0 };
     let siblings = has_grown(Kind::Siblings, beyond + refused).then(|| {
         format!("a key has had {most}, `siblings-soft` is {soft}; {refused} writes were refused")
@@ -453,7 +461,8 @@ impl RecentGrowth {
         let mut known = self.0.lock();
         let (last, grown) = known.entry(kind).or_default();
         if count > *last {
-            (*last, *grown) = (count, Some(Instant::now()));
+            *last = count;
+            *grown = Some(Instant::now());
         }
         grown.is_some_and(|at| at.elapsed() < within)
     }

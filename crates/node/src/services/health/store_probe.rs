@@ -33,7 +33,8 @@ struct Attempt {
 impl StoreProbe {
     /// Tests the store for as long as the node runs, unless other writes show that it works.
     pub(crate) async fn run(&self, store: &ObjectStore, worker: &Worker) -> Ended {
-        let (mut settled, mut due) = (store.newest_durable(), Instant::now());
+        let mut settled = store.newest_durable();
+        let mut due = Instant::now();
         loop {
             let newest = store.newest_durable();
             if newest > settled && self.is_well() {

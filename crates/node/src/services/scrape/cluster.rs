@@ -77,7 +77,8 @@ fn gossip(page: &mut Page<'_>, base: &Base) -> fmt::Result {
 fn wall_clock(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let check = base.clock.check();
     page.gauge(&metric::CLOCK_AGREES, u32::from(check.agrees()))?;
-    let (reading, confirmed) = (base.clock.read(), base.clock.confirmed_ms());
+    let reading = base.clock.read();
+    let confirmed = base.clock.confirmed_ms();
     let correction_s = reading.correction_ms() as f64 / 1_000.0;
     page.gauge(&metric::CLOCK_CORRECTION, correction_s)?;
     let uncertainty_s = reading.time.uncertainty().as_secs_f64();
@@ -124,7 +125,8 @@ fn hints(page: &mut Page<'_>, hints: &Hints) -> fmt::Result {
 }
 
 fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
-    let (rows, now) = (led_pairs(part), Instant::now());
+    let rows = led_pairs(part);
+    let now = Instant::now();
     let longest =
         |times: &mut dyn Iterator<Item = Duration>| times.max().unwrap_or_default().as_secs_f64();
     let compared = rows.values().filter_map(|row| row.compared);

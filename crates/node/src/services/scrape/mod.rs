@@ -46,7 +46,8 @@ impl AdminTarget for Scrape {
     fn metrics(&self, page: &mut Page<'_>) -> fmt::Result {
         self.node(page)?;
         self.service.gate.requests.write(page)?;
-        let (hottest, largest) = (self.service.hottest(), self.service.largest());
+        let hottest = self.service.hottest();
+        let largest = self.service.largest();
         for (metric, keys) in [(metric::HOTTEST, hottest), (metric::LARGEST, largest)] {
             let first = keys.first();
             page.gauges(
@@ -64,7 +65,8 @@ impl AdminTarget for Scrape {
 
 impl Scrape {
     fn node(&self, page: &mut Page<'_>) -> fmt::Result {
-        let (config, me) = (&self.service.core.config, self.service.core.me.to_string());
+        let config = &self.service.core.config;
+        let me = self.service.core.me.to_string();
         let labels = [
             ("node", me.as_str()),
             ("name", &config.name),

@@ -110,7 +110,8 @@ impl FrontEnd {
             let response = kv.batch(pb::BatchRequest { operations }).await?;
             response.into_inner().results.remove(0)
         } else {
-            let (id, operation) = (7, Some(operation));
+            let id = 7;
+            let operation = Some(operation);
             let operations = vec![pb::NumberedOperation { id, operation }];
             let input = stream::iter([pb::PipelineRequest { operations }]);
             let message = kv.pipeline(input).await?.into_inner().message().await?;
@@ -138,7 +139,8 @@ async fn by_http(address: &str, request: Request, bearer: Option<String>) -> Ver
     let mut path = format!("/v1/keyspaces/{}/{path}", request.keyspace());
     path.extend(request.quorum.map(|value| format!("&{quorum}={value}")));
     path.extend((request.timeout).map(|time| format!("&timeout_ms={}", time.as_millis())));
-    let (mut context, mut body) = (None, "");
+    let mut context = None;
+    let mut body = "";
     if let Operation::Write(write) = &request.operation {
         path.extend(write.ttl.map(|ttl| format!("&ttl_ms={}", ttl.as_millis())));
         context = Some(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(&write.context));

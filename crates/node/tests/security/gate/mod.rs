@@ -86,8 +86,8 @@ impl Case {
             other => panic!("add {other:?}"),
         };
         let mut request = Request::new(self.keyspace, "key", operation);
-        (request.quorum, request.timeout) =
-            (self.quorum, Some(Duration::from_secs(self.timeout_s)));
+        request.quorum = self.quorum;
+        request.timeout = Some(Duration::from_secs(self.timeout_s));
         request
     }
 }
@@ -169,7 +169,8 @@ impl Setup {
     }
 
     async fn expect(&self, way: (&FrontEnd, Method), case: Case, expected: Verdict) {
-        let (name, method) = (way.0.name(), way.1);
+        let name = way.0.name();
+        let method = way.1;
         assert_eq!(
             self.send(way, case).await,
             expected,
@@ -281,7 +282,8 @@ async fn only_an_ordinary_keyspace_needs_the_context_of_a_delete() {
 async fn a_small_limit_does_not_make_many_empty_pages() {
     let nodes = cluster_with(3, |_, _| memory()).await;
     nodes[0].client().fill(300).await;
-    let (service, mut list) = (nodes[0].running().parts().service(), ListKeys::default());
+    let service = nodes[0].running().parts().service();
+    let mut list = ListKeys::default();
     list.limit = Some(1);
     // On a busy machine a page may end by its time limit.
     for _ in 0..10 {
@@ -339,13 +341,15 @@ async fn a_node_outside_a_cluster_serves_no_operation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reason_of_a_forwarded_write_reaches_its_client() {
     let nodes = cluster_with(4, |_, config| {
-        (config.siblings_soft, config.siblings_hard) = (1, 2);
+        config.siblings_soft = 1;
+        config.siblings_hard = 2;
         memory()
     })
     .await;
     let put = async |node: &TestNode, value: String| {
         let mut request = Request::new("", "key", Write::put(value));
-        (request.quorum, request.timeout) = (Some(3), Some(PATIENCE));
+        request.quorum = Some(3);
+        request.timeout = Some(PATIENCE);
         request.mode = dynamokv::api::QuorumMode::Strict;
         node.running()
             .parts()

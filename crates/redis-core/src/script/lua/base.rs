@@ -34,7 +34,8 @@ pub(super) fn xpcall(args: Args) -> Result<MultiValue> {
 
 /// Throws its value, of which `mlua` would keep only a text if Lua's own function raised it.
 pub(super) fn error(args: Args) -> Result<MultiValue> {
-    let (lua, level) = (args.lua, args.integer_or(2, 1)?);
+    let lua = args.lua;
+    let level = args.integer_or(2, 1)?;
     Err(match lua.coerce_string(args.get(1).clone())? {
         Some(message) if level > 0 => {
             session::charge_copy(lua, message.as_bytes().len())?;

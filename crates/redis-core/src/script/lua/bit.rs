@@ -49,7 +49,8 @@ fn bits(args: &Args, position: usize) -> Result<u32> {
 
 /// A negative number of digits asks for upper case.
 fn to_hex(args: Args) -> Result<MultiValue> {
-    let (bits, digits) = (bits(&args, 1)?, args.integer_or(2, 8)?);
+    let bits = bits(&args, 1)?;
+    let digits = args.integer_or(2, 8)?;
     let text = if digits < 0 {
         format!("{bits:08X}")
     } else {

@@ -85,10 +85,12 @@ fn pack_wide(first_tag: u8, bits: u32, number: u64, out: &mut Vec<u8>) {
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     charge(lua, 60)?;
-    let (mut count, mut greatest) = (0_u32, 0);
+    let mut count = 0_u32;
+    let mut greatest = 0;
     table.for_each(|name: Value, _: Value| {
         let index = name.as_integer().filter(|&index| index > 0);
-        (count, greatest) = (count + 1, greatest.max(index.unwrap_or(i64::MAX)));
+        count = count + 1;
+        greatest = greatest.max(index.unwrap_or(i64::MAX));
         charge(lua, 60)
     })?;
     let is_array = greatest == i64::from(count);
@@ -109,7 +111,8 @@ fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Resu
 
 /// Returns the offset behind the values, or -1 at the end, and the values.
 fn unpack_from(args: &Args, offset: i64, count_max: i64) -> Result<(i64, MultiValue)> {
-    let (lua, bytes) = (args.lua, args.string(1)?.as_bytes());
+    let lua = args.lua;
+    let bytes = args.string(1)?.as_bytes();
     let rest = usize::try_from(offset)
         .ok()
         .and_then(|offset| bytes.get(offset..));
@@ -122,7 +125,8 @@ fn unpack_from(args: &Args, offset: i64, count_max: i64) -> Result<(i64, MultiVa
             ),
         )
     })?;
-    let (mut reader, mut values) = (Reader { lua, rest }, MultiValue::new());
+    let mut reader = Reader { lua, rest };
+    let mut values = MultiValue::new();
     while !reader.rest.is_empty() && (values.len() as i64) < count_max {
         args.expect_results(values.len() + 1)?;
         values.push_back(reader.value(0)?);

@@ -103,7 +103,8 @@ impl<'a> Matcher<'a> {
                 },
             };
             let Some(next) = next else { return Ok(None) };
-            (pattern, at) = (tail, next);
+            pattern = tail;
+            at = next;
         }
     }
 

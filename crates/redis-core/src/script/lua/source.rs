@@ -29,7 +29,8 @@ impl<'a> Source<'a> {
     pub(super) fn parse(text: &'a [u8]) -> Result<Self, Reply> {
         check_length(text).map_err(|why| Reply::error(format!("ERR {why}")))?;
 
-        let (mut code, mut declares_writes) = (text, None);
+        let mut code = text;
+        let mut declares_writes = None;
         if text.starts_with(b"#!") {
             let end = text.iter().position(|&byte| byte == b'\n');
             let end = end.ok_or_else(|| Reply::error("ERR Invalid script shebang"))?;

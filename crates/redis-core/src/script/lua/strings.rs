@@ -84,7 +84,8 @@ impl Search {
     }
 
     fn next(&self, lua: &Lua, from: usize, syntax: Syntax) -> Result<Option<Match>> {
-        let (subject, pattern) = (self.subject.as_bytes(), self.pattern.as_bytes());
+        let subject = self.subject.as_bytes();
+        let pattern = self.pattern.as_bytes();
         let mut matcher = Matcher::new(&subject, Session::of(lua)?.work_left());
         let found = match (syntax, &*pattern) {
             (Syntax::Plain, text) => matcher.find_plain(text, from),
@@ -215,7 +216,8 @@ fn all_matches(args: Args) -> Result<MultiValue> {
 }
 
 fn substitute(args: Args) -> Result<MultiValue> {
-    let (lua, search) = (args.lua, Search::new(&args)?);
+    let lua = args.lua;
+    let search = Search::new(&args)?;
     let replacement = match args.get(3) {
         lookup @ (Value::Table(_) | Value::Function(_)) => lookup.clone(),
         other => Value::String(
@@ -228,12 +230,17 @@ fn substitute(args: Args) -> Result<MultiValue> {
         .integer_or(4, i64::MAX)?
         .min(if is_anchored { 1 } else { i64::MAX });
     let subject = search.subject.as_bytes();
-    let (mut out, mut copied, mut from, mut count) = (Vec::new(), 0, 0, 0);
+    let mut out = Vec::new();
+    let mut copied = 0;
+    let mut from = 0;
+    let mut count = 0;
     while count < count_max
         && let Some(found) = search.next(lua, from, Syntax::Pattern)?
     {
         append(lua, &mut out, &subject[copied..found.range.start])?;
-        (copied, from, count) = (found.range.end, found.resume(), count + 1);
+        copied = found.range.end;
+        from = found.resume();
+        count = count + 1;
         let value = match &replacement {
             Value::String(template) => {
                 search.expand(lua, &template.as_bytes(), &found, &mut out)?;

@@ -45,7 +45,9 @@ fn fields(args: &Args) -> Result<Vec<Field>> {
     let format = args.string(1)?.as_bytes();
     charge(args.lua, 100 * format.len())?;
     let mut letters = format.iter().copied().peekable();
-    let (mut fields, mut alignment_max, mut is_big_endian) = (Vec::new(), 1, false);
+    let mut fields = Vec::new();
+    let mut alignment_max = 1;
+    let mut is_big_endian = false;
     while let Some(letter) = letters.next() {
         let mut count_or = |default| {
             let digits = std::iter::from_fn(|| letters.next_if(u8::is_ascii_digit));
@@ -119,7 +121,8 @@ fn size(args: Args) -> Result<MultiValue> {
 }
 
 fn pack(args: Args) -> Result<MultiValue> {
-    let (mut out, mut position) = (Vec::new(), 1);
+    let mut out = Vec::new();
+    let mut position = 1;
     for field in fields(&args)? {
         // Padding and number take at most 8 bytes each.
         session::reserve(args.lua, &mut out, 16)?;
@@ -157,7 +160,8 @@ fn pack(args: Args) -> Result<MultiValue> {
 }
 
 fn unpack(args: Args) -> Result<MultiValue> {
-    let (lua, data) = (args.lua, args.string(2)?.as_bytes());
+    let lua = args.lua;
+    let data = args.string(2)?.as_bytes();
     let offset = usize::try_from(args.integer_or(3, 1)?.saturating_sub(1));
     let mut offset = offset.map_err(|_| args.bad(3, "offset must be 1 or greater"))?;
     let too_short = || args.bad(2, "data string too short");

@@ -160,7 +160,8 @@ fn with_callback(mut args: Args, name: &str) -> Result<MultiValue> {
 }
 
 fn is_less(args: Args) -> Result<MultiValue> {
-    let (left, right) = (args.get(1), args.get(2));
+    let left = args.get(1);
+    let right = args.get(2);
     if let (Some(left), Some(right)) = (as_number(left), as_number(right)) {
         return args.give(left < right);
     }

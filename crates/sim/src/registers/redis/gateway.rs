@@ -99,7 +99,8 @@ pub(super) fn start<const N: usize, K: Kv>(
     pauses: Option<Arc<PauseDetector>>,
 ) -> ([Connection; N], impl Future<Output = ()> + use<N, K>) {
     let mut dice = Dice::new(cluster.record.plan().seed, name);
-    let (random, mut config) = (dice.number(), Config::default());
+    let random = dice.number();
+    let mut config = Config::default();
     config.databases.insert(0, KEYSPACE.to_owned());
     let store = AnyNode {
         kv: Arc::clone(&cluster.kv),
@@ -128,7 +129,8 @@ pub(super) struct Connection {
 impl Connection {
     /// Sends inline commands as one pipeline, and returns their replies.
     pub(super) async fn send(&mut self, lines: &[&str]) -> io::Result<Vec<Reply>> {
-        let (sent, mut replies) = (lines.join("\n") + "\n", Vec::new());
+        let sent = lines.join("\n") + "\n";
+        let mut replies = Vec::new();
         self.stream.write_all(sent.as_bytes()).await?;
         while replies.len() < lines.len() {
             let mut rest = Bytes::copy_from_slice(&self.input);

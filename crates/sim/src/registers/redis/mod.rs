@@ -123,14 +123,19 @@ impl<K: Kv> Client<'_, K> {
 
     /// Sends a pipeline of increments and a read. Returns whether all were applied.
     async fn count(&mut self, times: usize) -> io::Result<bool> {
-        let (record, increment) = (self.cluster.record, format!("INCR {COUNTER}"));
-        let (began, read) = (record.now(), format!("GET {COUNTER}"));
+        let record = self.cluster.record;
+        let increment = format!("INCR {COUNTER}");
+        let began = record.now();
+        let read = format!("GET {COUNTER}");
         self.known.lock().unknown.extend(vec![began; times]);
         let lines = [vec![increment.as_str(); times], vec![&read]].concat();
-        let (replies, mut is_in_doubt) = (self.send(&lines).await?, false);
-        let (known, mut applied) = (&mut *self.known.lock(), 0);
+        let replies = self.send(&lines).await?;
+        let mut is_in_doubt = false;
+        let known = &mut *self.known.lock();
+        let mut applied = 0;
         for (at, reply) in replies.iter().enumerate() {
-            let (is_read, is_unknown) = (at == times, has_code(reply, "UNKNOWN"));
+            let is_read = at == times;
+            let is_unknown = has_code(reply, "UNKNOWN");
             let result = match reply {
                 Reply::Integer(number) => Some(*number as u64),
                 Reply::Bulk(text) => Some(number(text).unwrap_or(u64::MAX)),
@@ -162,12 +167,14 @@ impl<K: Kv> Client<'_, K> {
 
     /// Takes the lock, and may release it, also after its end, when another client has it.
     async fn lock(&mut self) -> io::Result<()> {
-        let (record, holder) = (self.cluster.record, self.dice.number().to_string());
+        let record = self.cluster.record;
+        let holder = self.dice.number().to_string();
         let ttl = Duration::from_millis(self.dice.within(1, TTL_MAX.as_millis() as u64));
         let set = format!("SET {LOCK} {holder} NX PX {}", ttl.as_millis());
         let sent = record.now();
         let is_granted = self.send(&[&set]).await? == [Reply::OK];
-        let (granted, until) = (record.now(), sent + ttl);
+        let granted = record.now();
+        let until = sent + ttl;
         if !is_granted || granted >= until {
             return Ok(());
         }

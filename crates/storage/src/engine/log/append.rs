@@ -105,7 +105,8 @@ impl Core {
         head: &mut Head,
         steps: impl Iterator<Item = NewStep<'a>> + Clone,
     ) -> u64 {
-        let (segment, before) = (head.segment.number, head.pending.len());
+        let segment = head.segment.number;
+        let before = head.pending.len();
         let steps = head.append(steps);
         self.index.write().apply(segment, steps);
         (head.pending.len() - before) as u64
@@ -146,7 +147,8 @@ impl Core {
         let file = segment.file().map_err(|error| self.explain_write(&error))?;
         let written = file.write_at(&records, from.into());
         written.map_err(|error| self.explain_write(&error))?;
-        let (bytes, end) = (records.len() as u64, from + records.len() as u32);
+        let bytes = records.len() as u64;
+        let end = from + records.len() as u32;
         segment.set_written(end);
         self.counters.log_bytes.fetch_add(bytes, Ordering::Relaxed);
         drop(records);
@@ -172,7 +174,8 @@ impl Core {
         let synced_file = self.syncing.lock();
         self.refuse_if_failed()?;
         let mut head = self.head.lock();
-        let (target, files_made) = (head.handed_over(), head.files_made);
+        let target = head.handed_over();
+        let files_made = head.files_made;
         if head.synced >= target {
             return Ok(());
         }
@@ -197,7 +200,8 @@ impl Core {
         })?;
         self.counters.log_syncs.fetch_add(1, Ordering::Relaxed);
         let mut head = self.head.lock();
-        (head.synced, head.files_named) = (target, files_made);
+        head.synced = target;
+        head.files_named = files_made;
         drop(head);
         let complete = segments.iter().filter(|s| s.number < target.segment);
         complete.for_each(Segment::release);
@@ -264,7 +268,8 @@ impl Core {
             let Some(complete) = first.filter(|first| first.segment.number <= last) else {
                 return self.sync_folder();
             };
-            let (segment, steps) = (&complete.segment, &complete.steps);
+            let segment = &complete.segment;
+            let steps = &complete.steps;
             let written = self.descriptors.open(|files| {
                 // Removes the zeros after its end.
                 segment.file()?.truncate(segment.written().into())?;
@@ -298,7 +303,8 @@ impl Core {
             ..UNINDEXED_MAX => self.segment_bytes(),
             _ => self.segment_bytes_max(),
         };
-        let (number, length) = (head.segment.number + 1, head.end().offset);
+        let number = head.segment.number + 1;
+        let length = head.end().offset;
         if !head.is_full && length < limit {
             return Ok(None);
         }

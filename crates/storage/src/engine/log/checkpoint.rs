@@ -23,7 +23,8 @@ impl Core {
         let _upkeep = self.upkeep.lock();
         self.seal()?;
         let head = self.head.lock();
-        let (oldest, next) = (head.oldest, head.first_unindexed());
+        let oldest = head.oldest;
+        let next = head.first_unindexed();
         drop(head);
         self.link(path, oldest, next).map_err(|error| {
             // An incomplete copy is of no use.

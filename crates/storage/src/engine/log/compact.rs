@@ -80,11 +80,13 @@ impl Core {
     /// Describes the log on a disk with `free_bytes`. O(segments).
     pub(super) fn survey(&self, free_bytes: u64) -> Survey {
         let head = self.head.lock();
-        let (unindexed, is_old) = (head.first_unindexed(), !head.has_format_8);
+        let unindexed = head.first_unindexed();
+        let is_old = !head.has_format_8;
         drop(head);
         let segment_bytes = self.segment_bytes().into();
         let index = self.index.read();
-        let (usage, segments) = (&index.usage, &index.view.segments);
+        let usage = &index.usage;
+        let segments = &index.view.segments;
         let candidates = segments.range(..unindexed).map(|(&number, segment)| {
             let used = usage.of(number);
             Candidate {
@@ -126,7 +128,8 @@ impl Core {
         let mut head = self.head.lock();
         let index = self.index.read();
         let copies = values.iter().filter_map(|(entry, value)| {
-            let (family, key) = (entry.family.as_str(), entry.key.as_ref());
+            let family = entry.family.as_str();
+            let key = entry.key.as_ref();
             let value = match value {
                 _ if !index.usage.is_alive(entry.place) => return None,
                 Ok(value) => Content::Bytes(value),

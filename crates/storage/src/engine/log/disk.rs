@@ -74,7 +74,8 @@ impl Files for Folder {
     }
 
     fn link(&self, name: &str, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.path.join(name), to.join(name));
+        let from = self.path.join(name);
+        let to = to.join(name);
         if fs::hard_link(&from, &to).is_ok() {
             return Ok(());
         }
@@ -154,7 +155,8 @@ impl LogFile for DiskFile {
     fn write_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
         while !bytes.is_empty() {
             let written = std::os::windows::fs::FileExt::seek_write(&self.0, bytes, offset)?;
-            (bytes, offset) = (&bytes[written..], offset + written as u64);
+            bytes = &bytes[written..];
+            offset = offset + written as u64;
         }
         Ok(())
     }

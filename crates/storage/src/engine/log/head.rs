@@ -153,7 +153,8 @@ impl Head {
         } else {
             Encoding::Long
         };
-        let (at, known) = (self.end(), self.steps.len());
+        let at = self.end();
+        let known = self.steps.len();
         let steps = record::write(&mut self.pending, at, steps, encoding);
         self.steps.extend_from_slice(steps);
         known
@@ -161,7 +162,8 @@ impl Head {
 
     /// Appends a mark with the position up to which the log is synced.
     pub(super) fn mark(&mut self) {
-        let (synced, oldest) = (self.synced, self.oldest);
+        let synced = self.synced;
+        let oldest = self.oldest;
         self.note(Step::Mark { synced, oldest });
         self.marked = synced;
     }
@@ -189,7 +191,8 @@ impl Head {
     /// Takes the pending records, which the caller must write next. With a new segment, the log
     /// continues there.
     pub(super) fn take_pending(&mut self, next: Option<Arc<Segment>>) -> Leaving {
-        let (segment, from) = (Arc::clone(&self.segment), self.from);
+        let segment = Arc::clone(&self.segment);
+        let from = self.from;
         if let Some(next) = next {
             self.note(Step::End);
             // A copy has no spare capacity, and the buffer need not grow again.
@@ -199,7 +202,9 @@ impl Head {
                 segment: std::mem::replace(&mut self.segment, next),
                 steps,
             });
-            (self.from, self.is_full, self.has_format_step) = (0, false, false);
+            self.from = 0;
+            self.is_full = false;
+            self.has_format_step = false;
         } else {
             self.from = self.end().offset;
         }

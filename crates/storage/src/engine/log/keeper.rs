@@ -159,13 +159,15 @@ impl State {
     }
 
     fn serve(&self, core: &Core) {
-        let (mut seen, mut seen_at) = (0, Instant::now());
+        let mut seen = 0;
+        let mut seen_at = Instant::now();
         let mut is_stopping = self.is_stopping.lock();
         while !*is_stopping {
             drop(is_stopping);
             let written = core.counters.written.load(Ordering::Relaxed);
             if written != seen {
-                (seen, seen_at) = (written, Instant::now());
+                seen = written;
+                seen_at = Instant::now();
             }
             let quiet = seen_at.elapsed();
             let outcome = core.run_upkeep(quiet >= QUIET);
@@ -214,7 +216,8 @@ mod tests {
     #[test]
     fn only_a_burst_or_a_request_ends_the_wait_for_the_mark() {
         let is_woken_by = |act: fn(&Keeper)| {
-            let (state, thread) = (State::new(BURST_BYTES), None);
+            let state = State::new(BURST_BYTES);
+            let thread = None;
             let keeper = Keeper { state, thread };
             act(&keeper);
             keeper.state.wake_at.load(Ordering::SeqCst) == AWAKE

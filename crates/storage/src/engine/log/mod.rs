@@ -329,7 +329,8 @@ impl Drop for LogEngine {
 impl Core {
     fn statistics(&self) -> EngineStatistics {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let (survey, counters) = (self.survey(u64::MAX), &self.counters);
+        let survey = self.survey(u64::MAX);
+        let counters = &self.counters;
         let index_bytes = self.index.read().view.tables.memory_bytes();
         let pending = self.head.lock().pending.len() as u64;
         EngineStatistics {

@@ -114,7 +114,8 @@ impl LogEngine {
         let opened = synced::keep(files.as_ref())
             .and_then(|synced| Ok((synced, put_in_order(files.as_ref(), &mut found)?)));
         let (synced, head) = opened.map_err(|error| failed(&path, &error))?;
-        let (is_damaged, has_holes) = (found.replay.is_damaged(), !found.replay.holes.is_empty());
+        let is_damaged = found.replay.is_damaged();
+        let has_holes = !found.replay.holes.is_empty();
         let unreadable = std::mem::take(&mut found.replay.unreadable);
         let mut core = Core::new(path, lock, found, head, options);
         *core.syncing.get_mut() = Some(synced);
@@ -138,7 +139,8 @@ impl Core {
         head: Head,
         options: &LogOptions,
     ) -> Self {
-        let (disk, replay) = (Arc::clone(&found.descriptors.files), found.replay);
+        let disk = Arc::clone(&found.descriptors.files);
+        let replay = found.replay;
         let has_lost = replay.is_damaged() || replay.recorded != Recorded::Nothing;
         let mut holes = replay.holes;
         if let Recorded::Keys(segment) = replay.recorded {

@@ -70,7 +70,8 @@ impl Core {
         {
             return Ok(found);
         }
-        let (from, length) = (value.at.offset, value.length as usize);
+        let from = value.at.offset;
+        let length = value.length as usize;
         let read = || files::read(segment.file()?.as_ref(), from.into(), length);
         // One failure can pass, and must not cost a good copy. A sector that stays unreadable counts
         // as damaged.

@@ -34,7 +34,8 @@ impl Core {
         let mut steps = Vec::new();
         for (((family, key), (place, _)), older) in values.iter().zip(&older) {
             let is_meta = *family == Family::META;
-            let (segment, family) = (place.at.segment, family.as_str());
+            let segment = place.at.segment;
+            let family = family.as_str();
             if is_meta
                 && let Some(damaged) = self.index.get_mut().damaged.get(&(segment, place.nth))
             {

@@ -33,7 +33,8 @@ impl From<Position> for u64 {
 
 impl From<u64> for Position {
     fn from(number: u64) -> Self {
-        let (segment, offset) = ((number >> 32) as u32, number as u32);
+        let segment = (number >> 32) as u32;
+        let offset = number as u32;
         Self { segment, offset }
     }
 }
@@ -45,7 +46,8 @@ pub(super) fn write<'o, 's>(
     steps: impl Iterator<Item = NewStep<'s>> + Clone,
     encoding: Encoding,
 ) -> &'o [u8] {
-    let (start, steps_at) = (out.len(), out.len() + HEADER_BYTES);
+    let start = out.len();
+    let steps_at = out.len() + HEADER_BYTES;
     out.extend_from_slice(&MAGIC);
     out.resize(steps_at, 0);
     let steps_bytes: usize = steps.clone().map(|step| step.length(encoding)).sum();

@@ -54,10 +54,8 @@ impl Found {
         let numbers = |of: fn(&str) -> Option<u32>| -> BTreeSet<u32> {
             names.iter().filter_map(|name| of(name)).collect()
         };
-        let (logs, indexed) = (
-            numbers(segment::number_of_log),
-            numbers(segment::number_of_index),
-        );
+        let logs = numbers(segment::number_of_log);
+        let indexed = numbers(segment::number_of_index);
         let all = &logs | &indexed;
         let first = all.first().copied().unwrap_or(FIRST);
         let first_open = indexed.last().map_or(first, |last| last + 1);

@@ -55,7 +55,8 @@ impl Scan {
         loop {
             let offset = self.end as usize;
             if let Some(record) = record::read(self.number, bytes, offset) {
-                let (end, known) = (offset + record.length, self.damaged.len());
+                let end = offset + record.length;
+                let known = self.damaged.len();
                 if !planted::is(Bug::LogChecksumIgnored) {
                     let steps = Steps::of(self.number, record.steps);
                     self.damaged.extend(steps.damaged_in(bytes));

@@ -53,7 +53,8 @@ impl Core {
         let (values, bytes) = self.read_on(segment, &mut walk, STEP_ENTRIES, limit_bytes)?;
         let next = match walk.entries.front() {
             Some(entry) => {
-                let (segment, offset) = (number, entry.place.nth);
+                let segment = number;
+                let offset = entry.place.nth;
                 let next = Position { segment, offset }.into();
                 scrub.walk = Some((next, walk));
                 Some(next)

@@ -353,8 +353,10 @@ impl<'a> Steps<'a> {
         let first = self.take(1)?[0];
         let (kind, encoding, family) = match first {
             MARK => {
-                let (segment, offset) = (self.number()?, self.number()?);
-                let (synced, oldest) = (Position { segment, offset }, self.number()?);
+                let segment = self.number()?;
+                let offset = self.number()?;
+                let synced = Position { segment, offset };
+                let oldest = self.number()?;
                 return Some(Step::Mark { synced, oldest });
             }
             END => return Some(Step::End),
@@ -373,7 +375,8 @@ impl<'a> Steps<'a> {
         let (offset, length, checksum) = match (kind, encoding) {
             (DELETE, _) => return Some(Step::Delete { family, key }),
             (DELETE_RANGE, _) => {
-                let (start, end) = (key, self.counted(encoding)?);
+                let start = key;
+                let end = self.counted(encoding)?;
                 return Some(Step::DeleteRange { family, start, end });
             }
             (PUT, Encoding::Long) => (self.number()?, self.number()?, self.number()?),
@@ -387,7 +390,8 @@ impl<'a> Steps<'a> {
         if family == FORMAT_FAMILY {
             return Some(Step::Format);
         }
-        let (segment, nth) = (self.segment, self.puts);
+        let segment = self.segment;
+        let nth = self.puts;
         self.puts += 1;
         let value = Place {
             at: Position { segment, offset },

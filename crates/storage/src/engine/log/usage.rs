@@ -47,7 +47,8 @@ impl Dead<'_> {
 
 impl Use {
     pub(super) fn is_alive(&self, value: Place) -> bool {
-        let (of, bits) = (self.puts, self.dead.as_slice());
+        let of = self.puts;
+        let bits = self.dead.as_slice();
         value.nth < of && !Dead { of, bits }.has(value)
     }
 }

@@ -103,13 +103,15 @@ impl Core {
 
     fn entries_among(&self, number: u32, steps: &Bytes) -> VecDeque<Entry> {
         let index = self.index.read();
-        let (used, families) = (index.usage.of(number).clone(), index.view.tables.names());
+        let used = index.usage.of(number).clone();
+        let families = index.view.tables.names();
         drop(index);
         let alive = Steps::of(number, steps).puts();
         let alive = alive.filter(|(.., place)| used.is_alive(*place));
         let entries = alive.filter_map(|(name, key, place)| {
             let family = families.iter().find(|family| family.as_str() == name)?;
-            let (family, key) = (family.clone(), steps.slice_ref(key));
+            let family = family.clone();
+            let key = steps.slice_ref(key);
             Some(Entry { family, key, place })
         });
         entries.collect()
@@ -141,7 +143,8 @@ impl Core {
         count: usize,
         limit_bytes: usize,
     ) -> Result<Stretch> {
-        let (mut entries, mut span) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut span = None;
         while entries.len() < count
             && let Some(Entry { place, .. }) = walk.entries.front()
         {

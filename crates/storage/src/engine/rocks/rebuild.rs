@@ -33,7 +33,8 @@ pub(super) fn rebuild(path: &Path, families: &[Family], options: &RocksOptions) 
 
 fn copy(old: &RocksEngine, new: &RocksEngine) -> Result<()> {
     let view = old.snapshot();
-    let (mut batch, mut bytes) = (Batch::new(), 0);
+    let mut batch = Batch::new();
+    let mut bytes = 0;
     for family in old.families() {
         for entry in view.range(&family, EVERYTHING)? {
             match entry {

@@ -27,7 +27,8 @@ impl Stalls {
             return waiting::run(write);
         }
 
-        let (since, before) = (Instant::now(), counted_by_rocksdb(setup));
+        let since = Instant::now();
+        let before = counted_by_rocksdb(setup);
         let outcome = waiting::run(write);
         let counted = counted_by_rocksdb(setup).saturating_sub(before);
         let more = since.elapsed().saturating_sub(counted).as_micros();

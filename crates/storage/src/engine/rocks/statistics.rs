@@ -6,7 +6,8 @@ use crate::Result;
 use crate::engine::EngineStatistics;
 
 pub(super) fn read(engine: &RocksEngine) -> Result<EngineStatistics> {
-    let (db, setup) = (&engine.db, &engine.setup);
+    let db = &engine.db;
+    let setup = &engine.setup;
     let count = |ticker| setup.database.get_ticker_count(ticker);
     let total = |property: &rocksdb::properties::PropName| -> Result<u64> {
         let mut total = 0;

@@ -128,7 +128,8 @@ fn a_full_disk_takes_deletes_and_gets_their_room_back() {
     const KEYS: u32 = 256;
     let folder = tempfile::tempdir().unwrap();
     let engine = open(folder.path(), &FAMILIES).unwrap();
-    let (mut puts, mut deletes) = (Batch::new(), Batch::new());
+    let mut puts = Batch::new();
+    let mut deletes = Batch::new();
     for key in (0..KEYS).map(|n| n.to_be_bytes().to_vec()) {
         // Not compressible.
         let value: Vec<u8> = (0..2_048u32)

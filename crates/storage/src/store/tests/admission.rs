@@ -46,7 +46,9 @@ fn only_writes_that_add_keys_to_the_engine_are_refused() {
         let seen = state.map_or_else(CausalContext::new, |state| state.context().clone());
         store.put(&key(name), value, &seen, |_| {})
     };
-    let (store, other, gate) = (open(1), open(2), Arc::new(Refuses::default()));
+    let store = open(1);
+    let other = open(2);
+    let gate = Arc::new(Refuses::default());
     store.limit_memory(gate.clone());
     for (name, expires_ms) in [("one", None), ("two", None), ("expires", Some(5))] {
         put(&store, name, Some("v"), expires_ms).unwrap();
@@ -71,7 +73,8 @@ fn only_writes_that_add_keys_to_the_engine_are_refused() {
 
 #[test]
 fn a_raw_store_overwrites_and_deletes_without_memory() {
-    let (family, gate) = (Family::DEFAULT, Arc::new(Refuses::default()));
+    let family = Family::DEFAULT;
+    let gate = Arc::new(Refuses::default());
     let engine = Arc::new(MemoryEngine::new([family.clone()]));
     let store = RawStore::open(engine, RawOptions::default()).unwrap();
     store.limit_memory(gate.clone());

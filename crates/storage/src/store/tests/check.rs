@@ -71,7 +71,10 @@ proptest! {
             batch.put(&Family::OBJECTS, "no key", "no record");
             disk.write(batch).unwrap();
         }
-        let (mut found, mut unnamed, mut records, mut after) = (BTreeSet::new(), 0, 0, None);
+        let mut found = BTreeSet::new();
+        let mut unnamed = 0;
+        let mut records = 0;
+        let mut after = None;
         loop {
             let step = store.scrub(after.as_ref(), limit_bytes).unwrap();
             prop_assert!(step.records > 0, "no progress");

@@ -22,7 +22,8 @@ fn expired_objects_are_listed_in_pages_by_their_time() {
     for (name, expires_ms) in [("c", 30), ("a", 20), ("d", 41), ("b", 10), ("e", 40)] {
         put_expiring(&store, name, expires_ms);
     }
-    let (mut listed, mut after) = (Vec::new(), None);
+    let mut listed = Vec::new();
+    let mut after = None;
     loop {
         let (found, next) = store.expired(40, after.as_ref(), 3, |_, _| true).unwrap();
         listed.extend(found);

@@ -325,7 +325,8 @@ fn an_older_copy_of_the_disk_issues_other_epochs_with_another_seed() {
         store.void_positions().unwrap();
         ["a", "b"].map(|name| blind(&store, name, "y").unwrap().dot.actor)
     };
-    let (original, restored) = (from(&disk, 1), from(&backup, 2));
+    let original = from(&disk, 1);
+    let restored = from(&backup, 2);
     assert!(original.iter().all(|actor| !restored.contains(actor)));
 }
 

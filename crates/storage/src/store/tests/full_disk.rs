@@ -77,7 +77,8 @@ fn each_step_of_a_delete_leaves_room_for_the_next() {
         (16, |at| delete(&at.store, "small").map(drop)),
         (16, |at| join_delete(&at.store, "never seen")),
         (14, |at| {
-            let (change, since_ms) = (1, 1);
+            let change = 1;
+            let since_ms = 1;
             let proof = TombstoneConfirmation { change, since_ms };
             at.store
                 .confirm_tombstone(&key("deleted"), at.deleted.hash, proof)
@@ -103,7 +104,8 @@ fn each_step_of_a_delete_leaves_room_for_the_next() {
 #[test]
 fn deletes_that_arrive_among_refused_writes_are_carried_out() {
     let store = World::with_free(20).store;
-    let (new, large) = (key("new"), key("large"));
+    let new = key("new");
+    let large = key("large");
     let put = delta(&store, "new", value("x"));
     let delete = delta(&store, "large", Value::tombstone(HybridTime(2)));
     let refused = store.join_all([(&new, &put), (&large, &delete)]);
@@ -131,11 +133,14 @@ fn repeated_refusals_cost_no_sync_and_a_delete_does_not_end_them() {
 
 #[test]
 fn a_tombstone_keeps_its_confirmation_after_a_refused_removal() {
-    let (world, key) = (World::with_free(9), key("deleted"));
-    let (store, hash) = (&world.store, world.deleted.hash);
+    let world = World::with_free(9);
+    let key = key("deleted");
+    let store = &world.store;
+    let hash = world.deleted.hash;
     store.delete_tombstone(&key, hash).unwrap_err();
     world.disk.set_room(u64::MAX);
-    let (change, since_ms) = (1, 1);
+    let change = 1;
+    let since_ms = 1;
     let proof = TombstoneConfirmation { change, since_ms };
     assert!(store.confirm_tombstone(&key, hash, proof).unwrap());
     assert_eq!(store.tombstone(&key, hash).unwrap().unwrap().1, Some(proof));

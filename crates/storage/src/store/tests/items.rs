@@ -61,7 +61,8 @@ proptest! {
         }
         prop_assert_eq!(found, expected);
 
-        let (mut first, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut first = Vec::new();
+        let mut seen = BTreeSet::new();
         store.snapshot().walk_first_items(TokenRange::ALL, None, |record| {
             first.push(record.key);
             ControlFlow::Continue(())

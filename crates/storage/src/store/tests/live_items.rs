@@ -85,7 +85,8 @@ fn after_a_crash_deleted_items_are_read_once() {
 
 #[test]
 fn runs_are_void_after_a_release_that_ignores_them_has_written() {
-    let (disk, entry) = (disk(), b"store/dead-runs".as_slice());
+    let disk = disk();
+    let entry = b"store/dead-runs".as_slice();
     trimmed(&disk).close().unwrap();
     let saved = disk.get(&Family::META, entry).unwrap().unwrap();
     let store = open(&disk);
@@ -180,7 +181,9 @@ proptest! {
             match step {
                 Step::Write(numbers, value) => replace(&store, numbers, &value),
                 Step::Walk(range, now_ms, limit) => {
-                    let (of, mut all, mut live) = (key("queue"), Vec::new(), Vec::new());
+                    let of = key("queue");
+                    let mut all = Vec::new();
+                    let mut live = Vec::new();
                     store.snapshot().walk_items(&of, &range, first_live(&mut all, now_ms, limit)).unwrap();
                     store.walk_live_items(&of, &range, now_ms, first_live(&mut live, now_ms, limit)).unwrap();
                     prop_assert_eq!(live, all);

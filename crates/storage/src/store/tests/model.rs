@@ -265,7 +265,8 @@ impl World {
         {
             self.run(Step::VoidPositions);
         }
-        let (unsynced, earlier) = (self.disk.unsynced(), self.ghost(key));
+        let unsynced = self.disk.unsynced();
+        let earlier = self.ghost(key);
         self.disk.fail(point, Failing::Next(1));
         let value = self.fresh_value();
         let outcome = self

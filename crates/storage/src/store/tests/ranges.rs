@@ -101,7 +101,9 @@ proptest! {
         let (_, store, stored) = filled(&names);
         let range = range(&stored, &bounds);
         let keyspace = Keyspace::new("a").unwrap();
-        let (mut after, mut records, mut steps) = (None, 0, 0);
+        let mut after = None;
+        let mut records = 0;
+        let mut steps = 0;
         loop {
             let purged = store.purge_keyspace(range, &keyspace, after.as_ref(), limit).unwrap();
             prop_assert!(purged.records <= limit.max(1) as u64);

@@ -33,7 +33,10 @@ proptest! {
         let near = |index: &prop::sample::Index, by: i64| Token(index.get(&keys).token().0.saturating_add_signed(by));
         let range = TokenRange { first: near(&bounds.0, bounds.2), last: near(&bounds.1, bounds.3) };
 
-        let (mut found, mut broken, mut after, mut pages) = (Vec::new(), Vec::new(), None, 0);
+        let mut found = Vec::new();
+        let mut broken = Vec::new();
+        let mut after = None;
+        let mut pages = 0;
         loop {
             let page = store.scan(range, after.as_ref(), limit_items, limit_bytes).unwrap();
             prop_assert!(page.entries.len() + page.damaged.len() <= limit_items.max(1));

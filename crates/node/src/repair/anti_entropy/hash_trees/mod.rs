@@ -95,7 +95,8 @@ pub(crate) async fn maintain(
         let waiting = unreadable.iter().filter(waits).copied().collect();
         let buckets = within_count(trees, buckets_a_step);
         if let Some(due) = trees.next_to_rebuild_except(buckets, &waiting) {
-            let (first, count) = (due.start, due.len());
+            let first = due.start;
+            let count = due.len();
             pace.reserve(STEP_BYTES, Instant::now().into_std());
             match recount(&base.store, trees, due.clone()) {
                 Ok((_, bytes)) => {
@@ -124,7 +125,8 @@ pub(crate) async fn maintain(
         }
         if rebuilding && trees.is_ready() {
             rebuilding = false;
-            let (keys, took) = (trees.keys(Prefix::ROOT), began.elapsed());
+            let keys = trees.keys(Prefix::ROOT);
+            let took = began.elapsed();
             tracing::info!(keys, ?took, "hash trees rebuilt");
         }
         let ring = Arc::clone(&base.cluster.view().current);

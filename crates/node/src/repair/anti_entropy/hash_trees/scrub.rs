@@ -143,11 +143,13 @@ impl<'a> Scrub<'a> {
 
     /// Counts some buckets again, and reads the registers with the same tokens.
     fn check_buckets(&mut self, ring: &dyn Placement, now: Instant) -> Result<Progress> {
-        let (trees, all) = (self.trees, self.trees.buckets());
+        let trees = self.trees;
+        let all = self.trees.buckets();
         let first = self.bucket % all;
         self.bucket = (first + within_count(trees, self.buckets)).min(all);
         let buckets = first..self.bucket;
-        let (range, count) = (trees.range_of(&buckets), buckets.len());
+        let range = trees.range_of(&buckets);
+        let count = buckets.len();
         let (recounted, bytes) = recount(self.store, trees, buckets)?;
         if recounted.corrected > 0 {
             tracing::info!(leaves = recounted.corrected, "hash trees corrected");
@@ -182,7 +184,8 @@ impl<'a> Scrub<'a> {
         else {
             return;
         };
-        let (first, last) = (key.token(), key.token());
+        let first = key.token();
+        let last = key.token();
         if is_register {
             let id = ring.partition_of(first);
             self.acceptor.report_damage(id, Some(&key));

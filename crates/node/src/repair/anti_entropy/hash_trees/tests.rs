@@ -192,8 +192,10 @@ proptest! {
                     world.check()?;
                 }
                 Op::CleanStop => {
-                    let (ready, failed) = (world.trees.is_ready(), world.store.has_failed_writes());
-                    let (trees, store) = (&world.trees, &world.store);
+                    let ready = world.trees.is_ready();
+                    let failed = world.store.has_failed_writes();
+                    let trees = &world.trees;
+                    let store = &world.store;
                     store.close_with(|batch| save(trees, store, batch)).unwrap();
                     world = World::open(world.disk.crash());
                     prop_assert_eq!(world.loaded, ready && !failed);
@@ -219,7 +221,8 @@ proptest! {
 fn trees_saved_by_an_earlier_stop_are_ignored() {
     let mut world = World::open(FaultEngine::new(Family::CLUSTER));
     recount(&world.store, &world.trees, 0..world.trees.buckets()).unwrap();
-    let (trees, store) = (&world.trees, &world.store);
+    let trees = &world.trees;
+    let store = &world.store;
     store.close_with(|batch| save(trees, store, batch)).unwrap();
     world = World::open(world.disk.crash());
     assert!(world.loaded);
@@ -261,7 +264,8 @@ fn a_write_that_replaces_a_damaged_record_has_its_bucket_counted_again() {
     };
     recount(&world.store, &world.trees, 0..world.trees.buckets()).unwrap();
     world.run(&put);
-    let (trees, store) = (&world.trees, &world.store);
+    let trees = &world.trees;
+    let store = &world.store;
     store.close_with(|batch| save(trees, store, batch)).unwrap();
     world = World::open(world.disk.crash());
     let mut batch = Batch::new();

@@ -245,10 +245,8 @@ impl Cluster {
     }
 
     fn spawn(&self, node: usize, more: &[String]) -> tokio::process::Child {
-        let (data, log) = (
-            self.data_folder(node),
-            self.data_folder(node).with_extension("log"),
-        );
+        let data = self.data_folder(node);
+        let log = self.data_folder(node).with_extension("log");
         let about = &self.nodes[node];
         let named = BTreeMap::from([
             ("--data-dir", data.to_str().unwrap()),

@@ -50,14 +50,16 @@ impl Network {
     pub async fn open_gate(&mut self, node: usize, address: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let advertised = listener.local_addr().unwrap().to_string();
-        let (cut, processes) = (self.cut.subscribe(), Arc::clone(&self.processes));
+        let cut = self.cut.subscribe();
+        let processes = Arc::clone(&self.processes);
         self.gates.spawn(async move {
             let mut guests = JoinSet::new();
             loop {
                 let Ok((stream, peer)) = listener.accept().await else {
                     continue;
                 };
-                let (address, cut) = (address.clone(), cut.clone());
+                let address = address.clone();
+                let cut = cut.clone();
                 let processes = Arc::clone(&processes);
                 // A separate task, since it takes a while to find the owner of a connection.
                 guests.spawn(async move {
@@ -105,7 +107,8 @@ impl Link {
     /// Returns how the link is cut now, if it is.
     fn manner(&mut self) -> Option<Manner> {
         let cut = self.cut.borrow_and_update();
-        let ((from, to), cut) = (self.ends, cut.as_ref()?);
+        let (from, to) = self.ends;
+        let cut = cut.as_ref()?;
         let apart = cut.island.contains(&from) != cut.island.contains(&to);
         apart.then_some(cut.manner)
     }

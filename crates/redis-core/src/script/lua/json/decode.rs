@@ -55,7 +55,8 @@ impl Decoder<'_> {
     }
 
     fn table(&mut self, close: u8, depth: usize) -> Result<Table> {
-        let (table, is_array) = (self.lua.create_table()?, close == b']');
+        let table = self.lua.create_table()?;
+        let is_array = close == b']';
         let mut token = self.token()?;
         if matches!(token, Token::Mark(mark) if mark == close) {
             return Ok(table);
@@ -143,7 +144,8 @@ impl Decoder<'_> {
     }
 
     fn too_deep(&self) -> Error {
-        let (depth, at) = (self.depth_max + 1, self.at);
+        let depth = self.depth_max + 1;
+        let at = self.at;
         super::too_deep(
             self.lua,
             self.depth_max,

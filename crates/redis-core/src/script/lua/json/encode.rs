@@ -117,13 +117,15 @@ impl Encoder<'_> {
 
     /// Returns the greatest key if all are positive integers, and otherwise 0.
     fn array_length(&self, table: &Table) -> Result<i64> {
-        let (mut length, mut count) = (0, 0);
+        let mut length = 0;
+        let mut count = 0;
         for entry in table.pairs::<Value, Value>() {
             charge(self.lua, 100)?;
             let Value::Integer(index @ 1..) = entry?.0 else {
                 return Ok(0);
             };
-            (length, count) = (length.max(index), count + 1);
+            length = length.max(index);
+            count = count + 1;
         }
         if length > (2 * count).max(10) {
             return Err(self.refuse("table", "excessively sparse array"));

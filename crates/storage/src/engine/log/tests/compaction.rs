@@ -73,7 +73,8 @@ fn copied(engine: &LogEngine) -> u64 {
 #[test]
 fn uniform_overwrites_cost_little_more_than_their_bytes_in_twice_the_room() {
     const KEYS: u32 = 3_000;
-    let (disk, mut dice) = (SimDisk::new(1), Dice::new(1));
+    let disk = SimDisk::new(1);
+    let mut dice = Dice::new(1);
     let engine = open_on(&disk);
     let mut overwrite = |count| {
         fill(
@@ -88,7 +89,8 @@ fn uniform_overwrites_cost_little_more_than_their_bytes_in_twice_the_room() {
         overwrite(KEYS / 10);
         disk.used()
     });
-    let (peak, live) = (sizes.max().unwrap(), u64::from(KEYS) * 1_004);
+    let peak = sizes.max().unwrap();
+    let live = u64::from(KEYS) * 1_004;
     let percent = 100 * (copied(&engine) - before) / (3 * live);
     assert!(
         percent <= 40 && peak <= 205 * live / 100,
@@ -158,7 +160,8 @@ fn the_small_files_of_many_stops_are_merged() {
 #[test]
 fn index_files_do_not_starve_compaction() {
     const KEYS: u32 = 1_000;
-    let (disk, mut dice) = (SimDisk::new(1), Dice::new(1));
+    let disk = SimDisk::new(1);
+    let mut dice = Dice::new(1);
     let engine = open_on(&disk);
     fill(&engine, 0..KEYS);
     for _ in 0..1_000 {
@@ -181,7 +184,8 @@ fn index_files_do_not_starve_compaction() {
 
 #[test]
 fn manifests_do_not_take_what_compaction_gains_on_a_full_disk() {
-    let (disk, mut options) = (SimDisk::new(1), by_hand());
+    let disk = SimDisk::new(1);
+    let mut options = by_hand();
     options.segment_bytes_max = 16 << 10;
     let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
     let write_all = |numbers: &mut dyn Iterator<Item = u32>| {

@@ -63,7 +63,8 @@ fn is_lost(engine: &LogEngine, number: u32) -> bool {
 
 /// Scrubs everything, and returns the keys with whether they are readable.
 fn scrub(engine: &LogEngine) -> Vec<(Bytes, bool)> {
-    let (mut found, mut next) = (Vec::new(), Some(0));
+    let mut found = Vec::new();
+    let mut next = Some(0);
     while let Some(from) = next {
         let page = engine.scrub(from, 10_000).unwrap().unwrap();
         assert!(page.bytes <= 10_000);

@@ -218,7 +218,8 @@ fn a_checkpoint_is_an_independent_log() {
     let folder = tempfile::tempdir().unwrap();
     let engine = open(&folder.path().join("live"));
     (0..300).for_each(|n| write(&engine, n, 1_000));
-    let (copy, copied) = (folder.path().join("copy"), 300);
+    let copy = folder.path().join("copy");
+    let copied = 300;
     engine.checkpoint(&copy).unwrap();
     put(&engine, "live alone");
     let error = engine.checkpoint(&copy).unwrap_err();
@@ -285,7 +286,8 @@ fn few_files_are_open_and_a_lack_of_descriptors_passes() {
 #[test]
 fn zeros_are_written_ahead_only_for_small_syncs() {
     let surplus = |writes_a_sync: u32| {
-        let (disk, options) = (SimDisk::new(1), LogOptions::default());
+        let disk = SimDisk::new(1);
+        let options = LogOptions::default();
         let options = LogOptions {
             upkeep: Upkeep::Manual,
             ..options

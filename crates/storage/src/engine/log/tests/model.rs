@@ -271,7 +271,8 @@ fn each_planted_bug_is_caught() {
 /// another value.
 #[test]
 fn a_flipped_bit_is_noticed_or_has_no_effect() {
-    let (mut lost, mut unreadable) = (0, 0);
+    let mut lost = 0;
+    let mut unreadable = 0;
     for seed in seeds() {
         let mut life = Life::new(seed);
         for _ in 0..STEPS {
@@ -321,7 +322,8 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
             !is_named || found.iter().all(is_newest),
             "seed {seed}: {place:?}"
         );
-        (lost, unreadable) = (lost + usize::from(is_lost), unreadable + errors);
+        lost = lost + usize::from(is_lost);
+        unreadable = unreadable + errors;
         // Reported once more, but not after a write.
         life.engine = None;
         life.open();

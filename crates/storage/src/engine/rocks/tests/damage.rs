@@ -54,7 +54,8 @@ fn write(engine: &RocksEngine, family: &Family, numbers: std::ops::Range<u64>, b
 /// All readable entries, and the number of errors.
 fn content(engine: &RocksEngine) -> (BTreeMap<(Family, Bytes), Bytes>, usize) {
     let view = engine.snapshot();
-    let (mut found, mut damaged) = (BTreeMap::new(), 0);
+    let mut found = BTreeMap::new();
+    let mut damaged = 0;
     for family in engine.families() {
         for entry in view.range(&family, EVERYTHING).unwrap() {
             match entry {
@@ -238,7 +239,8 @@ fn a_changed_byte_in_any_file_is_noticed_or_has_no_effect() {
     drop(engine);
     assert!(!verify(&whole).unwrap().lost_synced_writes);
 
-    let (mut tried, mut found) = (0, 0);
+    let mut tried = 0;
+    let mut found = 0;
     for file in files(&whole) {
         let name = file.file_name().unwrap();
         let bytes = file.metadata().unwrap().len() as usize;
