@@ -114,8 +114,8 @@ pub struct Usage {
 
 impl std::ops::AddAssign for Usage {
     fn add_assign(&mut self, other: Self) {
-        self.keys = self.keys + other.keys;
-        self.bytes = self.bytes + other.bytes;
+        self.keys += other.keys;
+        self.bytes += other.bytes;
     }
 }
 

@@ -70,7 +70,7 @@ async fn copy(draft: &Draft, cluster: &Cluster, mut pages: usize) -> Option<[Sha
         let mut writer = draft.shard(number, now_ms).await.unwrap();
         while let Some(cursor) = writer.cursor() {
             pages = pages.checked_sub(1)?;
-            now_ms = now_ms + 3_000;
+            now_ms += 3_000;
             let first = cursor.first().map_or(0, |first| usize::from(*first));
             let page = ReadRecordsResponse {
                 records: all

@@ -327,8 +327,8 @@ impl Admin {
             let part = self.query(request, call).await?;
             for counted in part.keyspaces {
                 let (keys, bytes) = sums.entry(counted.name).or_default();
-                *keys = *keys + counted.keys;
-                *bytes = *bytes + counted.bytes;
+                *keys += counted.keys;
+                *bytes += counted.bytes;
             }
             if part.next.is_empty() {
                 return Ok(sums);

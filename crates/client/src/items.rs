@@ -191,7 +191,7 @@ impl<T: Transport> Client<T> {
                 return Err(mismatched_response(completed.attempts));
             };
             from = done.next;
-            count = count + done.deleted;
+            count += done.deleted;
             if from.is_empty() {
                 return Ok(count);
             }

@@ -88,8 +88,8 @@ impl Top {
         }
         for usage in answers.iter().flat_map(|answer| &answer.keyspaces) {
             let sum = sums.entry(usage.name.clone()).or_default();
-            sum.keys = sum.keys + usage.keys;
-            sum.bytes = sum.bytes + usage.bytes;
+            sum.keys += usage.keys;
+            sum.bytes += usage.bytes;
             traffic::add(&mut sum.traffic, &usage.traffic.clone().unwrap_or_default());
         }
         // N if all nodes have counted all their partitions.

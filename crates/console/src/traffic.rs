@@ -53,9 +53,9 @@ fn quantile_ms(buckets: &[f64], share: f64) -> Option<f64> {
         if count > 0.0 && left <= count {
             return Some(from + (to - from) * left / count);
         }
-        left = left - count;
+        left -= count;
         from = to;
-        to = to * 2.0;
+        to *= 2.0;
     }
     None
 }

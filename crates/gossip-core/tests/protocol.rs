@@ -338,7 +338,7 @@ fn an_older_heartbeat_of_unknown_age_is_ignored() {
         |beat: &&mut Heartbeat| (beat.number, beat.age) == (known as u16, Heartbeat::TOO_OLD);
     let beat = beats.into_iter().find(of_node).unwrap();
     // It took a slow path, and seems younger because of that.
-    beat.number = beat.number - 5;
+    beat.number -= 5;
     beat.age = 9;
     late.handle(now, Message::Syn(syn)).unwrap();
     assert_eq!(late.heartbeats(NodeId(2)), Some(known));

@@ -96,7 +96,7 @@ impl Parser {
             if !self.word(input, max)? {
                 return Ok(None);
             }
-            self.words_left = self.words_left - 1;
+            self.words_left -= 1;
             self.word_left = None;
         }
         let Self {

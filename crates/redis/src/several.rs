@@ -57,7 +57,7 @@ impl Keyspace<'_> {
                 let values = self.each(name, words[1..].chunks(1)).await?;
                 return self.encode_values(concatenate(values)).await;
             }
-            (_, "mset") if words.len() % 2 == 0 => Reply::wrong_arity(name),
+            (_, "mset") if words.len().is_multiple_of(2) => Reply::wrong_arity(name),
             (_, "mset") => {
                 let limit = self.front.config.value_bytes_max;
                 if let Some(long) = words.iter().skip(2).step_by(2).find(|it| it.len() > limit) {

@@ -68,8 +68,8 @@ pub(crate) fn interleave<'a, T: Clone + 'a>(
                 break;
             }
             found = Some(next);
-            read = read - 1;
-            write = write - 1;
+            read -= 1;
+            write -= 1;
             list[write] = list[read].clone();
         }
         if found != Some(Ordering::Equal) {

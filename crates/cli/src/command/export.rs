@@ -107,7 +107,7 @@ async fn read(
         let page = pages.read(&request, cursor, Some(Token(near))).await?;
         cursor = page.next;
         near = page.next_token;
-        lost = lost + page.lost.len();
+        lost += page.lost.len();
         if let Some(progress) = &progress {
             progress.advance(page.records.len(), Some(near as f64 / u64::MAX as f64));
         }

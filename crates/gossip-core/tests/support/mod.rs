@@ -321,8 +321,8 @@ impl Cluster {
             let bytes = outgoing.message.encoded_len();
             self.bytes_max = self.bytes_max.max(bytes);
             let (messages, sum) = self.sent.entry(from).or_default();
-            *messages = *messages + 1;
-            *sum = *sum + bytes as u64;
+            *messages += 1;
+            *sum += bytes as u64;
             let to = self.addresses.get(&outgoing.to);
             let slowness = [Some(&from), to].into_iter().flatten();
             let slowness: Duration = slowness.filter_map(|id| self.slow.get(id)).sum();

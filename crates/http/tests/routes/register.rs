@@ -50,14 +50,14 @@ impl State {
         self.writes.push(write.clone());
         if write.if_version.is_some_and(|wanted| wanted != present) {
             if let Some(value) = self.rivals.pop() {
-                self.version = self.version + 1;
+                self.version += 1;
                 self.value = value;
             }
             let mut failure = Failure::new(ErrorKind::Precondition, Reason::VersionDiffers, "no");
             failure.present_version = Some(present);
             return Err(failure);
         }
-        self.version = self.version + 1;
+        self.version += 1;
         self.value = write.value;
         reply.version = Some(self.version);
         Ok(reply.into())

@@ -42,7 +42,7 @@ impl Standalone {
             let help = "set `tls-cert`, or `insecure = true` if that is meant";
             tracing::warn!(address = config.listen, help, "port open to everyone");
         }
-        let (listener, address) = node::listen(&config.listen).await?;
+        let (listener, address) = process::listen(&config.listen).await?;
         let options = RawOptions {
             durability: engine::durability(&config),
             value_bytes_max: config.value_bytes_max,

@@ -204,8 +204,8 @@ pub(crate) fn scan(
     let mut dead_bytes = 0;
     let look = |record: ScannedRecord| {
         if !lists_all && lives_until(&record.state) <= now_ms {
-            dead = dead + 1;
-            dead_bytes = dead_bytes + record.bytes;
+            dead += 1;
+            dead_bytes += record.bytes;
             if dead < DEAD_ITEMS_MAX && dead_bytes < DEAD_BYTES_MAX {
                 return ControlFlow::Continue(());
             }

@@ -167,7 +167,7 @@ async fn the_client_trims_a_queue_and_finds_each_partition_key_once() {
             .await
             .unwrap();
         cursor = page.cursor;
-        count = count + page.keys.len();
+        count += page.keys.len();
         if cursor.is_none() {
             break;
         }

@@ -36,10 +36,11 @@ impl ObjectStore {
         let after = after.map(|after| Cursor(after.encode()));
         let snapshot = self.engine().snapshot();
         let mut page = Page::default();
-        let mut items = 0;
         let mut bytes = 0;
         let mut last: Option<ObjectKey> = None;
-        for entry in self.records(snapshot.as_ref(), bounds.after(after.as_ref()))? {
+        let records = self.records(snapshot.as_ref(), bounds.after(after.as_ref()))?;
+
+        for (items, entry) in records.enumerate() {
             let (engine_key, stored) = entry?;
             // A page must end with a readable key, since the next one starts after it.
             if let Some(last) =
@@ -48,7 +49,6 @@ impl ObjectStore {
                 page.next = Some(last);
                 break;
             }
-            items += 1;
             bytes += engine_key.len() + stored.len();
             match check::read(&engine_key, &stored) {
                 Ok((key, state)) => {

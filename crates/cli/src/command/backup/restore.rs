@@ -285,7 +285,7 @@ impl Copying<'_> {
                     saved = Instant::now();
                 }
             }
-            self.at.shard = self.at.shard + 1;
+            self.at.shard += 1;
             self.at.records = 0;
         }
         self.checkpoint().await

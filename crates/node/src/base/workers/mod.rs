@@ -220,7 +220,7 @@ impl Worker {
     /// Adds to the work done since the start, for a worker without passes.
     pub(crate) fn did(&self, amount: u64, unit: &'static str) {
         let mut status = self.status.lock();
-        status.done = status.done + amount;
+        status.done += amount;
         status.unit = unit;
     }
 

@@ -200,8 +200,8 @@ mod tests {
         while let Some(first) = next {
             let page;
             (page, next) = from.page(&to.fetch(first));
-            records = records + page.len();
-            pages = pages + 1;
+            records += page.len();
+            pages += 1;
             for record in page {
                 to.merge(record);
             }

@@ -72,8 +72,8 @@ impl Hottest {
         let last = self.seen.load(Relaxed) | (PERIOD - 1);
         self.seen.store(last.wrapping_add(1), Relaxed);
         for entry in self.entries.lock().iter_mut() {
-            entry.count = entry.count * share;
-            entry.own = entry.own * share;
+            entry.count *= share;
+            entry.own *= share;
         }
     }
 

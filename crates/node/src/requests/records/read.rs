@@ -302,8 +302,10 @@ impl Reading<'_> {
     /// Reads registers until the page is full. Returns the last key if others are left.
     async fn add_registers(&mut self, keys: Vec<ObjectKey>) -> Result<Option<ObjectKey>, Error> {
         let core = self.core;
-        let mut options = Options::default();
-        options.timeout = Some(TIMEOUT);
+        let options = Options {
+            timeout: Some(TIMEOUT),
+            ..Options::default()
+        };
         let read = |key: ObjectKey| async move {
             let request = GetRequest {
                 key: key.clone(),

@@ -64,8 +64,10 @@ pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &
         let owned: Vec<_> = owned.collect();
         let is_first = survey.counted.lock().share == 0.0;
         let mut reader = Reader::new(base, worker);
-        let mut counted = Counted::default();
-        counted.began = Some(Instant::now());
+        let mut counted = Counted {
+            began: Some(Instant::now()),
+            ..Counted::default()
+        };
         for (done, partition) in (1..).zip(&owned) {
             survey.until_wanted(worker).await;
             let visit = |key: &ObjectKey, usage: Usage| {

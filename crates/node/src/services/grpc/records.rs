@@ -130,7 +130,7 @@ impl RecordService for Services {
             let is_raised = match node == core.me {
                 true => restore::raise_floor(&core.registers, floor).await.is_ok(),
                 false => Question::Floor(floor)
-                    .ask::<_, ()>(core, node, ORDER_WAIT)
+                    .ask::<()>(core, node, ORDER_WAIT)
                     .await
                     .is_ok(),
             };

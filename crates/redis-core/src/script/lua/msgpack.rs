@@ -89,7 +89,7 @@ fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Resu
     let mut greatest = 0;
     table.for_each(|name: Value, _: Value| {
         let index = name.as_integer().filter(|&index| index > 0);
-        count = count + 1;
+        count += 1;
         greatest = greatest.max(index.unwrap_or(i64::MAX));
         charge(lua, 60)
     })?;

@@ -240,7 +240,7 @@ fn substitute(args: Args) -> Result<MultiValue> {
         append(lua, &mut out, &subject[copied..found.range.start])?;
         copied = found.range.end;
         from = found.resume();
-        count = count + 1;
+        count += 1;
         let value = match &replacement {
             Value::String(template) => {
                 search.expand(lua, &template.as_bytes(), &found, &mut out)?;

@@ -156,7 +156,7 @@ impl LogFile for DiskFile {
         while !bytes.is_empty() {
             let written = std::os::windows::fs::FileExt::seek_write(&self.0, bytes, offset)?;
             bytes = &bytes[written..];
-            offset = offset + written as u64;
+            offset += written as u64;
         }
         Ok(())
     }

@@ -125,7 +125,7 @@ impl Encoder<'_> {
                 return Ok(0);
             };
             length = length.max(index);
-            count = count + 1;
+            count += 1;
         }
         if length > (2 * count).max(10) {
             return Err(self.refuse("table", "excessively sparse array"));

@@ -322,8 +322,8 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
             !is_named || found.iter().all(is_newest),
             "seed {seed}: {place:?}"
         );
-        lost = lost + usize::from(is_lost);
-        unreadable = unreadable + errors;
+        lost += usize::from(is_lost);
+        unreadable += errors;
         // Reported once more, but not after a write.
         life.engine = None;
         life.open();
