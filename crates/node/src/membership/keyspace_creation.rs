@@ -17,7 +17,7 @@ use crate::Error;
 use crate::base::Base;
 use crate::base::keyspaces::Defined;
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::catalog::{Creations, Entry, Order, Question, reachable};
+use crate::cluster::catalog::{Creations, Entry, Proposer, Question, reachable};
 use crate::cluster::settings::{Features, ORDER_WAIT};
 use crate::registers::{Registers, catch_up};
 
@@ -217,7 +217,7 @@ async fn finish(
         });
         Ok((entry.version == defined.version).then_some(next))
     };
-    let mut order = Order::new(base, &features.catalog, ORDER_WAIT);
+    let mut order = Proposer::new(base, &features.catalog, ORDER_WAIT);
     let finished = async {
         order.decide(&name, next).await?;
         order.confirm(&name, |_, _| true).await

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::message::{Question, Response, Standing};
 use super::quorum::{Answers, Members};
-use super::{Ballot, Catalog, Order, reachable, standing};
+use super::{Ballot, Catalog, Proposer, reachable, standing};
 use crate::base::Base;
 use crate::base::workers::{Ended, Worker};
 
@@ -158,7 +158,7 @@ async fn complete_interrupted(
         {
             continue;
         }
-        let mut order = Order::new(base, catalog, TIMEOUT);
+        let mut order = Proposer::new(base, catalog, TIMEOUT);
         let completed = async {
             order.decide(&name, |_| Ok(None)).await?;
             order.confirm(&name, |_, _| true).await

@@ -8,7 +8,7 @@ use dynamokv_coordinator::ReplicaError;
 use dynamokv_ring::NodeId;
 use prost::{Message, Oneof};
 
-use super::record::Record;
+use super::record::CatalogRecord;
 use crate::base::Base;
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -22,7 +22,7 @@ struct Request {
 pub(crate) enum Question {
     /// Merges a record. [`Response`], with the merged one.
     #[prost(message, boxed, tag = "1")]
-    Merge(Box<Record>),
+    Merge(Box<CatalogRecord>),
     /// [`Response`], with a page of records.
     #[prost(message, tag = "2")]
     Fetch(Fetch),
@@ -61,7 +61,7 @@ pub(crate) struct Response {
     #[prost(message, required, tag = "1")]
     pub(super) standing: Standing,
     #[prost(message, repeated, tag = "2")]
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<CatalogRecord>,
     /// The first bucket of the next page.
     #[prost(uint32, optional, tag = "3")]
     pub(super) next: Option<u32>,

@@ -2,14 +2,14 @@
 //! `docs/catalog.md` has the reasons, and `cluster_settings` the meaning of the entries.
 //!
 //! - A [`record`] has the entry of a name and the votes for the next one. Records are only merged.
-//! - An [`order`] merges a promise, a proposal and then the entry into a [`quorum`]: Paxos.
+//! - A [`proposer`] merges a promise, a proposal and then the entry into a [`quorum`]: Paxos.
 //! - Members [`fetch`] the buckets of the [`table`] in which they differ.
 //!
 //! Rule: an entry is in force as soon as it is known, and counts for an order once it is synced.
 
 pub(crate) mod fetch;
 mod message;
-mod order;
+mod proposer;
 mod quorum;
 mod record;
 mod table;
@@ -26,8 +26,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::message::{Creations, Question};
 use self::message::{Fetch, Response, Standing};
-pub(crate) use self::order::{Next, Order};
-pub(crate) use self::record::{Ballot, Entry, Record};
+pub(crate) use self::proposer::{Next, Proposer};
+pub(crate) use self::record::{Ballot, CatalogRecord, Entry};
 use self::table::{Changed, Table};
 use crate::base::Base;
 use crate::base::saved_state::CATALOG_VOTER;
@@ -87,7 +87,7 @@ impl Catalog {
         };
         for saved in store.meta_values(RECORDS)? {
             state.is_on = true;
-            if let Some(record) = saved.and_then(|saved| Record::decode(saved).ok()) {
+            if let Some(record) = saved.and_then(|saved| CatalogRecord::decode(saved).ok()) {
                 state.table.merge(record);
             } else {
                 tracing::warn!("damaged record of the catalog");
@@ -113,7 +113,7 @@ impl Catalog {
     }
 
     /// Begins with these records, at least one. [`sync`](Self::sync) must follow.
-    pub(crate) fn begin(&self, records: Vec<Record>, has_copy: bool, is_voter: bool) {
+    pub(crate) fn begin(&self, records: Vec<CatalogRecord>, has_copy: bool, is_voter: bool) {
         let mut state = self.state.lock();
         for record in records {
             state.unsaved.insert(record.name.clone());
@@ -182,7 +182,7 @@ impl Catalog {
         &self,
         base: &Base,
         fence: Fence,
-        record: Record,
+        record: CatalogRecord,
     ) -> Result<Response, ReplicaError> {
         let name = record.name.clone();
         let (merged, flags) = {
@@ -217,16 +217,16 @@ impl Catalog {
         }
     }
 
-    fn record(&self, name: &str) -> Record {
+    fn record(&self, name: &str) -> CatalogRecord {
         let known = self.state.lock().table.get(name).cloned();
-        known.unwrap_or_else(|| Record::of(name, Entry::default()))
+        known.unwrap_or_else(|| CatalogRecord::of(name, Entry::default()))
     }
 
-    fn merge(&self, records: impl IntoIterator<Item = Record>) {
+    fn merge(&self, records: impl IntoIterator<Item = CatalogRecord>) {
         self.merge_into(&mut self.state.lock(), records);
     }
 
-    fn merge_into(&self, state: &mut State, records: impl IntoIterator<Item = Record>) {
+    fn merge_into(&self, state: &mut State, records: impl IntoIterator<Item = CatalogRecord>) {
         let mut confirmed = Vec::new();
         for record in records {
             let name = record.name.clone();

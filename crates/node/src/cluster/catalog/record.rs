@@ -72,7 +72,7 @@ impl Entry {
 
 /// The confirmed entry of a name, and the votes for the next one.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Record {
+pub(crate) struct CatalogRecord {
     #[prost(string, tag = "1")]
     pub(crate) name: String,
     #[prost(message, required, tag = "2")]
@@ -85,7 +85,7 @@ pub(crate) struct Record {
     pub(super) proposal: Option<Box<Entry>>,
 }
 
-impl Record {
+impl CatalogRecord {
     /// The record of a confirmed entry.
     pub(crate) fn of(name: impl Into<String>, entry: Entry) -> Self {
         Self {
@@ -138,9 +138,9 @@ mod tests {
     /// majority or to fewer, and copies between members at any time.
     #[derive(Clone, Default)]
     struct World {
-        members: [Record; 3],
+        members: [CatalogRecord; 3],
         /// For each order: the members that have granted its phase, and its proposal in phase 2.
-        orders: [(BTreeSet<usize>, Record, Option<Entry>); 2],
+        orders: [(BTreeSet<usize>, CatalogRecord, Option<Entry>); 2],
         confirmed: Vec<Entry>,
     }
 
@@ -152,8 +152,8 @@ mod tests {
             };
             let (granted, found, proposal) = &mut self.orders[order];
             let request = match proposal.clone() {
-                None => Record::prepare("", ballot),
-                Some(proposal) => Record::propose("", proposal),
+                None => CatalogRecord::prepare("", ballot),
+                Some(proposal) => CatalogRecord::propose("", proposal),
             };
             self.members[to].merge(request);
             found.merge(self.members[to].clone());
@@ -161,7 +161,7 @@ mod tests {
                 return;
             }
             if let Some(proposal) = proposal {
-                self.members[to].merge(Record::of("", proposal.clone()));
+                self.members[to].merge(CatalogRecord::of("", proposal.clone()));
                 return self.confirmed.push(proposal.clone());
             }
             let own = found

@@ -6,7 +6,7 @@ use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::message::Fetch;
-use super::record::{Ballot, Record};
+use super::record::{Ballot, CatalogRecord};
 
 /// With the most tokens, a bucket has about 100 records.
 const BUCKETS: u64 = 1_024;
@@ -32,7 +32,7 @@ pub(super) struct Table {
 struct Bucket {
     /// The XOR of the hashes of the records.
     digest: u64,
-    records: BTreeMap<String, Record>,
+    records: BTreeMap<String, CatalogRecord>,
 }
 
 /// What a merge has changed.
@@ -44,18 +44,18 @@ pub(super) enum Changed {
 }
 
 impl Table {
-    pub(super) fn get(&self, name: &str) -> Option<&Record> {
+    pub(super) fn get(&self, name: &str) -> Option<&CatalogRecord> {
         self.buckets.get(&bucket_of(name))?.records.get(name)
     }
 
-    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(super) fn records(&self) -> impl Iterator<Item = &CatalogRecord> {
         self.buckets
             .values()
             .flat_map(|bucket| bucket.records.values())
     }
 
-    pub(super) fn merge(&mut self, other: Record) -> Changed {
-        let absent = Record::prepare(&other.name, Ballot::default());
+    pub(super) fn merge(&mut self, other: CatalogRecord) -> Changed {
+        let absent = CatalogRecord::prepare(&other.name, Ballot::default());
         let known = self.get(&other.name);
         let before = known.unwrap_or(&absent);
         let mut merged = before.clone();
@@ -124,7 +124,7 @@ impl Table {
     }
 
     /// Returns the records of the buckets that differ, and the bucket at which the next page begins.
-    pub(super) fn page(&self, fetch: &Fetch) -> (Vec<Record>, Option<u32>) {
+    pub(super) fn page(&self, fetch: &Fetch) -> (Vec<CatalogRecord>, Option<u32>) {
         let mut page = Vec::new();
         let mut bytes = 0;
         for (id, bucket) in self.buckets.range(fetch.first..) {
@@ -144,7 +144,7 @@ impl Table {
     }
 }
 
-fn is_forgotten(record: &Record, horizon_s: u64) -> bool {
+fn is_forgotten(record: &CatalogRecord, horizon_s: u64) -> bool {
     record
         .entry
         .kept_until_s
@@ -155,7 +155,7 @@ fn bucket_of(name: &str) -> u32 {
     (xxh3_64(name.as_bytes()) % BUCKETS) as u32
 }
 
-fn hash(record: &Record) -> u64 {
+fn hash(record: &CatalogRecord) -> u64 {
     xxh3_64(&record.encode_to_vec())
 }
 
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use crate::cluster::catalog::Entry;
 
-    fn record() -> impl Strategy<Value = Record> {
+    fn record() -> impl Strategy<Value = CatalogRecord> {
         ("[a-c]", 0_u64..6, 0..3).prop_map(|(name, number, phase)| {
             let ballot = Ballot { number, nonce: 1 };
             let entry = Entry {
@@ -177,14 +177,14 @@ mod tests {
                 ..Entry::default()
             };
             match phase {
-                0 => Record::prepare(&name, ballot),
-                1 => Record::propose(&name, entry),
-                _ => Record::of(name, entry),
+                0 => CatalogRecord::prepare(&name, ballot),
+                1 => CatalogRecord::propose(&name, entry),
+                _ => CatalogRecord::of(name, entry),
             }
         })
     }
 
-    fn table(records: impl IntoIterator<Item = Record>) -> Table {
+    fn table(records: impl IntoIterator<Item = CatalogRecord>) -> Table {
         let mut table = Table::default();
         for record in records {
             table.merge(record);
@@ -209,7 +209,7 @@ mod tests {
         (records, pages)
     }
 
-    fn token(number: u64, rank: u64) -> Record {
+    fn token(number: u64, rank: u64) -> CatalogRecord {
         let value = Some("x".repeat(200));
         let kept_until_s = Some(number);
         let entry = Entry {
@@ -218,7 +218,7 @@ mod tests {
             kept_until_s,
             ..Entry::default()
         };
-        Record::of(format!("token/{number}"), entry)
+        CatalogRecord::of(format!("token/{number}"), entry)
     }
 
     proptest! {

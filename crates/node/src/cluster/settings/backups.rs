@@ -6,7 +6,7 @@ use dynamokv_rpc::AdminError;
 use super::names::Name;
 use super::{Features, ORDER_WAIT};
 use crate::base::Base;
-use crate::cluster::catalog::{Entry, Record, fetch};
+use crate::cluster::catalog::{CatalogRecord, Entry, fetch};
 
 const LAST: Name<'static> = Name::Backup("last");
 const NAME_BYTES_MAX: usize = 256;
@@ -68,7 +68,7 @@ async fn publish(
 ) -> Result<(), AdminError> {
     let mut order = features.order(base, ORDER_WAIT).await?;
     require_catalog(features)?;
-    order.declare(Record::of(name, entry));
+    order.declare(CatalogRecord::of(name, entry));
     order.confirm(name, |_, _| true).await
 }
 

@@ -31,7 +31,7 @@ use self::in_force::InForce;
 use crate::Error;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, saved_state};
-use crate::cluster::catalog::{Catalog, Changes, Creations, Order, fetch};
+use crate::cluster::catalog::{Catalog, Changes, Creations, Proposer, fetch};
 use crate::cluster::quotas::Quotas;
 
 /// Longest interval between checks whether a feature can be switched on automatically.
@@ -121,8 +121,8 @@ impl Features {
         &'a self,
         base: &'a Base,
         within: Duration,
-    ) -> Result<Order<'a>, AdminError> {
-        let order = Order::new(base, &self.catalog, within);
+    ) -> Result<Proposer<'a>, AdminError> {
+        let order = Proposer::new(base, &self.catalog, within);
         gossiped::follow(base, self).await.map_err(failed)?;
         if self.catalog.is_on() && !base.keyspaces.is_known() {
             fetch::catch_up(base, &self.catalog).await;
@@ -202,7 +202,7 @@ pub(crate) async fn run(base: &Base, features: &Features, worker: &Worker) -> En
 async fn switch_on(base: &Base, features: &Features, feature: Feature, worker: &Worker) {
     let name = feature.name();
     let switched = if features.catalog.is_on() {
-        let mut order = Order::new(base, &features.catalog, ORDER_WAIT);
+        let mut order = Proposer::new(base, &features.catalog, ORDER_WAIT);
         // An operator may have set it meanwhile.
         let on = |entry: &crate::cluster::catalog::Entry| {
             Ok(entry

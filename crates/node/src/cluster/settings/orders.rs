@@ -15,7 +15,7 @@ use super::keyspace_order::KeyspaceOrder;
 use super::names::{DENIED, Name, ON};
 use super::{Features, failed, gossiped, switch, token_orders};
 use crate::base::Base;
-use crate::cluster::catalog::{Entry, Next, Order, fetch, reachable};
+use crate::cluster::catalog::{Entry, Next, Proposer, fetch, reachable};
 
 /// Greatest number of keyspaces that were created and not dropped.
 pub(crate) const KEYSPACES_MAX: usize = 10_000;
@@ -92,7 +92,7 @@ async fn carry_out(
     base: &Base,
     features: &Features,
     change @ (name, value): Change<'_>,
-    order: &mut Order<'_>,
+    order: &mut Proposer<'_>,
 ) -> Result<Option<String>, AdminError> {
     if let Name::Token(id) = Name::of(name) {
         return token_orders::revoke_by(base, features, id, order)
@@ -139,7 +139,7 @@ async fn mark_database(
     base: &Base,
     features: &Features,
     keyspace: &str,
-    order: &mut Order<'_>,
+    order: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
     let Some(mark) = Name::database(keyspace).map(|mark| mark.to_string()) else {
         return Ok(());
@@ -158,7 +158,7 @@ async fn mark_database(
 
 /// Denies a certificate. Like a revocation it needs no vote, and so takes effect in a minority too: it
 /// has an odd rank, above that of any order that allows the certificate at the same time.
-async fn deny(features: &Features, name: &str, order: &mut Order<'_>) -> Result<(), AdminError> {
+async fn deny(features: &Features, name: &str, order: &mut Proposer<'_>) -> Result<(), AdminError> {
     loop {
         let rank = (features.catalog.entry(name).rank + 1) | 1;
         order.declare_next(name, (rank, Some(DENIED.to_owned())));
@@ -181,7 +181,7 @@ async fn await_creation(
     base: &Base,
     features: &Features,
     keyspace: &str,
-    order: &mut Order<'_>,
+    order: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
     let name = KeyspaceSettings::name_of(keyspace);
     let now = || settings_in(&features.catalog.entry(&name));
@@ -352,7 +352,7 @@ async fn change_record(
     base: &Base,
     features: &Features,
     changes: &[Change<'_>],
-    order: &mut Order<'_>,
+    order: &mut Proposer<'_>,
 ) -> Result<Option<Changed>, AdminError> {
     let gossip = base.cluster.gossip();
     loop {

@@ -13,7 +13,7 @@ use super::names::{ON, ORIGIN};
 use super::{Features, gossiped_tokens, tokens};
 use crate::Error;
 use crate::base::Base;
-use crate::cluster::catalog::{Ballot, Entry, Record};
+use crate::cluster::catalog::{Ballot, CatalogRecord, Entry};
 
 /// Begins the catalog of a cluster that this node has created.
 pub(super) fn found(me: NodeId, features: &Features) {
@@ -86,13 +86,13 @@ pub(super) fn join(
     gossip.with(|gossip| gossiped_tokens::publish(gossip, &BTreeMap::new()))
 }
 
-fn origin(thrown: &ClusterSettings) -> Record {
+fn origin(thrown: &ClusterSettings) -> CatalogRecord {
     let kept = thrown.iter().filter(|(name, _)| is_of_origin(name));
     let kept = kept
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
     let value = Some(ClusterSettings::new(thrown.version(), thrown.writer(), kept).to_string());
-    Record::of(
+    CatalogRecord::of(
         ORIGIN,
         Entry {
             value,
@@ -106,7 +106,7 @@ fn is_of_origin(name: &str) -> bool {
 }
 
 /// Returns the entries of a record. Any order outranks them.
-fn entries(record: &ClusterSettings) -> impl Iterator<Item = Record> {
+fn entries(record: &ClusterSettings) -> impl Iterator<Item = CatalogRecord> {
     // Only a rival of the switch has these, and it has lost.
     let is_unfinished = |name, value: &str| {
         let settings =
@@ -125,6 +125,6 @@ fn entries(record: &ClusterSettings) -> impl Iterator<Item = Record> {
             value: Some(value.to_owned()),
             ..Entry::default()
         };
-        Record::of(name, entry)
+        CatalogRecord::of(name, entry)
     })
 }

@@ -11,7 +11,7 @@ use super::names::Name;
 use super::tokens::{TOKENS_MAX, record_of};
 use super::{Features, ORDER_WAIT, backups, failed, gossiped, gossiped_tokens};
 use crate::base::Base;
-use crate::cluster::catalog::{Order, fetch};
+use crate::cluster::catalog::{Proposer, fetch};
 
 /// The value that revokes a token.
 pub(super) const REVOKED: &str = "revoked";
@@ -132,7 +132,7 @@ pub(super) async fn revoke_by(
     base: &Base,
     features: &Features,
     id: u64,
-    order: &mut Order<'_>,
+    order: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
     let is_current = find(features, id).is_some() || fetch::catch_up(base, &features.catalog).await;
     if !is_current && find(features, id).is_none() {
@@ -163,7 +163,7 @@ pub(crate) fn list(base: &Base, features: &Features, first: u64, limit: usize) -
         .collect()
 }
 
-async fn publish(token: &TokenRecord, order: &mut Order<'_>) -> Result<(), AdminError> {
+async fn publish(token: &TokenRecord, order: &mut Proposer<'_>) -> Result<(), AdminError> {
     order.declare(record_of(token));
     order
         .confirm(&Name::Token(token.id).to_string(), |_, _| true)

@@ -7,7 +7,7 @@ use dynamokv_security::{TokenRecord, Tokens};
 use parking_lot::Mutex;
 
 use super::names::Name;
-use crate::cluster::catalog::{Entry, Record};
+use crate::cluster::catalog::{CatalogRecord, Entry};
 
 /// Greatest number of valid tokens.
 pub(crate) const TOKENS_MAX: usize = 100_000;
@@ -55,14 +55,14 @@ impl ClusterTokens {
 }
 
 /// Returns a token as the catalog has it.
-pub(super) fn record_of(token: &TokenRecord) -> Record {
+pub(super) fn record_of(token: &TokenRecord) -> CatalogRecord {
     let entry = Entry {
         rank: token.hash.is_none().into(),
         value: Some(token.to_string()),
         kept_until_s: Some(token.expires_s.saturating_add(KEPT_S)),
         ..Entry::default()
     };
-    Record::of(Name::Token(token.id).to_string(), entry)
+    CatalogRecord::of(Name::Token(token.id).to_string(), entry)
 }
 
 #[cfg(test)]

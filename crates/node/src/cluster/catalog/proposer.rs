@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::message::{Question, Response};
 use super::quorum::{Answers, Members, votes};
-use super::{Ballot, Catalog, Entry, Record, reachable};
+use super::{Ballot, Catalog, CatalogRecord, Entry, reachable};
 use crate::base::Base;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.
@@ -27,7 +27,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) type Next = (u64, Option<String>);
 
 /// One command of an operator, or one step that the cluster takes by itself.
-pub(crate) struct Order<'a> {
+pub(crate) struct Proposer<'a> {
     base: &'a Base,
     catalog: &'a Catalog,
     id: u64,
@@ -46,7 +46,7 @@ struct Round {
     answers: Answers,
 }
 
-impl<'a> Order<'a> {
+impl<'a> Proposer<'a> {
     pub(crate) fn new(base: &'a Base, catalog: &'a Catalog, within: Duration) -> Self {
         Self {
             base,
@@ -78,10 +78,13 @@ impl<'a> Order<'a> {
                 number,
                 nonce: catalog.random(),
             };
-            if !self.is_granted(Record::prepare(name, ballot)).await? {
+            if !self
+                .is_granted(CatalogRecord::prepare(name, ballot))
+                .await?
+            {
                 continue;
             }
-            let Record {
+            let CatalogRecord {
                 entry,
                 proposal,
                 promised,
@@ -115,10 +118,10 @@ impl<'a> Order<'a> {
                 };
             let proposal = Entry { ballot, ..proposal };
             if self
-                .is_granted(Record::propose(name, proposal.clone()))
+                .is_granted(CatalogRecord::propose(name, proposal.clone()))
                 .await?
             {
-                catalog.merge([Record::of(name, proposal.clone())]);
+                catalog.merge([CatalogRecord::of(name, proposal.clone())]);
                 if is_unchanged {
                     return Ok(proposal);
                 }
@@ -131,7 +134,7 @@ impl<'a> Order<'a> {
 
     /// Puts an entry in force here that needs no vote: no other order could conflict with it.
     /// [`confirm`](Self::confirm) must follow.
-    pub(crate) fn declare(&self, record: Record) {
+    pub(crate) fn declare(&self, record: CatalogRecord) {
         self.catalog.merge([record]);
     }
 
@@ -139,7 +142,7 @@ impl<'a> Order<'a> {
     pub(crate) fn declare_next(&self, name: &str, (rank, value): Next) {
         let entry = self.catalog.entry(name);
         let next = entry.after((self.id, self.base.me.0), rank, value);
-        self.declare(Record::of(
+        self.declare(CatalogRecord::of(
             name,
             Entry {
                 ballot: entry.ballot,
@@ -161,7 +164,7 @@ impl<'a> Order<'a> {
         loop {
             let view = self.base.cluster.view();
             let round = self
-                .round(&Record::of(name, self.catalog.entry(name)), None)
+                .round(&CatalogRecord::of(name, self.catalog.entry(name)), None)
                 .await;
             if round.members.is_quorum(&round.answers) && suffice(&view, &round.reached) {
                 self.lacking
@@ -182,7 +185,7 @@ impl<'a> Order<'a> {
     }
 
     /// Returns whether a majority grants the ballot of the record. Pauses if it does not.
-    async fn is_granted(&mut self, record: Record) -> Result<bool, AdminError> {
+    async fn is_granted(&mut self, record: CatalogRecord) -> Result<bool, AdminError> {
         let round = self.round(&record, Some(record.promised)).await;
         let is_granted = round.members.is_quorum(&round.answers);
         if !is_granted {
@@ -193,7 +196,7 @@ impl<'a> Order<'a> {
 
     /// Merges a record into all nodes that can be reached. With a ballot, waits only until a majority
     /// has granted it or a member has refused it.
-    async fn round(&self, record: &Record, ballot: Option<Ballot>) -> Round {
+    async fn round(&self, record: &CatalogRecord, ballot: Option<Ballot>) -> Round {
         let cluster = &self.base.cluster;
         let until = self.deadline.min(Instant::now() + ANSWER_MAX);
         let mut round = Round {
@@ -213,7 +216,8 @@ impl<'a> Order<'a> {
             else {
                 continue;
             };
-            let is_outbid = |merged: &Record| ballot.is_some_and(|ours| merged.promised > ours);
+            let is_outbid =
+                |merged: &CatalogRecord| ballot.is_some_and(|ours| merged.promised > ours);
             let is_outbid = records.iter().any(is_outbid) && !planted::is(Bug::RivalOrderIgnored);
             self.catalog.merge(records);
             if is_outbid {
@@ -233,7 +237,7 @@ impl<'a> Order<'a> {
     async fn ask(
         &self,
         to: NodeId,
-        record: &Record,
+        record: &CatalogRecord,
         until: Instant,
     ) -> Result<Response, ReplicaError> {
         let base = self.base;
@@ -281,7 +285,7 @@ impl<'a> Order<'a> {
     }
 }
 
-impl Drop for Order<'_> {
+impl Drop for Proposer<'_> {
     fn drop(&mut self) {
         self.catalog.state.lock().waiting.remove(&self.id);
     }
