@@ -20,7 +20,7 @@ use crate::Error;
 use crate::base::Base;
 use crate::base::saved_state::{self, SavedMembership};
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::settings::{self, Features};
+use crate::cluster::settings::{self, Metadata};
 use crate::membership::audit;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::rebalance::stream_in::{self, StreamInStatus};
@@ -35,7 +35,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub(crate) struct ChangeExecutor {
     base: Arc<Base>,
     bootstrap: Arc<Bootstrap>,
-    features: Arc<Features>,
+    metadata: Arc<Metadata>,
     registers: Arc<Registers>,
     progress: ChangeProgress,
     streaming: watch::Sender<Option<StreamInStatus>>,
@@ -48,7 +48,7 @@ impl ChangeExecutor {
     pub(crate) fn new(
         base: Arc<Base>,
         bootstrap: Arc<Bootstrap>,
-        features: Arc<Features>,
+        metadata: Arc<Metadata>,
         registers: Arc<Registers>,
         (saved, streaming): (SavedMembership, watch::Sender<Option<StreamInStatus>>),
         worker: Arc<Worker>,
@@ -57,7 +57,7 @@ impl ChangeExecutor {
         Self {
             base,
             bootstrap,
-            features,
+            metadata,
             registers,
             progress,
             streaming,
@@ -106,7 +106,7 @@ impl ChangeExecutor {
             let old = std::mem::take(&mut self.saved);
             self.saved = bootstrap_cluster(&self.base.store, old, &facts, bootstrap)?;
             // First, so that no worker takes this for a cluster without settings.
-            self.features.found(&self.base)?;
+            self.metadata.found(&self.base)?;
             self.base.cluster.bootstrap_cluster(facts)?;
         }
         Ok(())
@@ -292,7 +292,7 @@ impl ChangeExecutor {
         for id in &partitions {
             self.registers.acceptor.demote(*id, None)?;
         }
-        self.features.catalog.demote();
+        self.metadata.catalog.demote();
         self.base.cluster.begin_refill(&partitions);
         saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
@@ -406,7 +406,7 @@ impl ChangeExecutor {
                 // Votes of an earlier time must not count in a partition that returns.
                 let released = registers::local::release_unowned(&self.registers);
                 // A node that joins must know the linearizable keyspaces.
-                let followed = settings::catch_up(&self.base, &self.features).await;
+                let followed = settings::catch_up(&self.base, &self.metadata).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     self.worker
                         .failed(format_args!("membership change not prepared: {error}"));
@@ -449,7 +449,7 @@ impl ChangeExecutor {
             // A majority of the next ring need not include one that has confirmed an order. This
             // waits only for members that the change needs anyway.
             while !matches!(
-                settings::catch_up(&self.base, &self.features).await,
+                settings::catch_up(&self.base, &self.metadata).await,
                 Ok(true)
             ) {
                 tokio::time::sleep(self.base.config.gossip_interval() / 4).await;

@@ -8,13 +8,13 @@ use dynamokv_storage::Keyspace;
 use super::keyspace_creation::in_use;
 use crate::Error;
 use crate::base::Base;
-use crate::cluster::settings::{Features, gossiped};
+use crate::cluster::settings::{Metadata, gossiped};
 use crate::registers::{Registers, catch_up};
 
 /// `searched` has the state in which the store was last searched.
 pub(super) async fn step(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     registers: &Registers,
     searched: &mut Option<(ClusterSettings, bool)>,
 ) -> Result<(), Error> {
@@ -30,7 +30,7 @@ pub(super) async fn step(
         let keyspaces = pending.iter().filter_map(|name| Keyspace::new(name).ok());
         if let Some(keyspace) = in_use(base, &keyspaces.collect()).await?.first() {
             tracing::warn!(%keyspace, "keyspace not created: it has keys");
-            return gossiped::advance(base, features, |gossip| {
+            return gossiped::advance(base, metadata, |gossip| {
                 (gossip.settings() == *settings)
                     .then(|| settings.creation_withdrawn(base.me, keyspace.as_str()))
             })
@@ -45,7 +45,7 @@ pub(super) async fn step(
     {
         gossip.gossip_now();
     }
-    gossiped::advance(base, features, |gossip| {
+    gossiped::advance(base, metadata, |gossip| {
         let is_agreed = gossip.settings() == *settings && gossip.creation_waits_for().is_empty();
         (is_agreed && gossip.is_proposer()).then(|| settings.creation_finished(base.me))
     })

@@ -18,13 +18,13 @@ use crate::Error;
 use crate::base::Base;
 use crate::base::workers::Worker;
 use crate::cluster::settings::drops::{PURGED, refuse_writes};
-use crate::cluster::settings::{Features, gossiped};
+use crate::cluster::settings::{Metadata, gossiped};
 use crate::registers::Registers;
 
 /// Takes the steps that are due.
 pub(super) async fn carry_out(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     registers: &Registers,
     worker: &Worker,
 ) -> Result<(), Error> {
@@ -56,7 +56,7 @@ pub(super) async fn carry_out(
         gossip.gossip_now();
     }
     if gossip.with(|gossip| !gossip.settings().drops().is_empty() && gossip.is_proposer()) {
-        gossiped::advance(base, features, Gossip::settings_after_drops).await?;
+        gossiped::advance(base, metadata, Gossip::settings_after_drops).await?;
     }
     Ok(())
 }

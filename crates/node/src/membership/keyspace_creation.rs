@@ -18,7 +18,7 @@ use crate::base::Base;
 use crate::base::keyspaces::Defined;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::{Creations, Entry, Proposer, Question, reachable};
-use crate::cluster::settings::{Features, ORDER_WAIT};
+use crate::cluster::settings::{Metadata, ORDER_WAIT};
 use crate::registers::{Registers, catch_up};
 
 /// Records read in one step.
@@ -29,7 +29,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// Takes part in creations for as long as the node runs.
 pub(crate) async fn run(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
@@ -38,15 +38,15 @@ pub(crate) async fn run(
     let longest = base.config.gossip_interval();
     loop {
         if !base.keyspaces.has_pending() {
-            *features.creations.lock() = Default::default();
+            *metadata.creations.lock() = Default::default();
             pause = longest;
-        } else if features.catalog.is_on() {
-            step(base, features, registers, worker).await?;
+        } else if metadata.catalog.is_on() {
+            step(base, metadata, registers, worker).await?;
         } else {
-            super::gossiped_creation::step(base, features, registers, &mut searched).await?;
+            super::gossiped_creation::step(base, metadata, registers, &mut searched).await?;
         }
         let _idle = worker.resting();
-        pause = match tokio::time::timeout(pause, features.create_now.notified()).await {
+        pause = match tokio::time::timeout(pause, metadata.create_now.notified()).await {
             Ok(()) => PAUSE_MIN,
             Err(_) => longest.min(pause * 2),
         };
@@ -57,7 +57,7 @@ pub(crate) async fn run(
 /// all members refuse writes to it.
 async fn step(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     registers: &Registers,
     worker: &Worker,
 ) -> Result<(), Error> {
@@ -70,15 +70,15 @@ async fn step(
     let has = |list: &BTreeMap<String, u64>, defined: &Defined| {
         list.get(defined.keyspace.as_str()) == Some(&defined.version)
     };
-    let mut own = features.creations.lock().0.clone();
+    let mut own = metadata.creations.lock().0.clone();
 
     let new = pending
         .iter()
         .copied()
         .filter(|defined| !has(&own.refused, defined));
-    let refused = search(base, features, new.collect(), worker).await?;
+    let refused = search(base, metadata, new.collect(), worker).await?;
     own.refused.extend(refused);
-    features.creations.lock().0 = own.clone();
+    metadata.creations.lock().0 = own.clone();
 
     let mut members = ask_others(base).await;
     let waits_for = |members: &BTreeMap<NodeId, Creations>,
@@ -99,7 +99,7 @@ async fn step(
                     .awaited
                     .is_empty()
         });
-        let empty = search(base, features, due.collect(), worker).await?;
+        let empty = search(base, metadata, due.collect(), worker).await?;
         own.empty.extend(empty);
         members.insert(base.me, own.clone());
     }
@@ -116,7 +116,7 @@ async fn step(
             opened.pending = false;
             finish(
                 base,
-                features,
+                metadata,
                 defined,
                 Some((opened, missing.skips_any)),
                 worker,
@@ -125,7 +125,7 @@ async fn step(
         }
         waiting.insert(defined.keyspace.to_string(), missing.awaited);
     }
-    *features.creations.lock() = (own, waiting);
+    *metadata.creations.lock() = (own, waiting);
     Ok(())
 }
 
@@ -180,7 +180,7 @@ async fn ask_others(base: &Base) -> BTreeMap<NodeId, Creations> {
 /// Withdraws the creations of which this node has keys, and returns the others with their versions.
 async fn search(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     pending: Vec<&Defined>,
     worker: &Worker,
 ) -> Result<Vec<(String, u64)>, Error> {
@@ -193,7 +193,7 @@ async fn search(
     for defined in pending {
         if used.contains(&defined.keyspace) {
             tracing::warn!(keyspace = %defined.keyspace, "keyspace not created: it has keys");
-            finish(base, features, defined, None, worker).await;
+            finish(base, metadata, defined, None, worker).await;
         } else {
             empty.push((defined.keyspace.to_string(), defined.version));
         }
@@ -205,7 +205,7 @@ async fn search(
 /// Does nothing if another order has come in between.
 async fn finish(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     defined: &Defined,
     opened: Option<(KeyspaceSettings, bool)>,
     worker: &Worker,
@@ -217,7 +217,7 @@ async fn finish(
         });
         Ok((entry.version == defined.version).then_some(next))
     };
-    let mut order = Proposer::new(base, &features.catalog, ORDER_WAIT);
+    let mut order = Proposer::new(base, &metadata.catalog, ORDER_WAIT);
     let finished = async {
         order.decide(&name, next).await?;
         order.confirm(&name, |_, _| true).await

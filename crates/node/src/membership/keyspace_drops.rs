@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::base::Base;
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::settings::Features;
+use crate::cluster::settings::Metadata;
 use crate::registers::{Registers, local};
 
 /// The sum of all incarnations before the last second pass. It grows with each drop and clear.
@@ -26,13 +26,13 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Deletes for as long as the node runs.
 pub(crate) async fn run(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
     let mut changes = base.cluster.changes();
-    while !features.catalog.is_on() {
-        super::gossiped_drops::carry_out(base, features, registers, worker).await?;
+    while !metadata.catalog.is_on() {
+        super::gossiped_drops::carry_out(base, metadata, registers, worker).await?;
         worker.rest_until(changes.changed(), LOOK_EVERY).await;
     }
     let mut first_pass: Option<(u64, Instant)> = None;
@@ -59,7 +59,7 @@ pub(crate) async fn run(
             worker.pause(base.config.gossip_interval()).await;
             let table = base.keyspaces.table();
             // Otherwise an ended incarnation could return with a restart, without its data.
-            features.catalog.sync().await?;
+            metadata.catalog.sync().await?;
             base.coordinator
                 .drain()
                 .ended_before(base.cluster.refresh())
@@ -80,7 +80,7 @@ pub(crate) async fn run(
             }
         }
         worker
-            .rest_until(features.purge_now.notified(), LOOK_EVERY)
+            .rest_until(metadata.purge_now.notified(), LOOK_EVERY)
             .await;
     }
 }

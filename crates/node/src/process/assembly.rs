@@ -14,7 +14,7 @@ use crate::base::hints::Hints;
 use crate::base::saved_state::{LivenessRecord, SavedMembership};
 use crate::base::transport::DynTransport;
 use crate::base::view::ViewPublisher;
-use crate::cluster::settings::Features;
+use crate::cluster::settings::Metadata;
 use crate::local::blocking::Blocking;
 use crate::local::clock::Clock;
 use crate::local::problems::Problems;
@@ -86,10 +86,10 @@ pub(super) fn assemble(
         coordinator,
         problems: Arc::new(problems),
     });
-    let features = Arc::new(Features::open(&base, quotas)?);
+    let metadata = Arc::new(Metadata::open(&base, quotas)?);
     let base = || Arc::clone(&base);
-    let features = || Arc::clone(&features);
-    let registers = Arc::new(Registers::open(base(), features(), Arc::clone(&pauses))?);
+    let metadata = || Arc::clone(&metadata);
+    let registers = Arc::new(Registers::open(base(), metadata(), Arc::clone(&pauses))?);
     let hints = || Arc::clone(&hints);
     let registers = || Arc::clone(&registers);
     let anti_entropy = Arc::new(AntiEntropy {
@@ -105,13 +105,13 @@ pub(super) fn assemble(
         agenda,
         delays: Arc::default(),
     };
-    let quarantine = Quarantine::new(base(), features(), registers(), saved, liveness);
+    let quarantine = Quarantine::new(base(), metadata(), registers(), saved, liveness);
     let refusals = Arc::default();
     let health = HealthChecks {
         base: base(),
         bootstrap: Arc::new(bootstrap),
         quarantine: Arc::new(quarantine),
-        features: features(),
+        metadata: metadata(),
         registers: registers(),
         hints: hints(),
         delays: Arc::clone(&tombstone_gc.delays),
@@ -125,7 +125,7 @@ pub(super) fn assemble(
     };
     let core = Arc::new(DataPath {
         base: base(),
-        features: features(),
+        metadata: metadata(),
         registers: registers(),
         replica,
         pauses,

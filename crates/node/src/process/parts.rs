@@ -212,7 +212,7 @@ impl<T: Transport> Parts<T> {
     /// The digest of this node's copy of the catalog, if its votes count there and no order is
     /// open. Members with equal copies have the same one; 0 in a cluster without the catalog.
     pub fn settled_catalog(&self) -> Option<u64> {
-        self.core.features.catalog.settled()
+        self.core.metadata.catalog.settled()
     }
 
     /// Number of background tasks that run, without those of single operations and exchanges.

@@ -111,13 +111,13 @@ pub(super) fn spawn(
         "peer probes", TIMER: probes::run(&n.core, &w);
         "health checks", LOCAL: health::run(&n.health, &w);
         "cluster settings", LOCAL:
-            settings::run(&n.core, &n.core.features, &w);
-        "catalog", LOCAL: catalog::fetch::run(&n.core, &n.core.features.catalog, &w);
+            settings::run(&n.core, &n.core.metadata, &w);
+        "catalog", LOCAL: catalog::fetch::run(&n.core, &n.core.metadata.catalog, &w);
         // A count that is abandoned would leave its partition in the tallies, as empty.
-        "quota counting", CRITICAL: quotas::count(&n.core, &n.core.features.quotas, &w);
-        "quota reports", LOCAL: quotas::reports::run(&n.core, &n.core.features.quotas, &w);
+        "quota counting", CRITICAL: quotas::count(&n.core, &n.core.metadata.quotas, &w);
+        "quota reports", LOCAL: quotas::reports::run(&n.core, &n.core.metadata.quotas, &w);
         "membership changes", CRITICAL_MEMBER with progress: ChangeExecutor::new(
-            Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.features),
+            Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.metadata),
             Arc::clone(&n.core.registers), progress, w).run();
         "hint delivery", SCHEDULER:
             hint_delivery::run(&n.core, &n.hints, n.core.config.handoff(), &w);
@@ -126,17 +126,17 @@ pub(super) fn spawn(
         "incomplete keys", MEMBER:
             incomplete_keys::run(&n.core, &n.core.replica, &n.core.registers.acceptor, &w);
         "keyspace drops", MEMBER:
-            keyspace_drops::run(&n.core, &n.core.features, &n.core.registers, &w);
+            keyspace_drops::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "expiry", MEMBER:
             expiry::deletion::run(&n.core, &n.expired, &w);
         "tombstone collection", MEMBER: tombstone_gc::run(&n.tombstone_gc, &w);
         "keyspace creation", MEMBER:
-            keyspace_creation::run(&n.core, &n.core.features, &n.core.registers, &w);
+            keyspace_creation::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
         "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
         "activity", LOCAL: activity::run(&n.core, &n.activity, (&n.gate.requests, &n.hints), &w);
         "survey", LOCAL:
-            activity::survey::run(&n.core, &n.activity.survey, &n.core.features.quotas, &w);
+            activity::survey::run(&n.core, &n.activity.survey, &n.core.metadata.quotas, &w);
     }
 }
 

@@ -24,7 +24,7 @@ use crate::Error;
 use crate::base::saved_state::{self, LivenessRecord, SavedMembership};
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
-use crate::cluster::settings::{self, Features};
+use crate::cluster::settings::{self, Metadata};
 use crate::recovery::restart_ticket::{self, Ticket};
 use crate::registers::Registers;
 
@@ -46,7 +46,7 @@ const SILENCE_MIN: u32 = 8;
 /// The history of this node, and the schedule of its liveness records.
 pub(crate) struct Quarantine {
     base: Arc<Base>,
-    features: Arc<Features>,
+    metadata: Arc<Metadata>,
     registers: Arc<Registers>,
     /// The liveness record of the previous start.
     last: LivenessRecord,
@@ -99,7 +99,7 @@ impl Quarantine {
     /// `saved` is the liveness record of the previous start.
     pub(crate) fn new(
         base: Arc<Base>,
-        features: Arc<Features>,
+        metadata: Arc<Metadata>,
         registers: Arc<Registers>,
         membership: &SavedMembership,
         saved: Option<LivenessRecord>,
@@ -130,7 +130,7 @@ impl Quarantine {
             later_since: Mutex::default(),
             unjudged: Mutex::default(),
             base,
-            features,
+            metadata,
             registers,
         }
     }
@@ -230,7 +230,7 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
         if quarantine.cluster.is_quarantined() {
             accepted(quarantine).await?;
             // It must know first which keyspaces were dropped, and which tokens revoked.
-            match settings::catch_up(quarantine, &quarantine.features).await {
+            match settings::catch_up(quarantine, &quarantine.metadata).await {
                 Ok(_) => {}
                 Err(error @ Error::OlderDisk { .. }) => return Err(error),
                 Err(error) => {
@@ -384,7 +384,7 @@ pub(crate) fn adopt_later_start(
         "data directory was emptied or is an older copy: all partitions are refilled"
     );
     quarantine.registers.acceptor.demote_all();
-    quarantine.features.catalog.demote();
+    quarantine.metadata.catalog.demote();
     saved_state::save_full_refill(&quarantine.store)?;
     quarantine.store.raise_generation(generation)?;
     quarantine.store.void_positions()?;

@@ -120,7 +120,7 @@ fn carry_out(
                 })
             })?;
             registers
-                .features
+                .metadata
                 .quotas
                 .resized(&key, before, usage(&response.slot));
             registers.ballots.see(response.slot.promised);

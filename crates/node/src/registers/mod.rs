@@ -39,7 +39,7 @@ use quick_cache::sync::Cache;
 use tokio::sync::Mutex;
 
 use crate::base::{Base, deref_to_base, lost};
-use crate::cluster::settings::Features;
+use crate::cluster::settings::Metadata;
 
 /// Number of keys whose next ballot this node remembers, about 350 bytes each.
 const QUEUES_MAX: usize = 1 << 17;
@@ -47,7 +47,7 @@ const QUEUES_MAX: usize = 1 << 17;
 /// What a node has for its registers.
 pub(crate) struct Registers {
     base: Arc<Base>,
-    features: Arc<Features>,
+    metadata: Arc<Metadata>,
     pauses: Arc<PauseDetector>,
     pub(crate) acceptor: Acceptor,
     ballots: ballots::Ballots,
@@ -65,7 +65,7 @@ deref_to_base!(Registers);
 impl Registers {
     pub(crate) fn open(
         base: Arc<Base>,
-        features: Arc<Features>,
+        metadata: Arc<Metadata>,
         pauses: Arc<PauseDetector>,
     ) -> Result<Self, crate::Error> {
         let store = &base.store;
@@ -82,13 +82,13 @@ impl Registers {
             queues: Cache::new(QUEUES_MAX),
             catching_up: Mutex::default(),
             base,
-            features,
+            metadata,
             pauses,
         })
     }
 
     fn has_receipts(&self) -> bool {
-        self.features.is_on(Feature::Receipts)
+        self.metadata.is_on(Feature::Receipts)
     }
 
     fn now(&self) -> Now {

@@ -60,7 +60,7 @@ impl Runner {
         Self {
             context,
             keyspace,
-            has_expiry: registers.features.is_on(Feature::Expiry),
+            has_expiry: registers.metadata.is_on(Feature::Expiry),
         }
     }
 
@@ -254,7 +254,7 @@ pub(super) fn apply(
             _ => return Ok(Effect::Answer(answer)),
         };
         let growth = Usage::of_values(key, &body) - Usage::of_values(key, &register.body);
-        let quotas = &registers.features.quotas;
+        let quotas = &registers.metadata.quotas;
         quotas.check_room(&keyspace, key.keyspace(), growth)?;
         Ok(Effect::Write {
             body,

@@ -9,12 +9,12 @@ use crate::base::hints::Hints;
 use crate::base::view::ViewPublisher;
 use crate::base::{Base, deref_to_base};
 use crate::cluster::probes::self_test::SelfTest;
-use crate::cluster::settings::Features;
+use crate::cluster::settings::Metadata;
 use crate::registers::Registers;
 
 pub(crate) struct DataPath {
     pub(crate) base: Arc<Base>,
-    pub(crate) features: Arc<Features>,
+    pub(crate) metadata: Arc<Metadata>,
     pub(crate) registers: Arc<Registers>,
     pub(crate) replica: Arc<Replica<ViewPublisher, Hints>>,
     pub(crate) pauses: Arc<PauseDetector>,

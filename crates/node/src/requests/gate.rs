@@ -69,12 +69,12 @@ impl Gate {
                 let rule = "a touch needs one, since the keyspace has no default";
                 return Err(Error::Malformed { field: "ttl", rule });
             }
-            expiry::admit(&core.clock, &core.features, write)?;
+            expiry::admit(&core.clock, &core.metadata, write)?;
         }
         // Pages follow each other without a pause, so a long listing would never end.
         if !matches!(&call, Call::List(listing) if listing.after.is_some() && !listing.is_from_token)
         {
-            core.features
+            core.metadata
                 .quotas
                 .admit(&keyspace, call.keyspace(), || charge(&call))?;
         }
@@ -101,17 +101,17 @@ impl Gate {
 
     /// Checks that a keyspace with these settings can serve the call.
     fn keyspace(&self, keyspace: &KeyspaceSettings, call: &mut Call) -> Result<(), Error> {
-        let features = &self.core.features;
+        let metadata = &self.core.metadata;
         let of_items = match call {
             Call::Range(_) | Call::DeleteRange(..) => Some("range"),
             Call::List(listing) if listing.partition_keys => Some("items"),
             _ => call.key().and_then(|key| key.sort()).map(|_| "item"),
         };
-        if of_items.is_some() && !features.is_on(Feature::Items) {
+        if of_items.is_some() && !metadata.is_on(Feature::Items) {
             return Err(Error::ItemsOff);
         }
         if matches!(call, Call::List(listing) if listing.partition_keys)
-            && !features.is_on(items::LIVE_ITEMS)
+            && !metadata.is_on(items::LIVE_ITEMS)
         {
             return Err(Error::WriteOrderOff { field: "items" });
         }
@@ -128,12 +128,12 @@ impl Gate {
                 let field = function.field();
                 if !keyspace.linearizable {
                     return Err(Error::NeedsLinearizable { field });
-                } else if !features.is_on(Feature::Receipts) {
+                } else if !metadata.is_on(Feature::Receipts) {
                     return Err(Error::ReceiptsOff { field });
                 }
             }
             if let Some(keeping) = amendment.filter(|amendment| *amendment != Amendment::Replace)
-                && !features.is_on(Feature::WriteOrder)
+                && !metadata.is_on(Feature::WriteOrder)
             {
                 let field = keeping.field();
                 return Err(Error::WriteOrderOff { field });
@@ -317,7 +317,7 @@ pub(super) fn terms(
     deadline_ms: Option<u64>,
 ) -> Terms {
     let mut terms = Terms::default();
-    if core.features.is_on(Feature::WriteOrder) {
+    if core.metadata.is_on(Feature::WriteOrder) {
         terms.last_writer = keyspace.last_writer;
         terms.repeated = repeated;
         // Where siblings are kept, marks disarm late attempts, so clients need not learn the clock.

@@ -61,10 +61,10 @@ impl Gate {
         if inquiry.commands > 0 {
             let charge = || Charge::Whole(inquiry.commands as usize);
             let present = core.keyspaces.present(&keyspace);
-            core.features.quotas.admit(&settings, &present, charge)?;
+            core.metadata.quotas.admit(&settings, &present, charge)?;
         }
 
-        let is_foreign = |name| first_use::is_foreign(&core.keyspaces, &core.features, name);
+        let is_foreign = |name| first_use::is_foreign(&core.keyspaces, &core.metadata, name);
         let mut keyspaces = Vec::new();
         for name in &inquiry.keyspaces {
             if core.keyspaces.is_created(name) && caller.can_read_in(name) {

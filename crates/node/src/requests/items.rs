@@ -194,7 +194,7 @@ pub(crate) fn scan(
         return Err(Refusal::NotOwner.into());
     }
     // Coordinators of earlier releases take an item that is left out for one that was never written.
-    let lists_all = scan.repair || !core.features.is_on(LIVE_ITEMS);
+    let lists_all = scan.repair || !core.metadata.is_on(LIVE_ITEMS);
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
     let known: BTreeSet<StateHash> = scan.known.iter().copied().collect();
     let limit = scan.limit.clamp(1, SCAN_ITEMS_MAX);

@@ -161,7 +161,7 @@ fn add_lost(
     let mut listed: BTreeMap<_, _> = listed.map(|state| (state.key.clone(), state)).collect();
     let is_within = |key: &ObjectKey| {
         *key.keyspace() == scan.keyspace
-            && (key.sort().is_none() || core.features.is_on(items::LIVE_ITEMS))
+            && (key.sort().is_none() || core.metadata.is_on(items::LIVE_ITEMS))
             && Some(key) > scan.after.as_ref()
             && states.next.as_ref().is_none_or(|next| key <= next)
     };
@@ -242,7 +242,7 @@ fn key_state(
         return Ok(Some(KeyState { key, hash, live }));
     }
     // Coordinators of earlier releases would take the item for a key.
-    if !core.features.is_on(items::LIVE_ITEMS) {
+    if !core.metadata.is_on(items::LIVE_ITEMS) {
         return Ok(None);
     }
     let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);

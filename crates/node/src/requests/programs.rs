@@ -27,9 +27,9 @@ pub(super) fn admit(
     name: &Keyspace,
 ) -> Result<(), Error> {
     let field = "Redis commands";
-    if !core.features.is_on(Feature::Receipts) {
+    if !core.metadata.is_on(Feature::Receipts) {
         Err(Error::ReceiptsOff { field })
-    } else if !core.features.is_on(Feature::WriteOrder) {
+    } else if !core.metadata.is_on(Feature::WriteOrder) {
         Err(Error::WriteOrderOff { field })
     } else if keyspace.linearizable
         || keyspace.last_writer
@@ -62,7 +62,7 @@ pub(super) async fn run(
         }
         Some(_) => Err(Box::pin(first_use::create(
             core,
-            &core.features,
+            &core.metadata,
             run.key.keyspace().as_str(),
         ))
         .await),
@@ -174,7 +174,7 @@ async fn by_last_writer(
             ..time.limit(run.options)?
         },
     };
-    expiry::admit(&core.clock, &core.features, &mut write)?;
+    expiry::admit(&core.clock, &core.metadata, &mut write)?;
     if write.value.is_some() && room::is_limited(keyspace) {
         let read = |read| gate::read(core, keyspace, read, Degrade::Never);
         room::check(core, keyspace, &mut write, true, read).await?;

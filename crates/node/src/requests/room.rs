@@ -27,7 +27,7 @@ where
     F: Future<Output = Result<GetReply, Error>>,
 {
     let key = write.key.clone();
-    let quotas = &core.features.quotas;
+    let quotas = &core.metadata.quotas;
     let fits = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
     if fits(Usage::of_values(&key, &write.value)).is_ok() {
         return Ok(());

@@ -12,7 +12,7 @@ use dynamokv_storage::Keyspace;
 use tokio::time::Instant;
 
 use super::names::Name;
-use super::{Features, orders};
+use super::{Metadata, orders};
 use crate::base::Base;
 use crate::base::keyspaces::Keyspaces;
 use crate::base::relayed::reported;
@@ -42,8 +42,8 @@ pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
 
 /// Returns whether a keyspace has the name of a database from 1 to 15, and was created by a release
 /// in which that name meant nothing.
-pub(crate) fn is_foreign(keyspaces: &Keyspaces, features: &Features, keyspace: &str) -> bool {
-    let is_missing = |mark: Name<'_>| features.catalog.entry(&mark.to_string()).value.is_none();
+pub(crate) fn is_foreign(keyspaces: &Keyspaces, metadata: &Metadata, keyspace: &str) -> bool {
+    let is_missing = |mark: Name<'_>| metadata.catalog.entry(&mark.to_string()).value.is_none();
     keyspaces.is_created(keyspace) && Name::database(keyspace).is_some_and(is_missing)
 }
 
@@ -55,8 +55,8 @@ pub(crate) fn member_down(view: &View) -> Option<NodeId> {
 
 /// Orders the keyspace, and returns the error for the write that needs it: usually that it must be
 /// sent again.
-pub(crate) async fn create(base: &Base, features: &Features, keyspace: &str) -> Error {
-    let Ok(mut refused) = features.first_use.try_lock() else {
+pub(crate) async fn create(base: &Base, metadata: &Metadata, keyspace: &str) -> Error {
+    let Ok(mut refused) = metadata.first_use.try_lock() else {
         return Error::KeyspacePending;
     };
     let incarnation = || {
@@ -92,7 +92,7 @@ pub(crate) async fn create(base: &Base, features: &Features, keyspace: &str) -> 
         outcome = "proposed",
         "request",
     );
-    match orders::change(base, features, &[(&name, Some(CHANGE))], WAIT).await {
+    match orders::change(base, metadata, &[(&name, Some(CHANGE))], WAIT).await {
         Ok(_) => Error::KeyspacePending,
         Err(_) if base.keyspaces.is_created(keyspace) => Error::KeyspacePending,
         Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {

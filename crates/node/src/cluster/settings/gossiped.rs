@@ -6,7 +6,7 @@ use dynamokv_ring::TokenRange;
 use dynamokv_storage::{Batch, ObjectStore};
 use tokio::sync::MutexGuard;
 
-use super::{Features, drops, gossiped_tokens, switch};
+use super::{Metadata, drops, gossiped_tokens, switch};
 use crate::Error;
 use crate::base::{Base, saved_state};
 
@@ -18,17 +18,17 @@ pub(super) type Saving<'a> = MutexGuard<'a, Option<ClusterSettings>>;
 pub(super) fn load(
     store: &ObjectStore,
     gossip: &GossipHandle,
-    features: &Features,
+    metadata: &Metadata,
 ) -> Result<bool, Error> {
     drops::load(store, gossip)?;
-    gossiped_tokens::load(store, gossip, features)?;
+    gossiped_tokens::load(store, gossip, metadata)?;
     let Some(saved) = store.meta_get(SETTINGS)? else {
         return Ok(false);
     };
     let record = std::str::from_utf8(&saved)
         .ok()
         .and_then(|text| text.parse().ok());
-    features.apply_record(&record.ok_or(Error::BadMemory { entry: SETTINGS })?);
+    metadata.apply_record(&record.ok_or(Error::BadMemory { entry: SETTINGS })?);
     drops::refuse_writes(store, gossip);
     Ok(true)
 }
@@ -39,14 +39,14 @@ pub(super) fn load(
 /// The failure of the store; nothing has changed then.
 pub(crate) async fn advance(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     next: impl FnOnce(&Gossip) -> Option<ClusterSettings>,
 ) -> Result<(), Error> {
-    let Some(mut saving) = lock(base, features).await? else {
+    let Some(mut saving) = lock(base, metadata).await? else {
         return Ok(());
     };
     match base.cluster.gossip().with(|gossip| next(gossip)) {
-        Some(record) => save(base, features, &mut saving, &record).await,
+        Some(record) => save(base, metadata, &mut saving, &record).await,
         None => Ok(()),
     }
 }
@@ -57,27 +57,27 @@ pub(crate) async fn advance(
 /// effect at the next start, however much later that is.
 pub(super) async fn lock<'a>(
     base: &Base,
-    features: &'a Features,
+    metadata: &'a Metadata,
 ) -> Result<Option<Saving<'a>>, Error> {
-    let mut saving = features.saving.lock().await;
+    let mut saving = metadata.saving.lock().await;
     if let Some(interrupted) = saving.take() {
-        save(base, features, &mut saving, &interrupted).await?;
+        save(base, metadata, &mut saving, &interrupted).await?;
     }
-    Ok((!features.catalog.is_on()).then_some(saving))
+    Ok((!metadata.catalog.is_on()).then_some(saving))
 }
 
 /// Makes a record that this node has made or received its own.
 pub(super) async fn save(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     saving: &mut Saving<'_>,
     record: &ClusterSettings,
 ) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     if record.is_on(Feature::Catalog) {
-        switch::join(base, features, record)?;
+        switch::join(base, metadata, record)?;
         gossip.gossip_now();
-        return Ok(features.catalog.sync().await?);
+        return Ok(metadata.catalog.sync().await?);
     }
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, SETTINGS, record.to_string());
@@ -86,7 +86,7 @@ pub(super) async fn save(
     let synced = base.store.wait_fsync(written).await;
     **saving = None;
     synced?;
-    features.apply_record(record);
+    metadata.apply_record(record);
     drops::refuse_writes(&base.store, gossip);
     if record.writer() == base.me {
         gossip.gossip_now();
@@ -99,8 +99,8 @@ pub(super) async fn save(
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
-pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error> {
-    let Some(mut saving) = lock(base, features).await? else {
+pub(super) async fn follow(base: &Base, metadata: &Metadata) -> Result<(), Error> {
+    let Some(mut saving) = lock(base, metadata).await? else {
         return Ok(());
     };
     let gossip = base.cluster.gossip();
@@ -111,7 +111,7 @@ pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error
             saved_state::save_stale_mark(&base.store, why)?;
             return Err(Error::OlderDisk { why: why.into() });
         }
-        save(base, features, &mut saving, &newer).await?;
+        save(base, metadata, &mut saving, &newer).await?;
         let version = newer.version();
         let writer = newer.writer();
         tracing::info!(version, %writer, "cluster settings changed");
@@ -119,10 +119,10 @@ pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error
         // Its cluster has no record.
         base.keyspaces.change(|table| table.is_known = true);
     }
-    if features.catalog.is_on() {
+    if metadata.catalog.is_on() {
         return Ok(());
     }
-    gossiped_tokens::follow(base, features).await
+    gossiped_tokens::follow(base, metadata).await
 }
 
 fn has_data(store: &ObjectStore) -> Result<bool, Error> {

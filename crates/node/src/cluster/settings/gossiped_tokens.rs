@@ -8,7 +8,7 @@ use dynamokv_gossip::{Gossip, GossipHandle, Versioned};
 use dynamokv_security::TokenRecord;
 use dynamokv_storage::{Batch, ObjectStore};
 
-use super::Features;
+use super::Metadata;
 use super::names::{Name, TOKEN};
 use super::tokens::KEPT_S;
 use crate::Error;
@@ -26,7 +26,7 @@ pub(super) type Records = BTreeMap<u64, TokenRecord>;
 pub(super) fn load(
     store: &ObjectStore,
     gossip: &GossipHandle,
-    features: &Features,
+    metadata: &Metadata,
 ) -> Result<(), Error> {
     let saved = store.meta_get(SAVED)?.unwrap_or_default();
     let unreadable = || Error::BadMemory { entry: SAVED };
@@ -37,7 +37,7 @@ pub(super) fn load(
     };
     apply(
         gossip,
-        features,
+        metadata,
         &text.lines().map(record).collect::<Result<_, Error>>()?,
     )
 }
@@ -60,35 +60,35 @@ pub(super) fn has_room(gossip: &Gossip) -> bool {
 }
 
 /// Applies what other nodes gossip. The settings must be locked.
-pub(super) async fn follow(base: &Base, features: &Features) -> Result<(), Error> {
+pub(super) async fn follow(base: &Base, metadata: &Metadata) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
     let (own, mut known) = gossip.with(|gossip| (own(gossip), known(gossip)));
     let oldest = (base.clock.machine_ms() / 1_000).saturating_sub(KEPT_S);
     known.retain(|_, record| record.expires_s >= oldest);
     if known != own {
-        save(base, features, &known).await
-    } else if base.cluster.fence().cluster != features.tokens.valid.cluster() {
+        save(base, metadata, &known).await
+    } else if base.cluster.fence().cluster != metadata.tokens.valid.cluster() {
         // This node has joined a cluster.
-        apply(gossip, features, &own)
+        apply(gossip, metadata, &own)
     } else {
         Ok(())
     }
 }
 
 /// Saves, applies and gossips the records. The settings must be locked.
-pub(super) async fn save(base: &Base, features: &Features, records: &Records) -> Result<(), Error> {
+pub(super) async fn save(base: &Base, metadata: &Metadata, records: &Records) -> Result<(), Error> {
     let text: Vec<String> = records.values().map(ToString::to_string).collect();
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, SAVED, text.join("\n"));
     base.store.wait_fsync(base.store.write(batch)?).await?;
-    apply(base.cluster.gossip(), features, records)?;
+    apply(base.cluster.gossip(), metadata, records)?;
     base.cluster.gossip().gossip_now();
     Ok(())
 }
 
-fn apply(gossip: &GossipHandle, features: &Features, records: &Records) -> Result<(), Error> {
+fn apply(gossip: &GossipHandle, metadata: &Metadata, records: &Records) -> Result<(), Error> {
     let cluster = gossip.with(|gossip| gossip.facts().map_or(0, |facts| facts.cluster_id));
-    features
+    metadata
         .tokens
         .valid
         .replace(cluster, records.values().cloned());

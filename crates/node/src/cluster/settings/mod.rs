@@ -40,7 +40,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub(crate) const ORDER_WAIT: Duration = Duration::from_secs(4);
 
 /// The cluster settings of this node.
-pub(crate) struct Features {
+pub(crate) struct Metadata {
     in_force: Arc<InForce>,
     pub(crate) catalog: Catalog,
     /// How far this node is with the keyspaces that are being created, and the members that each
@@ -54,7 +54,7 @@ pub(crate) struct Features {
     first_use: first_use::Attempts,
 }
 
-impl std::ops::Deref for Features {
+impl std::ops::Deref for Metadata {
     type Target = InForce;
 
     fn deref(&self) -> &InForce {
@@ -62,7 +62,7 @@ impl std::ops::Deref for Features {
     }
 }
 
-impl Features {
+impl Metadata {
     /// Loads and applies what was saved.
     pub(crate) fn open(base: &Base, quotas: Arc<Quotas>) -> Result<Self, Error> {
         let store = &base.store;
@@ -80,7 +80,7 @@ impl Features {
         ));
         let observer = Arc::clone(&in_force);
         let observer = Box::new(move |changes: &Changes<'_>| observer.apply(changes));
-        let features = Self {
+        let metadata = Self {
             in_force,
             catalog: Catalog::open(Arc::clone(store), !base.config.require_catch_up, observer)?,
             creations: Mutex::default(),
@@ -88,11 +88,11 @@ impl Features {
             saving: tokio::sync::Mutex::default(),
             first_use: first_use::Attempts::default(),
         };
-        if !features.catalog.is_on() && !gossiped::load(store, gossip, &features)? {
-            features.found(base)?;
+        if !metadata.catalog.is_on() && !gossiped::load(store, gossip, &metadata)? {
+            metadata.found(base)?;
         }
-        features.tokens.valid.set_current(false);
-        Ok(features)
+        metadata.tokens.valid.set_current(false);
+        Ok(metadata)
     }
 
     /// Begins the settings of a node that has a cluster and no record: it has created the cluster, or
@@ -150,26 +150,26 @@ impl Features {
 /// # Errors
 /// The failure of the store, or [`Error::OlderDisk`] if this node has data from before a keyspace was
 /// dropped.
-pub(crate) async fn catch_up(base: &Base, features: &Features) -> Result<bool, Error> {
-    let followed = gossiped::follow(base, features).await;
-    let is_complete = !features.catalog.is_on() || fetch::catch_up(base, &features.catalog).await;
-    features.review_tokens(base, true);
+pub(crate) async fn catch_up(base: &Base, metadata: &Metadata) -> Result<bool, Error> {
+    let followed = gossiped::follow(base, metadata).await;
+    let is_complete = !metadata.catalog.is_on() || fetch::catch_up(base, &metadata.catalog).await;
+    metadata.review_tokens(base, true);
     followed.map(|()| is_complete)
 }
 
 /// Follows gossip, and switches features on when all members have known them for long enough. Runs
 /// for as long as the node does.
-pub(crate) async fn run(base: &Base, features: &Features, worker: &Worker) -> Ended {
+pub(crate) async fn run(base: &Base, metadata: &Metadata, worker: &Worker) -> Ended {
     let mut changes = base.cluster.changes();
     let mut known_since = BTreeMap::new();
     loop {
-        gossiped::follow(base, features).await?;
+        gossiped::follow(base, metadata).await?;
         // A member asks the others during its quarantine.
-        let must_ask = !base.cluster.is_quarantined() && !*features.has_asked.lock();
-        if must_ask || features.catalog.is_on() && !base.keyspaces.is_known() {
-            catch_up(base, features).await?;
+        let must_ask = !base.cluster.is_quarantined() && !*metadata.has_asked.lock();
+        if must_ask || metadata.catalog.is_on() && !base.keyspaces.is_known() {
+            catch_up(base, metadata).await?;
         }
-        features.review_tokens(base, false);
+        metadata.review_tokens(base, false);
         let (coming, delay_s, leads) = base.cluster.gossip().with(|gossip| {
             let delay_s = gossip.settings().feature_delay_s();
             (gossip.features_to_come(), delay_s, gossip.is_proposer())
@@ -187,7 +187,7 @@ pub(crate) async fn run(base: &Base, features: &Features, worker: &Worker) -> En
                 && base.keyspaces.is_known()
                 && !base.cluster.is_quarantined()
             {
-                switch_on(base, features, feature, worker).await;
+                switch_on(base, metadata, feature, worker).await;
             }
         }
         let pause = if base.keyspaces.is_known() {
@@ -199,10 +199,10 @@ pub(crate) async fn run(base: &Base, features: &Features, worker: &Worker) -> En
     }
 }
 
-async fn switch_on(base: &Base, features: &Features, feature: Feature, worker: &Worker) {
+async fn switch_on(base: &Base, metadata: &Metadata, feature: Feature, worker: &Worker) {
     let name = feature.name();
-    let switched = if features.catalog.is_on() {
-        let mut order = Proposer::new(base, &features.catalog, ORDER_WAIT);
+    let switched = if metadata.catalog.is_on() {
+        let mut order = Proposer::new(base, &metadata.catalog, ORDER_WAIT);
         // An operator may have set it meanwhile.
         let on = |entry: &crate::cluster::catalog::Entry| {
             Ok(entry
@@ -215,7 +215,7 @@ async fn switch_on(base: &Base, features: &Features, feature: Feature, worker: &
             Err(error) => Err(error),
         }
     } else {
-        orders::change(base, features, &[(name, Some(names::ON))], Duration::ZERO)
+        orders::change(base, metadata, &[(name, Some(names::ON))], Duration::ZERO)
             .await
             .map(drop)
     };

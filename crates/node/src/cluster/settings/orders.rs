@@ -13,7 +13,7 @@ use dynamokv_storage::Keyspace;
 use super::in_force::settings_in;
 use super::keyspace_order::KeyspaceOrder;
 use super::names::{DENIED, Name, ON};
-use super::{Features, failed, gossiped, switch, token_orders};
+use super::{Metadata, failed, gossiped, switch, token_orders};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next, Proposer, fetch, reachable};
 
@@ -37,12 +37,12 @@ pub(crate) struct Changed {
 /// Changes settings, keyspaces, certificates or tokens.
 pub(crate) async fn change(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     changes: &[Change<'_>],
     within: Duration,
 ) -> Result<Changed, AdminError> {
-    let mut order = features.order(base, within).await?;
-    if let Some(changed) = change_record(base, features, changes, &mut order).await? {
+    let mut order = metadata.order(base, within).await?;
+    if let Some(changed) = change_record(base, metadata, changes, &mut order).await? {
         return Ok(changed);
     }
     // Each change is checked as if the settings of the request held, and these are ordered first.
@@ -62,7 +62,7 @@ pub(crate) async fn change(
             base,
             &settings,
             (&name, *value),
-            &features.catalog.entry(&name),
+            &metadata.catalog.entry(&name),
         );
         if let Err(error @ AdminError::InvalidArgument(_)) = checked {
             return Err(error);
@@ -72,7 +72,7 @@ pub(crate) async fn change(
     named.sort_by_key(|(name, _)| !is_setting(name));
     let mut changed = Changed::default();
     for (done, (name, value)) in named.iter().enumerate() {
-        let before = carry_out(base, features, (name, *value), &mut order).await;
+        let before = carry_out(base, metadata, (name, *value), &mut order).await;
         let before = before.map_err(|error| match done {
             0 => error,
             _ => AdminError::Unknown(format!(
@@ -90,20 +90,20 @@ pub(crate) async fn change(
 /// Returns the value that the change has replaced.
 async fn carry_out(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     change @ (name, value): Change<'_>,
     order: &mut Proposer<'_>,
 ) -> Result<Option<String>, AdminError> {
     if let Name::Token(id) = Name::of(name) {
-        return token_orders::revoke_by(base, features, id, order)
+        return token_orders::revoke_by(base, metadata, id, order)
             .await
             .map(|()| None);
     }
     if let (Name::Certificate(_), Some(_)) = (Name::of(name), value) {
-        return deny(features, name, order).await.map(|()| None);
+        return deny(metadata, name, order).await.map(|()| None);
     }
     if let Name::Keyspace(keyspace) = Name::of(name) {
-        mark_database(base, features, keyspace, order).await?;
+        mark_database(base, metadata, keyspace, order).await?;
     }
 
     let mut made = None;
@@ -127,7 +127,7 @@ async fn carry_out(
     order.confirm(name, suffice).await?;
     let after = made.map_or(was, |(_, value)| value?.parse().ok());
     if after.is_some_and(|after| after.pending) {
-        await_creation(base, features, keyspace, order).await?;
+        await_creation(base, metadata, keyspace, order).await?;
     }
     let was_created = was.is_some_and(|was| was.dropped.is_none());
     Ok(before.value.filter(|_| was_created))
@@ -137,15 +137,15 @@ async fn carry_out(
 /// before the keyspace, so that no interrupted order leaves a database without it.
 async fn mark_database(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     keyspace: &str,
     order: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
     let Some(mark) = Name::database(keyspace).map(|mark| mark.to_string()) else {
         return Ok(());
     };
-    if features.catalog.entry(&mark).value.is_none() {
-        while !fetch::catch_up(base, &features.catalog).await {
+    if metadata.catalog.entry(&mark).value.is_none() {
+        while !fetch::catch_up(base, &metadata.catalog).await {
             order.wait_for(Vec::new()).await?;
         }
         if base.keyspaces.is_created(keyspace) {
@@ -158,9 +158,9 @@ async fn mark_database(
 
 /// Denies a certificate. Like a revocation it needs no vote, and so takes effect in a minority too: it
 /// has an odd rank, above that of any order that allows the certificate at the same time.
-async fn deny(features: &Features, name: &str, order: &mut Proposer<'_>) -> Result<(), AdminError> {
+async fn deny(metadata: &Metadata, name: &str, order: &mut Proposer<'_>) -> Result<(), AdminError> {
     loop {
-        let rank = (features.catalog.entry(name).rank + 1) | 1;
+        let rank = (metadata.catalog.entry(name).rank + 1) | 1;
         order.declare_next(name, (rank, Some(DENIED.to_owned())));
         order.confirm(name, |_, _| true).await.map_err(|error| {
             AdminError::Unknown(format!(
@@ -168,7 +168,7 @@ async fn deny(features: &Features, name: &str, order: &mut Proposer<'_>) -> Resu
             ))
         })?;
         // Otherwise this node had missed later orders.
-        if features.catalog.entry(name).value.is_some() {
+        if metadata.catalog.entry(name).value.is_some() {
             return Ok(());
         }
         order.wait_for(Vec::new()).await?;
@@ -179,14 +179,14 @@ async fn deny(features: &Features, name: &str, order: &mut Proposer<'_>) -> Resu
 /// they all take part, and only need longer to search their data.
 async fn await_creation(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     keyspace: &str,
     order: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
     let name = KeyspaceSettings::name_of(keyspace);
-    let now = || settings_in(&features.catalog.entry(&name));
+    let now = || settings_in(&metadata.catalog.entry(&name));
     while now().is_some_and(|now| now.pending) {
-        let members = features.creation_waits_for(keyspace);
+        let members = metadata.creation_waits_for(keyspace);
         let is_only_slow = reachable(base).is_superset(&members.iter().copied().collect());
         match order.wait_for(members).await {
             Err(_) if is_only_slow => return Ok(()),
@@ -350,13 +350,13 @@ fn ordered(
 /// Changes the gossiped record. Returns `None` if the catalog has replaced it.
 async fn change_record(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     changes: &[Change<'_>],
     order: &mut Proposer<'_>,
 ) -> Result<Option<Changed>, AdminError> {
     let gossip = base.cluster.gossip();
     loop {
-        let Some(mut saving) = gossiped::lock(base, features).await.map_err(failed)? else {
+        let Some(mut saving) = gossiped::lock(base, metadata).await.map_err(failed)? else {
             return Ok(None);
         };
         let known =
@@ -400,7 +400,7 @@ async fn change_record(
                 continue;
             }
         }
-        gossiped::save(base, features, &mut saving, &record)
+        gossiped::save(base, metadata, &mut saving, &record)
             .await
             .map_err(failed)?;
         return Ok(Some(changed));

@@ -10,13 +10,13 @@ use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KEY_SETTINGS, KeyspaceSe
 use dynamokv_ring::NodeId;
 
 use super::names::{ON, ORIGIN};
-use super::{Features, gossiped_tokens, tokens};
+use super::{Metadata, gossiped_tokens, tokens};
 use crate::Error;
 use crate::base::Base;
 use crate::cluster::catalog::{Ballot, CatalogRecord, Entry};
 
 /// Begins the catalog of a cluster that this node has created.
-pub(super) fn found(me: NodeId, features: &Features) {
+pub(super) fn found(me: NodeId, metadata: &Metadata) {
     let at_once =
         |feature: &&Feature| !matches!(feature, Feature::NamedMessages | Feature::Replicas);
     let values = Feature::KNOWN
@@ -25,7 +25,7 @@ pub(super) fn found(me: NodeId, features: &Features) {
         .map(|feature| (feature.name().into(), ON.into()));
     let record = ClusterSettings::new(1, me, values.collect());
     let records = entries(&record).chain([origin(&record)]).collect();
-    features.catalog.begin(records, true, true);
+    metadata.catalog.begin(records, true, true);
 }
 
 /// Returns why the switch cannot be thrown now, and for which members that waits.
@@ -68,7 +68,7 @@ pub(super) fn thrown(gossip: &Gossip) -> Option<ClusterSettings> {
 /// Begins the catalog that a record has switched on. The settings must be locked.
 pub(super) fn join(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     thrown: &ClusterSettings,
 ) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
@@ -80,7 +80,7 @@ pub(super) fn join(
     records.extend(tokens.values().map(tokens::record_of));
     records.extend(entries(&own).filter(|_| is_whole));
     let is_voter = is_whole && base.cluster.view().forgotten.is_empty();
-    features.catalog.begin(records, is_whole, is_voter);
+    metadata.catalog.begin(records, is_whole, is_voter);
     base.store.set_dropped_keyspaces(BTreeMap::new());
     tracing::info!("catalog switched on");
     gossip.with(|gossip| gossiped_tokens::publish(gossip, &BTreeMap::new()))

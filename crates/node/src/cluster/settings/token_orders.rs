@@ -9,7 +9,7 @@ use dynamokv_security::{Identity, Role, Token, TokenRecord};
 
 use super::names::Name;
 use super::tokens::{TOKENS_MAX, record_of};
-use super::{Features, ORDER_WAIT, backups, failed, gossiped, gossiped_tokens};
+use super::{Metadata, ORDER_WAIT, backups, failed, gossiped, gossiped_tokens};
 use crate::base::Base;
 use crate::cluster::catalog::{Proposer, fetch};
 
@@ -20,12 +20,12 @@ const RECORD_BYTES_MAX: usize = 1_024;
 /// Creates a token. Returns it, and the members that lack it.
 pub(crate) async fn create(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     (identity, valid_for): (Identity, Duration),
     within: Duration,
 ) -> Result<(Token, BTreeSet<NodeId>), AdminError> {
     check_roles(&identity)?;
-    let mut order = features.order(base, within).await?;
+    let mut order = metadata.order(base, within).await?;
     let token = Token::create(base.cluster.fence().cluster);
     let token = token.map_err(|error| AdminError::Precondition(error.to_string()))?;
     let now_s = base.clock.machine_ms() / 1_000;
@@ -40,7 +40,7 @@ pub(crate) async fn create(
             "roles: too many for one token".to_owned(),
         ));
     }
-    if let Some(_saving) = gossiped::lock(base, features).await.map_err(failed)? {
+    if let Some(_saving) = gossiped::lock(base, metadata).await.map_err(failed)? {
         let (mut records, has_room) = base.cluster.gossip().with(|gossip| {
             (
                 gossiped_tokens::own(gossip),
@@ -64,12 +64,12 @@ pub(crate) async fn create(
             )));
         }
         records.insert(record.id, record);
-        gossiped_tokens::save(base, features, &records)
+        gossiped_tokens::save(base, metadata, &records)
             .await
             .map_err(failed)?;
         return Ok((token, BTreeSet::new()));
     }
-    if features.tokens.are_at_least(TOKENS_MAX, now_s) {
+    if metadata.tokens.are_at_least(TOKENS_MAX, now_s) {
         return Err(AdminError::Precondition(format!(
             "the cluster has {TOKENS_MAX} valid tokens, which is the limit; revoke one first"
         )));
@@ -88,12 +88,12 @@ pub(crate) async fn create(
 /// Adds the record of a token from a backup. A revoked record outranks any other.
 pub(crate) async fn restore(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     token: &TokenRecord,
 ) -> Result<(), AdminError> {
     check_roles(&token.identity)?;
-    let mut order = features.order(base, ORDER_WAIT).await?;
-    backups::require_catalog(features)?;
+    let mut order = metadata.order(base, ORDER_WAIT).await?;
+    backups::require_catalog(metadata)?;
     publish(token, &mut order).await
 }
 
@@ -108,20 +108,20 @@ fn check_roles(identity: &Identity) -> Result<(), AdminError> {
 /// Revokes a token.
 pub(crate) async fn revoke(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     id: u64,
     within: Duration,
 ) -> Result<(), AdminError> {
-    let mut order = features.order(base, within).await?;
-    let Some(_saving) = gossiped::lock(base, features).await.map_err(failed)? else {
-        return revoke_by(base, features, id, &mut order).await;
+    let mut order = metadata.order(base, within).await?;
+    let Some(_saving) = gossiped::lock(base, metadata).await.map_err(failed)? else {
+        return revoke_by(base, metadata, id, &mut order).await;
     };
     let mut records = base
         .cluster
         .gossip()
         .with(|gossip| gossiped_tokens::known(gossip));
     records.get_mut(&id).ok_or_else(|| unknown(id))?.hash = None;
-    gossiped_tokens::save(base, features, &records)
+    gossiped_tokens::save(base, metadata, &records)
         .await
         .map_err(failed)
 }
@@ -130,27 +130,27 @@ pub(crate) async fn revoke(
 /// order ends as unknown.
 pub(super) async fn revoke_by(
     base: &Base,
-    features: &Features,
+    metadata: &Metadata,
     id: u64,
     order: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
-    let is_current = find(features, id).is_some() || fetch::catch_up(base, &features.catalog).await;
-    if !is_current && find(features, id).is_none() {
+    let is_current = find(metadata, id).is_some() || fetch::catch_up(base, &metadata.catalog).await;
+    if !is_current && find(metadata, id).is_none() {
         return Err(AdminError::Precondition(format!(
             "this node does not know token {id:016x}, and reaches too few members to tell whether it exists; revoke it through another node"
         )));
     }
-    let record = find(features, id).ok_or_else(|| unknown(id))?;
+    let record = find(metadata, id).ok_or_else(|| unknown(id))?;
     publish(&TokenRecord { hash: None, ..record }, order).await.map_err(|error| {
         AdminError::Unknown(format!("the token is revoked on the members that this node reaches, and the others follow; {error}"))
     })
 }
 
 /// Returns at most `limit` records, ascending from the id `first` on.
-pub(crate) fn list(base: &Base, features: &Features, first: u64, limit: usize) -> Vec<TokenRecord> {
-    if features.catalog.is_on() {
-        let ids = features.tokens.ids(first, limit).into_iter();
-        return ids.filter_map(|id| find(features, id)).collect();
+pub(crate) fn list(base: &Base, metadata: &Metadata, first: u64, limit: usize) -> Vec<TokenRecord> {
+    if metadata.catalog.is_on() {
+        let ids = metadata.tokens.ids(first, limit).into_iter();
+        return ids.filter_map(|id| find(metadata, id)).collect();
     }
     let mut records = base
         .cluster
@@ -170,8 +170,8 @@ async fn publish(token: &TokenRecord, order: &mut Proposer<'_>) -> Result<(), Ad
         .await
 }
 
-fn find(features: &Features, id: u64) -> Option<TokenRecord> {
-    features
+fn find(metadata: &Metadata, id: u64) -> Option<TokenRecord> {
+    metadata
         .catalog
         .entry(&Name::Token(id).to_string())
         .value?

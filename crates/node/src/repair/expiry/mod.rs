@@ -10,7 +10,7 @@ use dynamokv_gossip::Feature;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{State, hide_expired, next_expiry};
 
-use crate::cluster::settings::Features;
+use crate::cluster::settings::Metadata;
 use crate::local::clock::{Basis, Clock};
 
 /// Checks whether a client's write can have its ttl; see also [`check_clock`].
@@ -19,10 +19,10 @@ use crate::local::clock::{Basis, Clock};
 /// [`Error::ExpiryOff`] or [`Error::ClockDiffers`]; nothing was done.
 pub(crate) fn admit(
     clock: &Clock,
-    features: &Features,
+    metadata: &Metadata,
     request: &mut PutRequest,
 ) -> Result<(), Error> {
-    if has_ttl(request) && !features.is_on(Feature::Expiry) {
+    if has_ttl(request) && !metadata.is_on(Feature::Expiry) {
         return Err(Error::ExpiryOff);
     }
     check_clock(clock, request)

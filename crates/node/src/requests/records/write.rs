@@ -149,7 +149,7 @@ impl Gate {
         }
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
         let joins = matches!(mode, Mode::Merge | Mode::Fill);
-        if settings.linearizable && !core.features.is_on(Feature::Receipts) {
+        if settings.linearizable && !core.metadata.is_on(Feature::Receipts) {
             return Err(Error::ReceiptsOff { field: "records" }.into());
         } else if joins && has_state == settings.linearizable {
             return Err(Failure::malformed(
@@ -199,7 +199,7 @@ impl Gate {
 
     /// A join passes no other rule, so it must bring nothing that the cluster cannot keep.
     fn check_state(&self, record: &Checked, state: &State) -> Result<(), Error> {
-        let is_off = |feature| !self.core.features.is_on(feature);
+        let is_off = |feature| !self.core.metadata.is_on(feature);
         if record.key.sort().is_some() && is_off(Feature::Items) {
             return Err(Error::ItemsOff);
         } else if state.context().is_marked() && is_off(Feature::WriteOrder) {

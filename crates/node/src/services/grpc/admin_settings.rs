@@ -37,7 +37,7 @@ impl RecentDrops {
 /// Returns what a node without the catalog would gossip about its drops and creations. The command
 /// line follows these, also that of earlier releases.
 pub(super) fn progress(core: &DataPath, drops: &RecentDrops) -> Vec<(String, String)> {
-    if !core.features.catalog.is_on() {
+    if !core.metadata.catalog.is_on() {
         return Vec::new();
     }
     let table = core.keyspaces.table();
@@ -87,7 +87,7 @@ pub(super) async fn change(
     let changes: Vec<_> = changes
         .map(|change| (change.name.as_str(), change.value.as_deref()))
         .collect();
-    let mut changed = orders::change(core, &core.features, &changes, wait(request.wait_ms)).await?;
+    let mut changed = orders::change(core, &core.metadata, &changes, wait(request.wait_ms)).await?;
     let named = changes
         .iter()
         .filter_map(|(name, value)| Some((KeyspaceSettings::keyspace_of(name)?, *value)));
@@ -99,7 +99,7 @@ pub(super) async fn change(
         setting.replaced = changed.replaced.remove(&setting.name);
     }
     for (keyspace, value) in named {
-        if value == Some(KeyspaceSettings::DROP) && core.features.catalog.is_on() {
+        if value == Some(KeyspaceSettings::DROP) && core.metadata.catalog.is_on() {
             drops.add(keyspace, response.version);
         }
     }
@@ -109,7 +109,7 @@ pub(super) async fn change(
 
 /// Returns the cluster settings that this node applies, with some of the keyspaces.
 pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::SettingsResponse {
-    let features = &core.features;
+    let metadata = &core.metadata;
     let gossip = core.cluster.gossip();
     let (record, mut settings) = gossip.with(|gossip| (gossip.settings(), of_cluster(gossip)));
     let has_catalog = record.is_on(Feature::Catalog);
@@ -121,11 +121,11 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         let name = keyspace.as_str();
         let waits_for = match of.dropped {
             Some(number) => gossip.with(|gossip| gossip.drop_waits_for(name, number)),
-            None if of.pending && has_catalog => features.creation_waits_for(name),
+            None if of.pending && has_catalog => metadata.creation_waits_for(name),
             None if of.pending => gossip.with(|gossip| gossip.creation_waits_for()),
             None => Vec::new(),
         };
-        let usage = features.quotas.usage(keyspace);
+        let usage = metadata.quotas.usage(keyspace);
         settings.push(pb::ClusterSetting {
             unaware: names(waits_for),
             incarnation: keyspace.incarnation(),
@@ -138,7 +138,7 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
             )
         });
     }
-    let denied = features.denied();
+    let denied = metadata.denied();
     settings.extend(denied.iter().map(|serial| {
         set(
             Name::Certificate(serial),
@@ -147,14 +147,14 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         )
     }));
     settings.sort_by(|one, other| one.name.cmp(&other.name));
-    let (orders, writer) = features.catalog.version();
+    let (orders, writer) = metadata.catalog.version();
     let writer = writer.or((record.version() > 0).then(|| record.writer()));
     pb::SettingsResponse {
         version: record.version() + orders,
         writer: writer.map(|writer| writer.to_string()).unwrap_or_default(),
         settings,
         lacking: Vec::new(),
-        waits_for: names(features.catalog.waits_for()),
+        waits_for: names(metadata.catalog.waits_for()),
     }
 }
 

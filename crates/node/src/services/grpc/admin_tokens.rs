@@ -32,7 +32,7 @@ pub(super) async fn create(
     let valid_for = Duration::from_secs(request.valid_for_s);
     let (token, lacking) = token_orders::create(
         core,
-        &core.features,
+        &core.metadata,
         (identity, valid_for),
         wait(request.wait_ms),
     )
@@ -52,7 +52,7 @@ pub(super) fn list(core: &DataPath, request: pb::TokensRequest) -> pb::TokensRes
         request.limit as usize
     };
     let mut records =
-        token_orders::list(core, &core.features, request.first, limit.saturating_add(1));
+        token_orders::list(core, &core.metadata, request.first, limit.saturating_add(1));
     let next = records.get(limit).map(|record| record.id);
     records.truncate(limit);
     let tokens = records.into_iter().map(|record| pb::TokenInfo {
@@ -79,7 +79,7 @@ pub(super) async fn revoke(
 ) -> Result<pb::RevokeTokenResponse, AdminError> {
     let id = u64::from_str_radix(id, 16)
         .map_err(|_| AdminError::InvalidArgument("id: must be 16 hexadecimal digits".to_owned()))?;
-    token_orders::revoke(core, &core.features, id, ORDER_WAIT).await?;
+    token_orders::revoke(core, &core.metadata, id, ORDER_WAIT).await?;
     Ok(pb::RevokeTokenResponse {})
 }
 

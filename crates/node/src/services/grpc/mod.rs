@@ -84,7 +84,7 @@ impl Services {
     /// Returns the server, and the task that keeps its health service current. Not generic over the
     /// listener, so that it is compiled once.
     fn server(self: Arc<Self>, guard: Guard) -> (ServerBuilder, BoxFuture<'static, ()>) {
-        let guard = Arc::new(guard.with_tokens(Arc::clone(&self.core.features.tokens.valid)));
+        let guard = Arc::new(guard.with_tokens(Arc::clone(&self.core.metadata.tokens.valid)));
         let guard = Arc::clone(self.health.guard.get_or_init(|| guard));
         let workers = self.workers.lock().clone();
         let builder = ServerBuilder::new(self.core.config.server());

@@ -20,7 +20,7 @@ impl MonitorService for Services {
         let activity = &self.activity;
         let mut transfers = transfers(self.streaming.borrow().as_ref(), &core.config.transfer());
         transfers.streams.clear();
-        let (backup, backup_began_ms) = backups::last(&core.features).unwrap_or_default();
+        let (backup, backup_began_ms) = backups::last(&core.metadata).unwrap_or_default();
         let hints = activity.hints.lock().clone().into_iter();
         let samples = activity
             .history
@@ -123,7 +123,7 @@ impl Services {
 
     /// Returns the largest keys, the largest first.
     pub(crate) fn largest(&self) -> Vec<pb::RankedKey> {
-        let all = self.core.features.quotas.largest.all().into_iter();
+        let all = self.core.metadata.quotas.largest.all().into_iter();
         let present = all.filter(|(key, _)| !self.core.keyspaces.has_ended(key.keyspace()));
         let ranked = present.map(|(key, bytes)| pb::RankedKey {
             keyspace: key.keyspace().as_str().to_owned(),

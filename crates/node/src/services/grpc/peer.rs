@@ -88,11 +88,11 @@ impl PeerService for Services {
 
     async fn ask_catalog(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
         let core = &self.core;
-        let features = &self.core.features;
+        let metadata = &self.core.metadata;
         if fence.cluster != core.cluster.fence().cluster {
             return Err(Refusal::OtherCluster.into());
         }
-        let catalog = &features.catalog;
+        let catalog = &metadata.catalog;
         let answer = async {
             Ok(match Question::decode(request)? {
                 // The default of a response tells that this node does not know of the switch yet.
@@ -102,8 +102,8 @@ impl PeerService for Services {
                     .await?
                     .encode_to_vec(),
                 Question::Fetch(fetch) => catalog.answer_fetch(core, fence, &fetch).encode_to_vec(),
-                Question::Creations(()) => features.creations.lock().0.encode_to_vec(),
-                Question::Usage(()) => features.quotas.reports.lock().encode_to_vec(),
+                Question::Creations(()) => metadata.creations.lock().0.encode_to_vec(),
+                Question::Usage(()) => metadata.quotas.reports.lock().encode_to_vec(),
                 Question::Count(cursor) => keyspace_count::count_own(core, cursor)
                     .await?
                     .encode_to_vec(),
@@ -253,7 +253,7 @@ impl PeerService for Services {
         let is_meant = match envelope {
             Some(envelope) => envelope.to.is_none_or(|to| to == self.core.me),
             // Commit 79a60c5 sends no envelope.
-            None => !self.core.features.is_on(Feature::NamedMessages),
+            None => !self.core.metadata.is_on(Feature::NamedMessages),
         };
         let is_meant = is_meant || planted::is(Bug::AddresseeIgnored);
         if is_meant {

@@ -61,7 +61,7 @@ impl RecordService for Services {
         records::authorize_all(caller)?;
         let finished = backups::finish(
             &self.core,
-            &self.core.features,
+            &self.core.metadata,
             request.name,
             request.age_ms,
         );
@@ -81,13 +81,13 @@ impl RecordService for Services {
         request: pb::ReadTokensRequest,
     ) -> Result<pb::ReadTokensResponse, AdminError> {
         let core = &self.core;
-        let features = &self.core.features;
+        let metadata = &self.core.metadata;
         // A revocation that this node has missed would be missing in the backup.
-        if features.catalog.is_on() && !fetch::catch_up(core, &features.catalog).await {
+        if metadata.catalog.is_on() && !fetch::catch_up(core, &metadata.catalog).await {
             let reason = "this node reaches too few members to know all revocations";
             return Err(AdminError::Unavailable(reason.to_owned()));
         }
-        let tokens = token_orders::list(core, features, request.first, PAGE_TOKENS + 1);
+        let tokens = token_orders::list(core, metadata, request.first, PAGE_TOKENS + 1);
         Ok(pb::ReadTokensResponse {
             next: tokens.get(PAGE_TOKENS).map(|token| token.id),
             tokens: tokens
@@ -111,7 +111,7 @@ impl RecordService for Services {
         }
         for line in &request.tokens {
             let token = line.parse().map_err(|error| invalid(format!("{error}")))?;
-            token_orders::restore(&self.core, &self.core.features, &token).await?;
+            token_orders::restore(&self.core, &self.core.metadata, &token).await?;
         }
         Ok(pb::RestoreTokensResponse {})
     }
@@ -150,7 +150,7 @@ impl RecordService for Services {
         request: pb::CheckpointRequest,
     ) -> Result<pb::CheckpointResponse, AdminError> {
         let core = &self.core;
-        let features = &self.core.features;
+        let metadata = &self.core.metadata;
         let mut restore = request.restore;
         for name in &request.keyspaces {
             let named = Keyspace::new(name);
@@ -158,7 +158,7 @@ impl RecordService for Services {
             let present = core.keyspaces.present(&named);
             restore = xxh3_64_with_seed(present.stored_name().as_bytes(), restore);
         }
-        let text = backups::checkpoint(core, features, restore, request.text).await?;
+        let text = backups::checkpoint(core, metadata, restore, request.text).await?;
         Ok(pb::CheckpointResponse { text })
     }
 }

@@ -32,7 +32,7 @@ use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::probes::reach;
-use crate::cluster::settings::Features;
+use crate::cluster::settings::Metadata;
 use crate::cluster::settings::orders::KEYSPACES_MAX;
 use crate::cluster::settings::tokens::TOKENS_MAX;
 use crate::local::memory::MemoryLimit;
@@ -58,7 +58,7 @@ pub(crate) struct HealthChecks {
     pub(crate) base: Arc<Base>,
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) quarantine: Arc<Quarantine>,
-    pub(crate) features: Arc<Features>,
+    pub(crate) metadata: Arc<Metadata>,
     pub(crate) registers: Arc<Registers>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) delays: Arc<Delays>,
@@ -256,7 +256,7 @@ fn room(health: &HealthChecks) {
             "tokens",
             tokens,
             TOKENS_MAX,
-            health.features.tokens.are_at_least(tokens, now_s),
+            health.metadata.tokens.are_at_least(tokens, now_s),
         ),
     ];
     let scarce = scarce.into_iter().filter(|(.., is_scarce)| *is_scarce);

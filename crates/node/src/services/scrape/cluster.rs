@@ -23,7 +23,7 @@ pub(super) fn write(page: &mut Page<'_>, service: &Services) -> fmt::Result {
     wall_clock(page, base)?;
     ring(page, base)?;
     let age_ms =
-        backups::last(&base.features).map(|(_, ms)| base.clock.now_ms().saturating_sub(ms));
+        backups::last(&base.metadata).map(|(_, ms)| base.clock.now_ms().saturating_sub(ms));
     page.gauges(
         &metric::BACKUP_AGE,
         age_ms.map(|ms| ([], ms as f64 / 1_000.0)),
