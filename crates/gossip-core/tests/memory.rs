@@ -95,10 +95,9 @@ fn a_new_address_is_accepted_once_the_old_one_is_unreachable() {
     let mut witness = started(now);
     let elsewhere = "elsewhere:1";
     for generation in [GENERATION + 1, u64::MAX / 2] {
-        assert_eq!(
-            comes(&mut witness, generation, elsewhere, now),
-            [Refusal::IdConflict]
-        );
+        let refusals = comes(&mut witness, generation, elsewhere, now);
+        assert_eq!(refusals, [], "a memory proves no conflict");
+        assert_eq!(witness.address_of(NodeId(2)), None, "not yet accepted");
     }
     let asked = std::iter::from_fn(|| witness.poll_outgoing()).next();
     let asked = asked.expect("it pings the other address");
@@ -111,6 +110,16 @@ fn a_new_address_is_accepted_once_the_old_one_is_unreachable() {
     );
     assert_eq!(comes(&mut witness, GENERATION + 1, elsewhere, now), []);
     assert_eq!(witness.address_of(NodeId(2)), Some(elsewhere));
+}
+
+#[test]
+fn a_new_address_is_refused_once_the_node_is_met_at_the_old_one() {
+    let now = Instant::now();
+    let mut witness = started(now);
+    assert_eq!(comes(&mut witness, GENERATION + 1, &address(2), now), []);
+
+    let refusals = comes(&mut witness, GENERATION + 2, "elsewhere:1", now);
+    assert_eq!(refusals, [Refusal::IdConflict]);
 }
 
 /// The refused node must decide how old its data directory is, and no other node starts an exchange

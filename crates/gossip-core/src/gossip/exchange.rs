@@ -78,8 +78,8 @@ impl Gossip {
         }
     }
 
-    /// Checks the sender. Returns `false` for a message of this node itself, or of an earlier run
-    /// of it, which is ignored.
+    /// Checks the sender. Returns `false` for a message to ignore: one of this node itself, of an
+    /// earlier run of it, or of a node whose remembered address is still being checked.
     fn admits(&mut self, header: &Header) -> Result<bool> {
         if header.format > FORMAT_VERSION {
             return Err(Error::NewerFormat {
@@ -143,6 +143,12 @@ impl Gossip {
         if moved && self.holds_its_address(id) {
             // If the address is outdated, this is known at the next attempt.
             self.ping_known_address(id);
+
+            // An address from before this node's start is no evidence of a second node, and a
+            // refusal would put a healthy sender into quarantine. The ping decides.
+            if met.is_none() {
+                return Ok(false);
+            }
             return Err(self.conflict(header, address));
         }
         // A node at its old address that was already met learns of its later start by the exchange
