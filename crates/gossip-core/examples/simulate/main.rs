@@ -9,7 +9,7 @@
 mod options;
 mod report;
 mod scenarios;
-#[path = "../../tests/support/mod.rs"]
+#[path = "../../tests/gossip_core/support/mod.rs"]
 mod support;
 mod world;
 

@@ -1,0 +1,113 @@
+//! Gossip without a ring: the keys of a program, deleted keys, and dead nodes.
+
+use std::time::{Duration, Instant};
+
+use crate::support::*;
+use dynamokv_gossip_core::{Event, Gossip, Message};
+use dynamokv_ring::NodeId;
+
+/// Runs an exchange whose messages are encoded on their way.
+fn exchange_encoded(from: &mut Gossip, to: &mut Gossip, now: Instant) {
+    let mut message = Some(syn_of(from, to.local().profile.address.clone(), now));
+    let mut from = from;
+    let mut to = to;
+    while let Some(sent) = message {
+        let received = Message::decode(&sent.encode()).unwrap();
+        message = to.handle(now, received).unwrap();
+        (from, to) = (to, from);
+    }
+}
+
+/// Runs the rounds of a node that hears nothing.
+fn alone(node: &mut Gossip, now: &mut Instant, time: Duration) {
+    for _ in 0..time.as_secs() {
+        *now += SECOND;
+        node.tick(*now);
+    }
+}
+
+#[test]
+fn ordinary_words_are_keys_of_the_program() {
+    let now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    let other = NodeId(1).to_string();
+    let entries = [("stopping", "false"), ("remove", &other), ("change", "x")];
+    for (key, value) in entries {
+        two.set_kv(key, value).unwrap();
+    }
+    for _ in 0..3 {
+        exchange_encoded(&mut two, &mut one, now);
+    }
+    assert!(one.is_live(NodeId(2)));
+    for (key, value) in entries {
+        assert_eq!(one.kv(NodeId(2), key), Some(value));
+    }
+    assert_eq!(two.status_of(NodeId(1)), one.status_of(NodeId(1)));
+}
+
+#[test]
+fn deleted_keys_make_room_for_new_ones() {
+    let now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    for job in 0..1_000 {
+        let key = format!("job{job}");
+        two.set_kv(&key, "running").unwrap();
+        exchange_encoded(&mut two, &mut one, now);
+        assert_eq!(one.kv(NodeId(2), &key), Some("running"));
+        two.set_kv(&key, "").unwrap();
+    }
+}
+
+#[test]
+fn a_dead_node_is_forgotten_after_a_day() {
+    let mut now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    exchange(&mut two, &mut one, now);
+    alone(&mut one, &mut now, 23 * 3600 * SECOND);
+    assert!(one.member(NodeId(2)).is_some());
+    alone(&mut one, &mut now, 2 * 3600 * SECOND);
+    assert!(one.member(NodeId(2)).is_none());
+}
+
+#[test]
+fn a_live_node_takes_the_place_of_a_dead_one_in_a_full_table() {
+    let mut now = Instant::now();
+    let mut small = config();
+    small.max_nodes = 2;
+    let mut one = configured(&small, 1, &[], now);
+    for id in [2, 3, 4] {
+        exchange(&mut machine(id, &[1], now), &mut one, now);
+        assert!(one.is_live(NodeId(id)), "node {id}");
+        alone(&mut one, &mut now, 60 * SECOND);
+    }
+    assert!(one.member(NodeId(2)).is_none() && one.member(NodeId(3)).is_some());
+}
+
+#[test]
+fn a_table_full_of_live_nodes_is_an_event() {
+    let now = Instant::now();
+    let mut small = config();
+    small.max_nodes = 1;
+    let mut one = configured(&small, 1, &[], now);
+    for id in [2, 3] {
+        exchange(&mut machine(id, &[1], now), &mut one, now);
+    }
+    assert!(events(&mut one).contains(&Event::TableFull { ignored: NodeId(3) }));
+}
+
+#[test]
+fn a_stop_is_announced_under_the_word_that_earlier_releases_know() {
+    let now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    two.announce_stop();
+    let syn = syn_of(&mut two, address(1), now);
+    let syn_ack = one.handle(now, syn).unwrap().unwrap();
+    let ack = two.handle(now, syn_ack).unwrap().unwrap().encode();
+    assert!(ack.windows(9).any(|bytes| bytes == b"\x08stopping"));
+    one.handle(now, Message::decode(&ack).unwrap()).unwrap();
+    assert!(one.member(NodeId(2)).unwrap().is_stopping());
+}

@@ -1,0 +1,20 @@
+//! The state machine of gossip and of membership changes, without a network or a clock.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod change_planner;
+mod changes;
+mod clock;
+mod cluster;
+mod competing_changes;
+mod discovery;
+mod forgetting;
+mod keyspace_drops;
+mod memory;
+mod probing;
+mod properties;
+mod protocol;
+mod settings;
+mod stages;
+mod strategies;
+mod support;
+mod wire;

@@ -1,0 +1,5 @@
+//! The driver of gossip, on tokio.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod discovery;
+mod driver;

@@ -1,0 +1,9 @@
+//! The state machines of reads, writes and scans, under every order of their answers.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod breakers;
+mod degraded_interleavings;
+#[cfg(feature = "storage")]
+mod get_interleavings;
+mod put_interleavings;
+mod scan_interleavings;
