@@ -1,3 +1,13 @@
+//! Plans the next membership change, as a pure function of what gossip knows.
+//!
+//! 1. A node's *request* is the difference between what it gossips (status, weight, zone) and its
+//!    place in the ring. Removals are requested by operators.
+//! 2. A request waits if it has a [`WaitReason`], for example because its node is down.
+//! 3. The live member with the lowest id proposes all other requests as one change.
+//!
+//! Invariant: no change is planned while one is open, and none leads to an empty ring. Removals
+//! leave a majority of the current members, unless an operator overrides that.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -42,10 +52,10 @@ pub struct ChangePlanner<'a> {
     pub left: &'a BTreeSet<NodeId>,
 }
 
-/// Returns which of the removals `asked` for leave a majority of the current members. If there are
-/// too many, those of the highest ids go first. Nodes that have `left`, and nodes that are not
-/// members, are always included. All nodes that know the same requests get the same result. O(asked
-/// * members).
+/// Returns the removals among `asked` that can be granted, so that a majority of the current
+/// members remains. If not all can, the highest ids are granted first. Nodes that have `left`, and
+/// nodes that are not members, are always included. All nodes that know the same requests get the
+/// same result. O(asked * members).
 pub(crate) fn removable(
     current: &RingMembers,
     asked: &BTreeSet<NodeId>,
@@ -54,6 +64,7 @@ pub(crate) fn removable(
     if current.keeps_majority_without(asked) {
         return asked.clone();
     }
+
     let (mut removable, limited): (BTreeSet<NodeId>, BTreeSet<NodeId>) = asked
         .iter()
         .copied()
@@ -80,6 +91,8 @@ impl ChangePlanner<'_> {
         if self.facts.open.is_some() || self.proposer() != Some(me) {
             return None;
         }
+
+        // Start from the current members, and apply each request that need not wait.
         let mut members: BTreeMap<NodeId, Member> = current
             .members
             .iter()
@@ -100,8 +113,11 @@ impl ChangePlanner<'_> {
                 Some(MembershipRequest::Remove) | None => {}
             }
         }
+
+        // Removals are granted together, since a majority must remain without all of them.
         let removing = &self.removable() - held;
         members.retain(|id, _| !removing.contains(id));
+
         let members: Vec<Member> = members.into_values().collect();
         if members.is_empty() || members == current.members {
             return None;
@@ -146,14 +162,16 @@ impl ChangePlanner<'_> {
     /// Returns the requests that are not part of the open change, by node, and what each waits for.
     /// O(candidates * log candidates).
     pub fn pending(&self) -> Vec<PendingRequest> {
-        let wishes = self.candidates.iter().filter_map(|candidate| {
+        let requests = self.candidates.iter().filter_map(|candidate| {
             let request = self.request_of(candidate)?;
             let waits_for = self.wait_reason(candidate, request);
             Some((candidate.member.id, request, waits_for))
         });
-        // A node that is to be removed may be otherwise unknown.
+
+        // A member that is to be removed is no candidate if this node has never heard from it.
         let unmet = self.removed().filter(|id| self.candidate(*id).is_none());
-        let mut pending: Vec<PendingRequest> = wishes
+
+        let mut pending: Vec<PendingRequest> = requests
             .chain(unmet.map(|id| (id, MembershipRequest::Remove, self.minority_without(id))))
             .map(|(node, request, waits_for)| PendingRequest {
                 node,
@@ -183,16 +201,21 @@ impl ChangePlanner<'_> {
         let replaces = candidate
             .replaces
             .filter(|_| candidate.status == Status::Replacing);
+
+        // A node outside the ring can only ask to enter it.
         let Some(member) = goal.member(id) else {
             let comes = candidate.status.wants_in() && !self.remove.contains(&id);
             return comes
                 .then_some(replaces.map_or(MembershipRequest::Join, MembershipRequest::Replace));
         };
-        // It was already admitted as an additional node when it was told which node it replaces.
+
+        // A node may have joined as an additional member before it was told to replace a dead one.
+        // The dead one must still be removed then.
         let still = |dead: &NodeId| goal.contains(*dead) && !self.remove.contains(dead);
         if let Some(dead) = replaces.filter(still) {
             return Some(MembershipRequest::Replace(dead));
         }
+
         if self.remove.contains(&id) {
             Some(MembershipRequest::Remove)
         } else if candidate.status == Status::Leaving {
@@ -209,6 +232,8 @@ impl ChangePlanner<'_> {
             MembershipRequest::Replace(dead) => self.minority_without(dead),
             _ => None,
         };
+
+        // A replacement waits until the removal of the dead node was requested.
         if let MembershipRequest::Replace(dead) = request {
             let granted = self.remove.contains(&dead) || self.left.contains(&dead);
             if !granted && self.is_live(dead) {
@@ -221,6 +246,7 @@ impl ChangePlanner<'_> {
                 return Some(WaitReason::Removal(dead));
             }
         }
+
         if minority.is_some() {
             return minority;
         }
@@ -244,6 +270,7 @@ impl ChangePlanner<'_> {
             })
         };
         let stays = |id: NodeId| !self.remove.contains(&id) && !leaves(id);
+
         let comes = |candidate: &Candidate| {
             let request = self.request_of(candidate);
             let request = request.filter(|request| {
@@ -254,10 +281,11 @@ impl ChangePlanner<'_> {
             });
             request.is_some_and(|request| self.wait_reason(candidate, request).is_none())
         };
+
         self.facts.current.ids().any(stays) || self.candidates.iter().any(comes)
     }
 
-    /// Returns what requests wait for that can be granted.
+    /// Returns what a request without an obstacle waits for: the open change, or the next proposal.
     fn turn(&self) -> Option<WaitReason> {
         let open = self.facts.open_id().map(WaitReason::Change);
         open.or_else(|| self.proposer().map(WaitReason::Proposal))

@@ -1,3 +1,12 @@
+//! Decides when a node may enter the next stage of a membership change.
+//!
+//! Each stage is a barrier without a coordinator. Every node gossips a *mark*: the change, and its
+//! stage in it. A node enters a stage once the marks of all needed nodes show the stage before, or
+//! one of them has passed that barrier already.
+//!
+//! Invariant: needed nodes are at most one stage apart. So a node that finds itself further behind
+//! has lost its mark, and resumes one stage before the furthest node.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -86,6 +95,7 @@ impl ChangeProgress {
         if facts.open_id() != Some(change) {
             return Err(Error::ChangeNotOpen { change });
         }
+
         let at = self.stage(facts);
         let why = if !self.takes_part(facts) {
             StageRefusal::Outsider
@@ -148,26 +158,32 @@ impl ChangeProgress {
         facts.needed().contains(&self.me)
     }
 
+    /// Returns the nodes that must reach the stage before `stage`, and have not yet.
     fn waits_for(&self, facts: &ClusterFacts, view: &ChangeView, stage: Stage) -> Vec<NodeId> {
         let Some(change) = facts.open_id() else {
             return Vec::new();
         };
+
         let mut needed = facts.needed();
         let member = facts.current.contains(self.me);
         let before = match stage.before() {
             Some(before) => before,
             None if member => return Vec::new(),
-            // A new node acknowledges what the members have decided.
+            // A joining node waits until the members have announced the change, since only they
+            // decide between competing changes.
             None => {
                 needed.retain(|id| facts.current.contains(*id));
                 Stage::Announced
             }
         };
-        // Another node saw all of them there. One that is not there any more has lost its state, or
-        // is not waited for.
+
+        // If another node has entered this stage, it saw all needed nodes at the stage before. A
+        // node that seems to be behind has lost its state or is excused, and waiting for it could
+        // block the change.
         if stage > Stage::Announced && self.furthest_other(facts, view) >= Some(stage) {
             return Vec::new();
         }
+
         let waits_for = |id: &NodeId| {
             !view.excused.contains(id) && !self.has_reached(view, *id, change, before)
         };

@@ -1,3 +1,12 @@
+//! The replicated state of membership: the current ring, and at most one open change.
+//!
+//! Nodes converge by sending each other their whole facts, and keeping the greater ones. Two members
+//! may propose at the same time. A change takes effect only after *all* needed nodes have
+//! acknowledged it, and until then the proposer with the lower id wins.
+//!
+//! Invariant: of the changes that compete for one ring number, at most one gets past the stage
+//! `Announced`. [`ClusterFacts`] has the proof.
+
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -97,6 +106,7 @@ impl ClusterFacts {
                 Err(Error::BadFacts { reason })
             }
         };
+
         let name = self.cluster_name.len();
         sane(self.cluster_id != 0, "cluster_id is zero")?;
         sane(
@@ -106,6 +116,7 @@ impl ClusterFacts {
         // The ring crate knows the limits of these two numbers.
         PartitionRing::new(self.partitions, self.current.replicas, [])?;
         self.current.validate()?;
+
         let Some(open) = &self.open else {
             return Ok(());
         };
@@ -166,6 +177,10 @@ impl ClusterFacts {
         if self == other {
             return Ok(false);
         }
+
+        // Take only the finished ring, without the open change, if the sender has no say in
+        // changes, or if this node is committed to a competing one. A member is committed once it
+        // is past `Announced`, any other node once it has announced.
         let removing = |id| {
             self.open
                 .as_ref()
@@ -182,11 +197,16 @@ impl ClusterFacts {
         if !trusted || (committed && rival) {
             return self.merge(&other.without_open());
         }
+
+        // Two changes have one id if their proposer has lost its disk in between. A member keeps
+        // the one that it has, rather than take the proposer's second one.
         let proposed_twice = rival && other.open.is_some() && self.open_id() == other.open_id();
         let proposer = other.open.as_ref().map(|open| open.proposer);
         if proposed_twice && member && proposer == Some(from) {
             return Ok(false);
         }
+
+        // A node outside the ring, and the proposer of both such changes, follow the sender.
         let decides = member && !(proposed_twice && proposer == Some(me));
         if rival && other.open.is_some() && !decides {
             other.validate()?;
@@ -194,6 +214,8 @@ impl ClusterFacts {
             self.open.clone_from(&other.open);
             return Ok(true);
         }
+
+        // In all other cases the greater facts win.
         self.merge(other)
     }
 
@@ -304,6 +326,7 @@ impl ClusterFacts {
         )?)
     }
 
+    /// Checks that both facts belong to one cluster with one history.
     fn agree(&self, other: &ClusterFacts) -> Result<()> {
         let disagree = |field| Err(Error::FactsDisagree { field });
         if self.cluster_id != other.cluster_id {
@@ -321,6 +344,7 @@ impl ClusterFacts {
         Ok(())
     }
 
+    /// Compares by the total order in which the greater facts win a merge.
     fn order(&self, other: &ClusterFacts) -> Ordering {
         let rank = |facts: &ClusterFacts| {
             (
@@ -430,6 +454,7 @@ impl Change {
         number(self.target.replicas as u64);
         number(self.removing.len() as u64);
         self.removing.iter().for_each(|id| number(id.0));
+
         for member in &self.target.members {
             let zone = member.zone.as_str().as_bytes();
             hash.update(&member.id.0.to_le_bytes());

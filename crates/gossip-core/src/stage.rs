@@ -1,3 +1,9 @@
+//! The stages by which a membership change moves requests from the current ring to the next one:
+//! write to both rings, copy the old data, switch the reads, stop writing to the old ring.
+//!
+//! Invariant: in any two neighbouring stages, a node at one writes to the ring from which a node at
+//! the other reads. [`ChangeProgress`](crate::ChangeProgress) keeps all nodes that close together.
+
 use std::fmt;
 use std::str::FromStr;
 

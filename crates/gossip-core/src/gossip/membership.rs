@@ -1,4 +1,12 @@
-//! Cluster facts and membership changes: what all nodes agree on, and how it spreads.
+//! Spreads the [`ClusterFacts`] by gossip, and connects the planning of changes to what gossip
+//! knows.
+//!
+//! Peers exchange a digest of their facts. A node whose facts may be news sends them whole, in
+//! parts if they exceed a message. The receiver merges them by [`ClusterFacts::adopt`]. Each node's
+//! stage in the open change travels as one of its gossip keys.
+//!
+//! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
+//! withdrawn when that change loses, and ignored for a *twin*: another change with the same id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,15 +55,15 @@ impl Gossip {
     /// [open](Self::open) it.
     pub fn proposal(&self) -> Option<Change> {
         let me = self.local.id;
-        self.with_planner(|wishes| {
-            let planned = wishes.change_keeping(me, &self.held_removals(wishes.remove));
-            self.with_replicas(&wishes, me, planned)
+        self.with_planner(|planner| {
+            let planned = planner.change_keeping(me, &self.held_removals(planner.remove));
+            self.with_replicas(&planner, me, planned)
         })?
     }
 
-    /// Changes the number of copies (N) with a planned change, or plans one for it, if an operator
-    /// has set another one and there will be as many members. With fewer of them, writes would need
-    /// copies that nobody can keep.
+    /// Adds a new number of copies (N) to the planned change, or plans a change for it, if an
+    /// operator has set one and there will be as many members. With fewer members, writes would
+    /// need more copies than there are nodes.
     fn with_replicas(
         &self,
         planner: &ChangePlanner<'_>,
@@ -67,6 +75,7 @@ impl Gossip {
         let Some(replicas) = ordered.filter(|ordered| *ordered != current.replicas) else {
             return planned;
         };
+
         let is_due = planner.facts.open.is_none() && planner.proposer() == Some(me);
         let unchanged = || {
             let target = RingMembers {
@@ -80,6 +89,7 @@ impl Gossip {
             })
         };
         let mut change = planned.clone().or_else(unchanged)?;
+
         let follows = |id| self.follows_replicas(id);
         if change.target.members.len() < replicas || !change.target.ids().all(follows) {
             return planned;
@@ -90,14 +100,14 @@ impl Gossip {
 
     /// Returns whether it is this node's turn to propose changes. The others leave such work to it.
     pub fn is_proposer(&self) -> bool {
-        self.with_planner(|wishes| wishes.proposer()) == Some(Some(self.local.id))
+        self.with_planner(|planner| planner.proposer()) == Some(Some(self.local.id))
     }
 
     /// Returns the requested changes that are not done yet, and what each waits for. Empty before
     /// this node was admitted.
     pub fn pending(&self) -> Vec<PendingRequest> {
         let mut pending = self
-            .with_planner(|wishes| wishes.pending())
+            .with_planner(|planner| planner.pending())
             .unwrap_or_default();
         for request in &mut pending {
             let removed = match request.wish {
@@ -117,7 +127,7 @@ impl Gossip {
     /// turn to propose: see [`ChangePlanner::replaced`]. Returns the nodes whose removal was requested.
     /// Propose a change only after the request is durable.
     pub fn request_replacements(&mut self) -> Vec<NodeId> {
-        let dead = self.with_planner(|wishes| wishes.replaced(self.local.id));
+        let dead = self.with_planner(|planner| planner.replaced(self.local.id));
         let mut dead = dead.unwrap_or_default();
         dead.retain(|id| !self.may_be_met(*id) && self.request_removal(*id).is_ok());
         dead
@@ -139,19 +149,22 @@ impl Gossip {
         if let Some(open) = facts.open_id() {
             facts.finish(open).ok()?;
         }
+
         let candidates = self.candidates();
         let left = self.gone();
         let change = |remove: &BTreeSet<NodeId>| {
-            let wishes = ChangePlanner {
+            let planner = ChangePlanner {
                 facts: &facts,
                 candidates: &candidates,
                 remove,
                 left: &left,
             };
-            let proposer = wishes.proposer()?;
-            let change = self.with_replicas(&wishes, proposer, wishes.change(proposer));
-            Some((wishes.replaced(proposer), change))
+            let proposer = planner.proposer()?;
+            let change = self.with_replicas(&planner, proposer, planner.change(proposer));
+            Some((planner.replaced(proposer), change))
         };
+
+        // Plan twice: the first plan finds the members that are replaced, the second removes them.
         let mut remove = self.removals();
         remove.extend(change(&remove)?.0);
         Some(change(&remove)?.1?.target)
@@ -233,15 +246,16 @@ impl Gossip {
         self.local.set_stage(mark, open)
     }
 
-    /// Returns the digest of the facts for which this node asks no peer. Digests do not tell
-    /// changes with the same id apart, so it asks for the open change while a member is in another
-    /// one.
+    /// Returns the digest that tells peers which facts this node has. A digest does not tell twins
+    /// apart. So while a member is in a twin, the digest omits the open change, which makes peers
+    /// send theirs.
     fn known_digest(&self) -> Option<FactsDigest> {
         let facts = self.facts.as_ref()?;
         let digest = facts.digest();
         let Some(open) = &facts.open else {
             return Some(digest);
         };
+
         let id = open.id();
         let fingerprint = open.fingerprint();
         let has_twin = self.members().any(|state| {
@@ -277,11 +291,13 @@ impl Gossip {
         if !self.is_ahead_of(theirs) {
             return None;
         }
+
         let digest = facts.digest();
         let whole = write_facts(facts);
         let begun = theirs.partial.filter(|(partial, _)| *partial == digest);
         let offset = begun.map_or(0, |(_, bytes)| bytes as usize);
         let rest = whole.get(offset..).unwrap_or_default();
+
         // The fields around the bytes need space too.
         let room = bytes_max.checked_sub(PART_OVERHEAD)?;
         Some(FactsPart {
@@ -311,6 +327,8 @@ impl Gossip {
             self.partial_facts = None;
             return Ok(());
         }
+
+        // Append the part if it continues what has arrived of the same facts.
         let begun = self.partial_facts.take();
         let begun = begun.filter(|begun| begun.digest == part.digest && begun.total == part.total);
         let mut bytes = begun.map_or_else(Vec::new, |begun| begun.bytes);
@@ -327,6 +345,7 @@ impl Gossip {
             });
             return Ok(());
         }
+
         self.adopt_facts(from, read_facts(&bytes)?)
     }
 
@@ -340,6 +359,7 @@ impl Gossip {
         } else {
             facts
         };
+
         let changed = self.merge_facts(facts, |known, facts| {
             known.adopt(me, facts, from, &fenced, mark)
         })?;
@@ -361,12 +381,14 @@ impl Gossip {
                 theirs: facts.cluster_name,
             });
         }
+
         let Some(known) = &mut self.facts else {
             facts.validate()?;
             self.facts = Some(facts);
             self.withdraw_superseded();
             return Ok(true);
         };
+
         let finishing = known.open.as_ref().map(|open| open.target.number);
         let removing = known.open.as_ref().map(|open| open.removing.clone());
         let changed = merge(known, &facts)?;
@@ -379,6 +401,7 @@ impl Gossip {
                 self.mark_left(id, self.config.left_lifetime);
             }
         }
+
         self.withdraw_superseded();
         Ok(changed)
     }

@@ -1,4 +1,13 @@
 //! Removal of dead nodes: requests, how they spread, and the memory of nodes that left.
+//!
+//! 1. The node that takes an operator's request gossips it under [`KEY_REMOVE`].
+//! 2. Every node that sees the request repeats it, and *fences* the dead node: it accepts no open
+//!    change from it any more.
+//! 3. Once all needed nodes have fenced it, an open change stops waiting for the dead node.
+//! 4. The next change removes it from the ring. It is then remembered as having left, and refused.
+//!
+//! Invariant: unless an operator overrides it, removals are granted only while a majority of the
+//! members remains. So the two sides of a network partition never remove each other.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -63,6 +72,8 @@ impl Gossip {
                 reason: "this node was not admitted to the cluster yet",
             });
         };
+
+        // A member of a ring is removed by a membership change.
         if facts.in_a_ring(id) {
             let mut removals = Removals::of(self.local.value(KEY_REMOVE));
             removals.asked.insert(id);
@@ -78,6 +89,8 @@ impl Gossip {
                         members: members.members.len(),
                     });
                 }
+
+                // A learner may lack data, so it counts as a lost owner too.
                 let lost = &removals.asked | &self.learners();
                 if self
                     .guarded_rings(&lost)
@@ -87,10 +100,13 @@ impl Gossip {
                     return Err(Error::OwnersLost { id });
                 }
             }
+
             self.local
                 .set(KEY_REMOVE.to_owned(), removals.to_string())?;
             return Ok(());
         }
+
+        // Any other node has no data to move, and has left at once.
         if !self.peers.contains_key(&id) {
             return Err(Error::UnknownNode { id });
         }
@@ -108,6 +124,7 @@ impl Gossip {
         if held.is_empty() {
             return held;
         }
+
         let mut lost = &decided | &self.learners();
         let rings = self.guarded_rings(&(&lost | &held));
         for id in held.clone().into_iter().rev() {
@@ -164,11 +181,15 @@ impl Gossip {
         let Some(facts) = self.facts.as_ref().filter(|_| !removals.is_empty()) else {
             return BTreeSet::new();
         };
+
+        // Find the removals that every remaining node repeats.
         let needed = facts.needed();
         let fenced = needed
             .difference(&removals)
             .map(|id| Removals::of(self.kv(*id, KEY_REMOVE)).asked)
             .fold(removals.clone(), |fenced, theirs| &fenced & &theirs);
+
+        // Keep those that leave a majority of the members, and of each partition's owners.
         let removing = facts.open.iter().flat_map(|open| &open.removing).copied();
         let removing: BTreeSet<NodeId> = removing.collect();
         let gone = &self.gone() | &removing;
@@ -200,6 +221,7 @@ impl Gossip {
             removals.asked.append(&mut theirs.asked);
             removals.unconditional.append(&mut theirs.unconditional);
         }
+
         removals.asked.extend(self.left.keys());
         let open = |id: &NodeId| *id != self.local.id && self.in_a_ring(*id);
         removals.asked.retain(open);
@@ -218,12 +240,14 @@ impl Gossip {
             *known = (*known).min(until);
             return;
         }
+
         if self.left.len() >= self.config.max_nodes {
             let oldest = self.left.iter().min_by_key(|(_, until)| **until);
             if let Some(oldest) = oldest.map(|(id, _)| *id) {
                 self.left.remove(&oldest);
             }
         }
+
         self.left.insert(id, until);
         if self.peers.remove(&id).is_some() {
             self.nodes.remove(id);

@@ -2,7 +2,8 @@
 //!
 //! Without `seeds` there is no node to ask, and the cluster is created at the start. With them, all
 //! nodes may have the same settings: only the first seed creates the cluster, and only when all
-//! others have answered that they know none.
+//! others have answered that they know none. Otherwise a first seed that has lost its disk would
+//! create a second cluster beside its old one.
 
 use std::time::Duration;
 

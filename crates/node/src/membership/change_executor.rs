@@ -1,7 +1,22 @@
-//! Takes this node through membership changes, stage by stage. Each stage is prepared, saved, and
-//! only then gossiped.
+//! Takes this node through membership changes, from the current ring to the next one.
 //!
-//! The stages and their rules are in the table at [`Stage`].
+//! No node leads a change. Each gossips its [`Stage`], and enters the next one when all nodes of
+//! both rings, except those being removed, have reached its present one:
+//!
+//! 1. `Announced`: it has saved the change. A competing change may still replace it.
+//! 2. `Double`: it writes to both rings.
+//! 3. `Streamed`: it has copied the partitions that it gains, the catalog and the registers.
+//! 4. `ReadNew`: it reads from the next ring.
+//! 5. `SingleNew`: it writes to the next ring only.
+//! 6. `Finished`: the next ring is its current one.
+//!
+//! [`ChangeProgress`] decides when a stage may be entered; this worker does the I/O. It also
+//! proposes the next change when it is this node's turn, and resumes a stage that the disk has
+//! lost.
+//!
+//! Invariant: a stage is gossiped only after its work is done, the requests that were routed by the
+//! earlier rules have ended, and the stage is durable. So nodes are at most one stage apart, also
+//! after a crash, and every node writes to the ring from which any other reads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +65,8 @@ impl ChangeExecutor {
         bootstrap: Arc<Bootstrap>,
         metadata: Arc<Metadata>,
         registers: Arc<Registers>,
-        (saved, streaming): (SavedMembership, watch::Sender<Option<StreamInStatus>>),
+        saved: SavedMembership,
+        streaming: watch::Sender<Option<StreamInStatus>>,
         worker: Arc<Worker>,
     ) -> Self {
         let progress = ChangeProgress::new(base.me, saved.mark);
@@ -75,6 +91,7 @@ impl ChangeExecutor {
             if self.advance().await? {
                 continue;
             }
+
             let _idle = self.worker.resting();
             tokio::select! {
                 biased;
@@ -85,8 +102,8 @@ impl ChangeExecutor {
         }
     }
 
-    /// Without a cluster the seeds are checked every gossip interval: their answers do not change
-    /// the view.
+    /// Returns the longest time to sleep. A node without a cluster looks every gossip interval,
+    /// since the answers of its seeds do not change the view and so do not wake this worker.
     fn pause(&self) -> Duration {
         match self.saved.facts {
             Some(_) => LOOK_EVERY,
@@ -105,7 +122,8 @@ impl ChangeExecutor {
         if let Some(facts) = due {
             let old = std::mem::take(&mut self.saved);
             self.saved = bootstrap_cluster(&self.base.store, old, &facts, bootstrap)?;
-            // First, so that no worker takes this for a cluster without settings.
+            // The settings come before the facts. Otherwise a worker could see the new cluster
+            // without settings.
             self.metadata.found(&self.base)?;
             self.base.cluster.bootstrap_cluster(facts)?;
         }
@@ -115,23 +133,30 @@ impl ChangeExecutor {
     /// Takes one step if one is due. Returns whether it did.
     async fn advance(&mut self) -> Result<bool, Error> {
         self.bootstrap_cluster()?;
+
+        // Save what gossip has brought. That may end the change that removes this node, so the
+        // removal is looked up first.
         let being_removed = self.is_being_removed();
         self.save_changes().await?;
+
+        // The open change may have replaced another one with the same id, which withdraws this
+        // node's stage from gossip. Gossip it again, for the change that is saved now.
         if let (Some(mark), Some(open)) = (self.saved.mark, self.saved_change())
             && mark.change == open.id()
         {
-            // The open change may have replaced another one with the same id.
             self.gossip_stage(mark)?;
         }
+
+        // A removed node saves the time of its removal, which limits how long it may rejoin. If it
+        // never saw the change that removed it, the time is unknown, and counts as long ago.
         self.follow_status().map_err(|error| match error {
-            // A node that did not see its removal in the open change was cut off for an unknown
-            // time.
             Error::Removed if being_removed => {
                 rejoin::removed(&self.base, self.base.clock.machine_ms())
             }
             Error::Removed => rejoin::removed(&self.base, 0),
             other => other,
         })?;
+
         Ok(self.resume().await? || self.propose().await? || self.step().await?)
     }
 
@@ -160,6 +185,7 @@ impl ChangeExecutor {
                     .facts()
                     .is_some_and(|facts| facts.current.contains(me)),
         });
+
         let missed = self.missed_gains(&now)?;
         if !missed.is_empty() {
             tracing::warn!(
@@ -168,6 +194,7 @@ impl ChangeExecutor {
             );
             self.begin_refill(missed)?;
         }
+
         self.save(now).await
     }
 
@@ -177,6 +204,7 @@ impl ChangeExecutor {
         let (Some(before), Some(now)) = (&self.saved.facts, &now.facts) else {
             return Ok(BTreeSet::new());
         };
+
         let number = now.current.number;
         let streamed = self
             .progress
@@ -185,6 +213,7 @@ impl ChangeExecutor {
         if number <= before.current.number || streamed {
             return Ok(BTreeSet::new());
         }
+
         let me = self.base.me;
         let write_quorum = self
             .base
@@ -197,7 +226,8 @@ impl ChangeExecutor {
         Ok(gained.iter().map(GainedPartition::partition).collect())
     }
 
-    /// Waits if the disk is full. The node continues to serve, and gossips nothing new meanwhile.
+    /// Makes the membership state durable, and retries while the disk is full or cannot sync. The
+    /// node continues to serve meanwhile, but enters no stage.
     async fn save(&mut self, now: SavedMembership) -> Result<(), Error> {
         loop {
             match saved_state::save(&self.base.store, &self.saved, &now).await {
@@ -219,7 +249,7 @@ impl ChangeExecutor {
     }
 
     /// Changes the status to `Up` when this node has become a member, and to `Left` when all its
-    /// data is with the new owners.
+    /// data is with the new owners. Returns [`Error::Left`] or [`Error::Removed`] to stop the node.
     fn follow_status(&self) -> Result<(), Error> {
         let me = self.base.me;
         let cleaned_up = *self.base.cluster.last_cleanup().borrow();
@@ -228,18 +258,19 @@ impl ChangeExecutor {
                 return Ok(());
             };
             let member = facts.current.contains(me);
-            let coming = facts.in_a_ring(me);
-            let empty = cleaned_up == Some(facts.current.number);
+            let in_a_ring = facts.in_a_ring(me);
+            let has_handed_over = cleaned_up == Some(facts.current.number);
+
             match gossip.local().profile.status {
                 Status::Joining | Status::Replacing if member => {
                     gossip.set_status(Status::Up)?;
                     gossip.set_kv(KEY_REPLACES, "")?;
                 }
-                Status::Leaving if !coming && empty => {
+                Status::Leaving if !in_a_ring && has_handed_over => {
                     gossip.set_status(Status::Left)?;
                     return Err(Error::Left);
                 }
-                Status::Up if !coming => return Err(Error::Removed),
+                Status::Up if !in_a_ring => return Err(Error::Removed),
                 _ => {}
             }
             Ok(())
@@ -258,10 +289,14 @@ impl ChangeExecutor {
             change = %lost.change, stage = %lost.stage,
             "lost stage of the membership change resumed"
         );
+
+        // The other nodes take the gained partitions for copied, but the disk has lost them too.
         if lost.stage >= Stage::Streamed {
             let gained = self.gains(&facts, &BTreeSet::new())?;
             self.begin_refill(gained.iter().map(GainedPartition::partition).collect())?;
         }
+
+        // Enter the stage as usual: route by it, drain older requests, save it, gossip it.
         self.progress.resume(lost);
         let phase = self.base.cluster.act_on(Some(lost));
         self.base.coordinator.drain().ended_before(phase).await;
@@ -286,8 +321,9 @@ impl ChangeExecutor {
             .lost_stage(gossip.facts()?, &gossip.change_view())
     }
 
-    /// Excludes this node's copies of these partitions from reads until they are refilled. Synced
-    /// with the next save.
+    /// Excludes this node's copies of these partitions from reads until anti-entropy has refilled
+    /// them, and makes it a learner of their registers and of the catalog. The next save syncs
+    /// this.
     fn begin_refill(&self, partitions: BTreeSet<PartitionId>) -> Result<(), Error> {
         for id in &partitions {
             self.registers.acceptor.demote(*id, None)?;
@@ -300,17 +336,21 @@ impl ChangeExecutor {
     /// Proposes the membership change that is due, if this node has to propose it.
     async fn propose(&mut self) -> Result<bool, Error> {
         if self.request_replacements() {
-            // Durable before it is acted on.
+            // The next call of `advance` saves the removal requests before a change relies on them.
             return Ok(true);
         }
         if self.may_have_forgotten_a_change() {
             return Ok(false);
         }
+
         let proposal =
             self.with_gossip(|gossip| Some((gossip.facts()?.clone(), gossip.proposal()?)));
         let Some((mut facts, change)) = proposal else {
             return Ok(false);
         };
+
+        // Save the change before gossip has it. Otherwise this node could forget it in a crash, and
+        // propose another one with the same id.
         facts.open(change.clone())?;
         let current = facts.current.clone();
         let target = change.target.clone();
@@ -319,6 +359,7 @@ impl ChangeExecutor {
             ..self.saved.clone()
         })
         .await?;
+
         let id = change.id();
         let members = target.members.len();
         // A competing proposal may have arrived meanwhile. This node follows that one then.
@@ -331,9 +372,9 @@ impl ChangeExecutor {
         Ok(true)
     }
 
-    /// Returns whether this node may have proposed a change that its disk has lost. Another one would
-    /// get the same id. Once the refill has ended, this node knows every change that the other owners
-    /// know, since they refuse its requests before.
+    /// Returns whether this node may have proposed a change that its disk has lost, so that a new
+    /// proposal would reuse its id. That is possible until the refill has ended: the other owners
+    /// refuse to refill a node that does not know their latest change.
     fn may_have_forgotten_a_change(&self) -> bool {
         let view = self.base.cluster.view();
         let mut refilled = view.forgotten.iter();
@@ -352,7 +393,7 @@ impl ChangeExecutor {
         true
     }
 
-    /// Enters the next stage if the other members allow it.
+    /// Enters the next stage if the other nodes are far enough. Returns whether it tried to.
     async fn step(&mut self) -> Result<bool, Error> {
         let allowed = self.with_gossip(|gossip| {
             let facts = gossip.facts()?;
@@ -364,8 +405,9 @@ impl ChangeExecutor {
         let Some((facts, step)) = allowed else {
             return Ok(false);
         };
-        // The change may be superseded before or during the preparation. The stage is not entered
-        // then.
+
+        // Do the work of the stage. If that is interrupted, or the change is superseded meanwhile,
+        // requests are routed by the previous stage again.
         let entered = self.prepare_stage(&facts, step).await?
             && self.base.cluster.gossip().with(|gossip| {
                 let view = gossip.change_view();
@@ -377,6 +419,8 @@ impl ChangeExecutor {
             self.base.cluster.act_on(self.progress.mark());
             return Ok(true);
         }
+
+        // Make the stage durable, then gossip it.
         if step.stage == Stage::Finished {
             self.finish(facts, step).await?;
         } else {
@@ -384,17 +428,19 @@ impl ChangeExecutor {
             self.gossip_stage(step)?;
             self.base.cluster.act_on(Some(step));
         }
+
         self.worker.did(1, "stages");
         tracing::debug!(change = %step.change, stage = %step.stage, "stage entered");
         self.base.cluster.gossip().gossip_now();
         Ok(true)
     }
 
-    /// Does what a stage requires before it is entered. Returns `false` if the change was
-    /// superseded meanwhile.
+    /// Does what a stage requires before it is entered. Returns `false` if that has failed or was
+    /// interrupted, so that the step must be planned again.
     async fn prepare_stage(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
         match step.stage {
             Stage::Double | Stage::ReadNew | Stage::SingleNew => {
+                // Route new requests by the stage, and wait for those that began before.
                 let phase = self.base.cluster.act_on(Some(step));
                 self.base.coordinator.drain().ended_before(phase).await;
                 Ok(true)
@@ -403,7 +449,9 @@ impl ChangeExecutor {
             Stage::Announced => {
                 // The view may still have the ring from before the last change.
                 self.base.cluster.refresh();
-                // Votes of an earlier time must not count in a partition that returns.
+
+                // Release the registers of partitions that this node has given away. If the change
+                // returns such a partition, their outdated state must not count as a vote.
                 let released = registers::local::release_unowned(&self.registers);
                 // A node that joins must know the linearizable keyspaces.
                 let followed = settings::catch_up(&self.base, &self.metadata).await;
@@ -419,12 +467,15 @@ impl ChangeExecutor {
         }
     }
 
-    /// Streams in the partitions that this node gains. Stops if the change is superseded, or if
-    /// another source becomes unavailable, since the plan differs then. It also requests due
-    /// replacements: this node may be the only one that can declare a source dead.
+    /// Streams in the partitions that this node gains, then catches up with the catalog and the
+    /// registers. Returns `false` if the plan of the transfer has become outdated.
     async fn stream(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
         let unavailable = self.base.cluster.given_up();
         let gains = self.gains(facts, &unavailable)?;
+
+        // The plan is outdated if the change is superseded, a source is given up, or this node
+        // turns out to have lost a stage. Replacements are requested here too: if this node is the
+        // proposer, the transfer would otherwise wait for ever for a dead source.
         let mut changes = self.base.cluster.changes();
         let superseded = async {
             let open = || self.with_gossip(|gossip| gossip.facts().and_then(ClusterFacts::open_id));
@@ -437,6 +488,7 @@ impl ChangeExecutor {
                 changes.changed().await;
             }
         };
+
         let streamed = async {
             stream_in::run(
                 &self.base,
@@ -446,8 +498,10 @@ impl ChangeExecutor {
                 &self.streaming,
             )
             .await?;
-            // A majority of the next ring need not include one that has confirmed an order. This
-            // waits only for members that the change needs anyway.
+
+            // Every node catches up with the catalog. Otherwise a majority of the next ring could
+            // lack an entry that a majority of the current one has confirmed. This waits only for
+            // members that the change needs anyway.
             while !matches!(
                 settings::catch_up(&self.base, &self.metadata).await,
                 Ok(true)
@@ -457,6 +511,7 @@ impl ChangeExecutor {
             registers::catch_up::with_next_ring(&self.registers).await;
             Ok(true)
         };
+
         tokio::select! {
             biased;
             streamed = streamed => streamed,
@@ -483,6 +538,7 @@ impl ChangeExecutor {
         Ok(gained.transpose()?.unwrap_or_default())
     }
 
+    /// Makes the next ring the current one: on disk, then in gossip, then for requests.
     async fn finish(&mut self, mut facts: ClusterFacts, step: StageMark) -> Result<(), Error> {
         let gained = self.gains(&facts, &BTreeSet::new())?;
         facts.finish(step.change)?;
@@ -493,6 +549,7 @@ impl ChangeExecutor {
             ..self.saved.clone()
         })
         .await?;
+
         self.with_gossip(|gossip| {
             gossip.set_stage(step, None)?;
             match gossip.finish(step.change) {
@@ -502,12 +559,13 @@ impl ChangeExecutor {
             }
         })?;
         self.base.cluster.act_on(Some(step));
+
         let positions = saved_state::drop_transfer_progress(
             &self.base.store,
             gained.iter().map(GainedPartition::partition),
         );
         if let Err(error) = positions {
-            // Harmless: a later change overwrites them.
+            // The leftover positions do no harm: a later change overwrites them.
             tracing::debug!(%error, "progress of the transfer not deleted");
         }
         tracing::info!(change = %step.change, "membership change finished");

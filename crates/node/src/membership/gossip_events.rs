@@ -30,7 +30,8 @@ pub(crate) async fn run(
         drop(idle);
         match event {
             Ok(event) => handle_event(base, quarantine, bootstrap, &event)?,
-            // The view is read as a whole and misses nothing, but a reason to stop may be lost.
+            // The next refresh reads the whole state of gossip, so the view misses nothing. But an
+            // event that would stop this node may be lost.
             Err(RecvError::Lagged(missed)) => {
                 tracing::warn!(missed, "gossip events missed");
             }
@@ -66,6 +67,9 @@ fn handle_event(
                 .cluster
                 .gossip()
                 .with(|gossip| gossip.facts().is_none());
+
+            // A node that knows its cluster stops only if it was removed. One that still waits to
+            // be admitted stops at any refusal.
             if !waiting && *refusal == Refusal::MemberLeft {
                 return Err(removed(base));
             }
@@ -75,6 +79,7 @@ fn handle_event(
                     refusal: *refusal,
                 });
             }
+
             if *refusal == Refusal::IdConflict {
                 quarantine::on_conflict(quarantine, address);
             } else {
@@ -112,14 +117,15 @@ fn second_cluster(base: &Base, bootstrap: &Bootstrap, address: &str) -> Result<(
         tracing::error!(%address, "another cluster with the same name contacted this node");
         return Ok(());
     }
+
     let cluster = base.config.cluster.clone();
     let address = address.to_owned();
     saved_state::save_duplicate_cluster(&base.store, &address)?;
     Err(Error::SecondCluster { cluster, address })
 }
 
-/// The others remember a node that has left for a limited time. That limits how long ago the
-/// removal can have been.
+/// Saves that this node was removed, and returns the error that stops it. Peers remember a removed
+/// node only for `left_lifetime`, so the removal was at most that long ago.
 fn removed(base: &Base) -> Error {
     let remembered = base
         .cluster

@@ -1,12 +1,15 @@
-//! Who is in the cluster, and how that changes.
+//! Membership: which nodes are in the cluster, and how that changes while it serves requests.
 //!
-//! Gossip (`dynamokv-gossip`) tells each node about the others. From that, and from the stage that this
-//! node has reached in the open membership change, [`view`](crate::base::view) makes the one
-//! [`View`](dynamokv_coordinator::View) that all requests go by. [`change_executor`] takes this node
-//! through a change, stage by stage; [`gossip_events`] stops the node where going on would be wrong.
+//! 1. [`bootstrap`] creates a cluster with one member.
+//! 2. Nodes gossip their requests to join or leave. The live member with the lowest id proposes a
+//!    *change* from the current ring to the next one.
+//! 3. On each node, the [`change_executor`] goes through the stages of that change, in step with
+//!    the other nodes. [`rebalance`] moves the data.
+//! 4. From gossip and this node's stage, [`view`](crate::base::view) makes the
+//!    [`View`](dynamokv_coordinator::View) that routes all requests. [`gossip_events`] keeps it up
+//!    to date, and stops a node that the cluster has removed or refuses.
 //!
-//! Rule: what a node tells the others about a change is durable first, and a stage is entered only when
-//! the operations that began under an earlier view have ended.
+//! Invariant: at each moment of a change, every node writes to the ring from which any other reads.
 
 pub(crate) mod advice;
 mod audit;

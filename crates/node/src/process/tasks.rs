@@ -84,19 +84,19 @@ pub(super) fn spawn(
         tasks.spawn(hold(task.boxed()));
     };
     macro_rules! workers {
-        (|$node:ident, $worker:ident| $($name:literal, $rules:ident $(with $own:ident)?: $work:expr;)*) => {$(
-            $(let mut $own = Some($own);)?
+        (|$node:ident, $worker:ident| $($name:literal, $rules:ident $(with $($own:ident),+)?: $work:expr;)*) => {$(
+            $($(let mut $own = Some($own);)+)?
             spawn($name, $rules, Box::new(move |$node, $worker| {
                 // Only critical workers own something, and they are started once.
-                $(let $own = $own.take();)?
+                $($(let $own = $own.take();)+)?
                 Box::pin(async move {
-                    $(let $own = $own.ok_or(Error::Stopped)?;)?
+                    $($(let $own = $own.ok_or(Error::Stopped)?;)+)?
                     $work.await
                 })
             }));
         )*};
     }
-    let progress = (saved, streaming);
+
     workers! { |n, w|
         "gossip events", CRITICAL with events:
             gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);
@@ -116,9 +116,9 @@ pub(super) fn spawn(
         // A count that is abandoned would leave its partition in the tallies, as empty.
         "quota counting", CRITICAL: quotas::count(&n.core, &n.core.metadata.quotas, &w);
         "quota reports", LOCAL: quotas::reports::run(&n.core, &n.core.metadata.quotas, &w);
-        "membership changes", CRITICAL_MEMBER with progress: ChangeExecutor::new(
+        "membership changes", CRITICAL_MEMBER with saved, streaming: ChangeExecutor::new(
             Arc::clone(&n.core.base), Arc::clone(&n.health.bootstrap), Arc::clone(&n.core.metadata),
-            Arc::clone(&n.core.registers), progress, w).run();
+            Arc::clone(&n.core.registers), saved, streaming, w).run();
         "hint delivery", SCHEDULER:
             hint_delivery::run(&n.core, &n.hints, n.core.config.handoff(), &w);
         "cleanup", MEMBER: cleanup::run(&n.core, &n.hints, &n.core.registers, &w);

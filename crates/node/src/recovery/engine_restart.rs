@@ -53,11 +53,15 @@ pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool
             let is_alone = lost::has_only_copies(&base.cluster.view());
             let mut losses = engine.losses();
             losses.retain(|loss| loss.entry.is_some());
-            // The health checks report these, for as long as they last.
+
+            // The engine names the damaged entries. The health checks report them, so no problem is
+            // set here.
             if !losses.is_empty() {
                 return is_alone || losses.iter().all(lost_records::is_mended_in_place);
             }
-            // The last one may just have been replaced, and another one been found since.
+
+            // The engine may have changed between the calls: the last damaged entry was replaced,
+            // and perhaps another one found. Neither needs a restart.
             if engine.failure().is_none() || engine.losses().iter().any(|loss| loss.entry.is_some())
             {
                 return true;
@@ -66,6 +70,7 @@ pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool
         }
         _ => false,
     };
+
     if keeps_running {
         base.problems.set(Kind::Disk, "damaged data", failure);
     }

@@ -15,7 +15,8 @@ use crate::base::workers::{Ended, Worker};
 use crate::local::problems::redaction::KeyName;
 use crate::repair::recipients::damage;
 
-/// Pause after an owner has not answered. Also finds keys that repairs have replaced.
+/// Interval between attempts. It also limits the wait of keys that became incomplete by a repair,
+/// which does not wake this worker.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Completes such keys, and replaces lost records, for as long as the node runs.
@@ -39,6 +40,7 @@ pub(crate) async fn run(
                 Err(error) => worker.failed(format_args!("{}: {error}", KeyName(&key))),
             }
         }
+
         let goes_on = mender.step(base, acceptor, worker).await;
         let pause = if goes_on { Duration::ZERO } else { RETRY };
         worker.rest_until(replica.damage_replaced(), pause).await;
@@ -47,7 +49,7 @@ pub(crate) async fn run(
 
 /// Returns whether nothing is missing any more.
 async fn complete(base: &Base, view: &View, key: &ObjectKey) -> Result<bool, crate::Error> {
-    // What others own is not read here.
+    // No read counts this node's copy of a key that it does not own.
     if !view.stores(base.me, key.token()) {
         return Ok(true);
     }

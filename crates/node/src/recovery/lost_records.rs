@@ -74,14 +74,19 @@ impl Mender {
         if losses.is_empty() {
             return false;
         }
+
         if let Err(error) = base.store.reset_lost_confirmations() {
             worker.failed(error);
         }
+
+        // Take the next records. Without other owners, only those of dropped keyspaces can be
+        // mended, by deleting them.
         let view = base.cluster.view();
         let records = losses.iter().filter_map(LostRecord::of).filter(|record| {
             !lost::has_only_copies(&view) || base.keyspaces.has_ended(record.key.keyspace())
         });
         let records: Vec<LostRecord> = records.skip(self.passed).take(AT_ONCE).collect();
+
         let mending = records.iter().map(|lost| mend(base, acceptor, &view, lost));
         let mut mended = 0;
         for (outcome, record) in join_all(mending).await.into_iter().zip(&records) {
@@ -90,6 +95,7 @@ impl Mender {
                 Err(error) => worker.failed(format_args!("{}: {error}", KeyName(&record.key))),
             }
         }
+
         let is_last = records.len() < AT_ONCE;
         self.passed = if is_last {
             0
@@ -121,6 +127,7 @@ async fn mend(
             read => Ok(read.map(|_| true)?),
         };
     }
+
     if !damage::replace(base, view, std::slice::from_ref(key)).await? {
         return Ok(false);
     }

@@ -10,7 +10,7 @@
 //! - [`restore`] and [`rejoin`]: make a data directory from a snapshot, or from that of a removed
 //!   node.
 //!
-//! Rule: a node never trusts its own disk alone. What the other members know of it decides. The
+//! Invariant: a node never trusts its own disk alone. What the other members know decides. The
 //! state that is saved for this is in `saved_state`.
 
 pub(crate) mod engine_restart;

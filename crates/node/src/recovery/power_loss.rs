@@ -21,8 +21,9 @@ pub(crate) fn check(store: &ObjectStore, durability: DurabilityMode) -> Result<(
         );
         saved_state::save_refill_of_latest(store)?;
     }
+
     if before != boot.as_bytes() {
-        // Not synced: after a loss, the next start assumes a reboot.
+        // No sync is needed: if this write is lost, the next start assumes a reboot, which is safe.
         let mut batch = Batch::new();
         ObjectStore::stage_meta(&mut batch, BOOT, boot);
         store.write(batch)?;

@@ -1,15 +1,33 @@
 //! Quarantine after a start: a member of a ring serves no requests until all members that it can
 //! reach have accepted the start.
 //!
-//! A data directory may be stale, a clone or emptied, and a node cannot see that by itself. The
-//! other members save the latest start of this node and its heartbeats, so they are asked first.
-//! That usually takes milliseconds.
+//! A data directory may be an old copy, a clone or emptied, and a node cannot see that by itself.
+//! It would answer "not found" for acknowledged writes, and reuse the numbers of its writes. So the
+//! other members remember two counters of each node: its *generation*, which grows at each start,
+//! and its *heartbeats*, which are counted over all starts. A disk that is behind in either is
+//! stale.
 //!
-//! - A member that knows a later start or later heartbeats refuses this one. All data on the disk
-//!   is in doubt then: the node continues as a still later start, numbers its writes by new epochs,
-//!   and does not count in reads of a partition until it is refilled.
-//! - A member that knows a live node with this id at another address refuses this one as well. It
-//!   waits until the other node is silent.
+//! A start takes these steps, usually in milliseconds:
+//!
+//! 1. [`begin`] closes the node to requests, and stops its heartbeats.
+//! 2. The node introduces itself to the members, until all that it reaches accept its counters. If
+//!    it reaches none, it goes on alone.
+//! 3. It fetches the catalog, and redeems its [restart ticket](restart_ticket).
+//! 4. It saves a *liveness record*, with the time and a limit for its heartbeats, and serves.
+//!    [`run`] renews the record for as long as the node runs.
+//!
+//! A member can refuse for two reasons. Both also put a running node back into quarantine:
+//!
+//! - It knows higher counters, so the disk is stale ([`adopt_later_start`]). The node raises its
+//!   counters above them, and is accepted. Its copy of a partition counts in no read until
+//!   anti-entropy has refilled it. If the disk is older than the grace time of tombstones, the node
+//!   stops instead, since it would bring deleted keys back.
+//! - It knows a live node with this id at another address ([`on_conflict`]). This node waits until
+//!   the other one is silent.
+//!
+//! Invariant: heartbeats never exceed the saved limit, and the next start counts on from that
+//! limit. So the newest disk is never behind what the members remember, and an old copy is behind
+//! once the node has passed the copy's limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,19 +46,20 @@ use crate::cluster::settings::{self, Metadata};
 use crate::recovery::restart_ticket::{self, Ticket};
 use crate::registers::Registers;
 
-/// How far heartbeats may run ahead of the saved limit. A copy of the disk that is older than this
+/// How far the saved limit is ahead of the heartbeats. A copy of the disk that is older than this
 /// is recognised. On a disk that refuses writes, a node can send heartbeats for this long.
 const AHEAD_MAX: Duration = Duration::from_secs(3600);
 /// Longest interval between liveness records; shorter if the grace time is short.
 const NOTE_EVERY_MAX: Duration = Duration::from_secs(60);
 /// Interval between checks whether the start is accepted.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Added to generation and heartbeats by a start that follows a later one. Greater than the
-/// milliseconds since the Unix epoch, which `restore` uses, and than any count.
+/// Added to generation and heartbeats of a stale disk, to overtake whatever the members remember.
+/// It exceeds any real count, and the milliseconds since the Unix epoch, which `restore` uses.
 const LATER: u64 = 1 << 41;
 /// Gossip intervals for which a node whose id is in use continues to ask. Then it is silent for a
 /// while: if each of the two nodes is known to some members, both would wait for ever.
 const ASKING: u32 = 12;
+/// Shortest such silence, in gossip intervals.
 const SILENCE_MIN: u32 = 8;
 
 /// The history of this node, and the schedule of its liveness records.
@@ -50,8 +69,8 @@ pub(crate) struct Quarantine {
     registers: Arc<Registers>,
     /// The liveness record of the previous start.
     last: LivenessRecord,
-    /// Whether the disk had that record and knew a cluster. An emptied one has no data that could be
-    /// too old, and knows no members whose clocks could tell.
+    /// Whether the age of the disk matters: it had a liveness record and knew a cluster. An emptied
+    /// disk has no data that could be too old.
     has_age: bool,
     latest: Mutex<Latest>,
     began: Instant,
@@ -63,26 +82,36 @@ pub(crate) struct Quarantine {
     conflict: Mutex<Option<Conflict>>,
     /// When this node last continued as a later start.
     later_since: Mutex<Option<Instant>>,
-    /// Arguments of [`adopt_later_start`], kept until the other members' clocks tell how old the
-    /// data directory is.
-    unjudged: Mutex<Option<(u64, String)>>,
+    /// Evidence of a stale disk, kept until the clocks of other members confirm the disk's age.
+    unjudged: Mutex<Option<StaleEvidence>>,
 }
 deref_to_base!(Quarantine);
+
+/// The arguments of a postponed call of [`adopt_later_start`].
+struct StaleEvidence {
+    /// The generation that a member has seen; 0 if it is unknown.
+    seen: u64,
+    why: String,
+}
 
 /// The latest liveness record.
 #[derive(Debug, Clone, Copy)]
 struct Latest {
     record: LivenessRecord,
-    /// Whether another member had accepted this start by then, or there is none. An old copy of the
-    /// disk that runs alone must not pass for the newest later: it is allowed no more heartbeats.
+    /// Whether another member had accepted this start by then, or there is no other member. Only
+    /// then is the limit of heartbeats renewed. Otherwise an old copy of the disk that runs alone
+    /// would overtake the heartbeats that the members remember, and pass for the newest.
     is_confirmed: bool,
 }
 
 /// Another live node uses this node's id.
 #[derive(Debug, Clone, Copy)]
 struct Conflict {
+    /// When the present period of asking began.
     since: Instant,
+    /// When a member last refused this node.
     refused_at: Instant,
+    /// Number of silent periods so far.
     silences: u32,
     /// Whether the conflict was logged.
     is_told: bool,
@@ -114,6 +143,7 @@ impl Quarantine {
         let grace = config.tombstone_grace();
         let ahead = AHEAD_MAX.min(grace / 4);
         let rounds = ahead.as_millis() / config.gossip_interval().as_millis().max(1);
+
         Self {
             last,
             has_age: saved.is_some() && membership.facts.is_some(),
@@ -157,6 +187,7 @@ impl Quarantine {
             tracing::info!("id conflict resolved");
             return None;
         }
+
         let asking = conflict.since.elapsed();
         // A node that has only moved is accepted before this.
         if !conflict.is_told && asking > self.gossip_interval * 2 {
@@ -167,11 +198,14 @@ impl Quarantine {
                  it and start a new node with an empty data directory and no `id`"
             );
         }
+
         if asking < self.gossip_interval * ASKING {
             let pause = (asking / 4).clamp(LOOK_EVERY, self.gossip_interval);
             return Some(Step::Ask(pause));
         }
-        // Random times, so that two nodes that wait for each other do not stay in step.
+
+        // The silence has a random length, so that two nodes that wait for each other do not stay
+        // in step.
         let random = random_seed >> (4 * (conflict.silences % 16)) & 15;
         let silence = self.gossip_interval * (SILENCE_MIN + random as u32);
         conflict.silences += 1;
@@ -197,7 +231,10 @@ impl Quarantine {
 /// has expired since.
 pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
     let view = quarantine.cluster.view();
-    // What a node confirms of deletes is synced in every mode: after a loss of power it brings none back, however late it comes.
+
+    // A snapshot that was restored, and started only after the grace time, would bring deleted keys
+    // back. A refill after a power loss is exempt: a node syncs a tombstone before it agrees to its
+    // collection, whatever `durability` says.
     let in_doubt = view.forgotten.len() == view.current.partitions() as usize
         && !saved_state::lacks_only_latest(&quarantine.store)?;
     let was_away = quarantine.before_start(quarantine.last.at_ms, quarantine.clock.machine_ms());
@@ -206,7 +243,8 @@ pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
         let why = "it was restored from a snapshot that is older than `tombstone-grace-s` by now";
         return Err(Error::OlderDisk { why: why.into() });
     }
-    // Gossips the result of the start.
+
+    // The refresh also gossips what the start has found, such as the need for a refill.
     quarantine.cluster.refresh();
     if view.has_member(quarantine.me) {
         // No heartbeat is made before the start is accepted. Otherwise a stale copy would pass for
@@ -215,6 +253,8 @@ pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
         quarantine.cluster.set_quarantined(true);
         return Ok(());
     }
+
+    // A node outside the rings owns no data, and needs no quarantine.
     let now_ms = quarantine.clock.machine_ms();
     let record = quarantine.next_record(quarantine.last.heartbeats, now_ms, now_ms);
     saved_state::save_liveness_blocking(&quarantine.store, record)?;
@@ -225,11 +265,15 @@ pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
 /// Ends each quarantine when the other members have accepted the start, and writes liveness
 /// records, for as long as the node runs. Returns the reason why the node must stop.
 pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker: &Worker) -> Ended {
+    // `Some` after a clean stop, until its ticket (or the lack of one) has been dealt with.
     let mut unproven = (quarantine.store.opened() == Opened::Clean).then_some(ticket);
+
     loop {
         if quarantine.cluster.is_quarantined() {
             accepted(quarantine).await?;
-            // It must know first which keyspaces were dropped, and which tokens revoked.
+
+            // Fetch the catalog. Otherwise the node would serve dropped keyspaces, and accept
+            // revoked tokens.
             match settings::catch_up(quarantine, &quarantine.metadata).await {
                 Ok(_) => {}
                 Err(error @ Error::OlderDisk { .. }) => return Err(error),
@@ -239,14 +283,19 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
                     continue;
                 }
             }
+
+            // A ticket that was redeemed before shows a stale disk. The members must then accept
+            // the new generation first.
             if adopt_later_start_if_reused(quarantine, unproven.take()).await? {
                 continue;
             }
-            // Nothing is served until it is saved.
+
+            // Save the liveness record before serving: it allows this start's heartbeats.
             while !refresh_liveness(quarantine, worker).await {
                 worker.back_off().await;
             }
-            // A refusal or an id conflict may have arrived meanwhile.
+
+            // End the quarantine, unless a refusal or an id conflict has arrived meanwhile.
             let accepted = quarantine
                 .cluster
                 .gossip()
@@ -256,6 +305,9 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
             }
             continue;
         }
+
+        // While the node serves: renew the liveness record, and retry a ticket whose keeper was
+        // away.
         let idle = worker.resting();
         tokio::select! {
             biased;
@@ -270,7 +322,7 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
 }
 
 /// Asks the keepers of restart tickets whether another process has used this data directory, or a
-/// copy of it. If so, the node continues as a later start.
+/// copy of it. If so, the node continues as a later start, and `true` is returned.
 ///
 /// # Errors
 /// The same as those of [`adopt_later_start`].
@@ -297,9 +349,10 @@ async fn accepted(quarantine: &Quarantine) -> Result<(), Error> {
     let gossip = quarantine.cluster.gossip();
     loop {
         let unjudged = quarantine.unjudged.lock().take();
-        if let Some((seen, why)) = unjudged {
+        if let Some(StaleEvidence { seen, why }) = unjudged {
             adopt_later_start(quarantine, seen, why)?;
         }
+
         let accepted = gossip.with(|gossip| {
             let accepted = gossip.is_accepted();
             if !accepted {
@@ -307,6 +360,7 @@ async fn accepted(quarantine: &Quarantine) -> Result<(), Error> {
             }
             accepted
         });
+
         match quarantine.conflict_step(accepted, quarantine.store.options().random_seed) {
             None if accepted => return Ok(()),
             None => tokio::time::sleep(LOOK_EVERY).await,
@@ -341,8 +395,9 @@ pub(crate) fn on_conflict(quarantine: &Quarantine, said_by: &str) {
     quarantine.cluster.set_quarantined(true);
 }
 
-/// Handles members that know a later start of this node, or later heartbeats, than its disk does.
-/// The node continues as a still later start, and all data on its disk is in doubt.
+/// Handles evidence that the disk is stale: the node takes a generation above all earlier ones, as
+/// if it had started again, and distrusts all its data. `seen` is the generation that a member
+/// remembers, or 0 if that is unknown.
 ///
 /// # Errors
 /// [`Error::OlderDisk`] if the data directory is older than the grace time of tombstones, since it
@@ -353,18 +408,21 @@ pub(crate) fn adopt_later_start(
     why: String,
 ) -> Result<(), Error> {
     let mut later_since = quarantine.later_since.lock();
-    // Responses to earlier messages may still arrive.
+    // Refusals of the previous generation may still arrive, and must not raise it once more.
     if later_since.is_some_and(|since| since.elapsed() < quarantine.gossip_interval) {
         return Ok(());
     }
     quarantine.cluster.set_quarantined(true);
+
+    // Refuse a disk that is older than the grace time. That is final, so a wrong local clock must
+    // not cause it: the decision waits until other clocks agree.
     let newest_at_ms = quarantine.last.newest_at_ms;
     let age = quarantine.before_start(newest_at_ms, quarantine.clock.machine_ms());
     if quarantine.has_age && age > quarantine.grace {
         let clock = quarantine.clock.check();
         if !clock.agrees() || clock.heard < 2 {
             tracing::debug!(%why, ?clock, "waiting for the clocks of other members to tell the age of the data directory");
-            *quarantine.unjudged.lock() = Some((seen, why));
+            *quarantine.unjudged.lock() = Some(StaleEvidence { seen, why });
             return Ok(());
         }
         if let Err(error) = saved_state::save_stale_mark(&quarantine.store, &why) {
@@ -372,6 +430,8 @@ pub(crate) fn adopt_later_start(
         }
         return Err(Error::OlderDisk { why });
     }
+
+    // Choose counters above all that a member can remember.
     let gossip = quarantine.cluster.gossip();
     let (generation, heartbeats) = gossip.with(|gossip| {
         let heartbeats = gossip.heartbeats(quarantine.me).unwrap_or_default();
@@ -383,15 +443,22 @@ pub(crate) fn adopt_later_start(
         %why, generation,
         "data directory was emptied or is an older copy: all partitions are refilled"
     );
+
+    // Give up the votes, the copies and the numbering of writes. The need for a refill is saved
+    // before the generation: after a crash in between, the members would otherwise accept a stale
+    // disk as complete.
     quarantine.registers.acceptor.demote_all();
     quarantine.metadata.catalog.demote();
     saved_state::save_full_refill(&quarantine.store)?;
     quarantine.store.raise_generation(generation)?;
     quarantine.store.void_positions()?;
     restart_ticket::drop_pending(&quarantine.store);
+
     let newest_at_ms = quarantine.latest.lock().record.newest_at_ms;
     let record = quarantine.next_record(heartbeats, quarantine.clock.machine_ms(), newest_at_ms);
     saved_state::save_liveness_blocking(&quarantine.store, record)?;
+
+    // Only now do the members learn of the new generation.
     quarantine.cluster.begin_full_refill();
     gossip.with(|gossip: &mut Gossip| gossip.begin_again(generation, heartbeats))?;
     adopt_record(quarantine, record, false);
@@ -420,6 +487,7 @@ async fn refresh_liveness(quarantine: &Quarantine, worker: &Worker) -> bool {
         let made = gossip.heartbeats(quarantine.me).unwrap_or_default();
         (made, gossip.memory(), gossip.is_accepted_by_another())
     });
+
     let at_ms = quarantine.clock.machine_ms();
     let record = if is_confirmed {
         quarantine.next_record(made, at_ms, at_ms)
@@ -427,6 +495,7 @@ async fn refresh_liveness(quarantine: &Quarantine, worker: &Worker) -> bool {
         let latest = quarantine.latest.lock().record;
         LivenessRecord { at_ms, ..latest }
     };
+
     let kept = saved_state::save_liveness(&quarantine.store, record, &nodes).await;
     match &kept {
         Ok(()) => adopt_record(quarantine, record, is_confirmed),

@@ -48,39 +48,41 @@ impl Rejoin {
 /// # Errors
 /// [`Error::Rejoin`] if the data must not be used again, and [`Error::Storage`] if it cannot be
 /// read. Nothing has changed then.
-pub fn rejoin(engine: Arc<dyn Engine>, order: &Rejoin) -> Result<NodeId, Error> {
+pub fn rejoin(engine: Arc<dyn Engine>, request: &Rejoin) -> Result<NodeId, Error> {
     let refused = |reason: &str| Error::Rejoin {
         reason: reason.to_owned(),
     };
     let Some(owner) = ObjectStore::owner(engine.as_ref())? else {
         return Err(refused("it contains no store of a cluster node"));
     };
+
     let open = |node: u64| {
         // The seed serves to draw epochs, and none is drawn here.
-        let options = StoreOptions::new(node, order.now_ms);
+        let options = StoreOptions::new(node, request.now_ms);
         ObjectStore::open(Arc::clone(&engine), options)
     };
     let store = open(owner)?;
     let Some(facts) = saved_state::load(&store)?.facts else {
         return Err(refused("its node was never a member of a cluster"));
     };
-    if !order.force {
-        check(&store, order).map_err(|reason| Error::Rejoin { reason })?;
+    if !request.force {
+        check(&store, request).map_err(|reason| Error::Rejoin { reason })?;
     }
     drop(store);
+
     // If the process ends here, the same call continues.
-    ObjectStore::change_owner(engine.as_ref(), order.node.0)?;
-    let store = open(order.node.0)?;
+    ObjectStore::change_owner(engine.as_ref(), request.node.0)?;
+    let store = open(request.node.0)?;
     if let Some(alive) = saved_state::load_liveness(&store)? {
         let alive = LivenessRecord {
-            at_ms: order.now_ms,
-            newest_at_ms: order.now_ms,
+            at_ms: request.now_ms,
+            newest_at_ms: request.now_ms,
             ..alive
         };
         saved_state::save_liveness_blocking(&store, alive)?;
     }
     saved_state::save_rejoining(&store, &as_known_to_a_newcomer(facts))?;
-    Ok(order.node)
+    Ok(request.node)
 }
 
 /// Saves in the data directory that this node was removed, at `since_ms` at the earliest. Returns
@@ -93,20 +95,22 @@ pub(crate) fn removed(base: &Base, since_ms: u64) -> Error {
 }
 
 /// Checks whether the data may be used again. Returns why not.
-fn check(store: &ObjectStore, order: &Rejoin) -> Result<(), String> {
+fn check(store: &ObjectStore, request: &Rejoin) -> Result<(), String> {
     let removed_ms = saved_state::load_removed(store).map_err(|error| error.to_string())?;
-    let grace_s = order.grace_ms / 1_000;
+    let grace_s = request.grace_ms / 1_000;
     match removed_ms {
         None => Err(
             "its node does not know that it was removed: start it, and it will be told; or \
              use --force if it certainly was"
                 .to_owned(),
         ),
-        Some(since_ms) if order.now_ms.saturating_sub(since_ms) > order.grace_ms => Err(format!(
-            "its node may have been removed more than {grace_s} s ago, for which the cluster \
+        Some(since_ms) if request.now_ms.saturating_sub(since_ms) > request.grace_ms => {
+            Err(format!(
+                "its node may have been removed more than {grace_s} s ago, for which the cluster \
              keeps tombstones (`tombstone-grace-s`): it could bring deleted keys back. Start \
              an empty node instead, or use --force to restore all of its data"
-        )),
+            ))
+        }
         Some(_) => Ok(()),
     }
 }

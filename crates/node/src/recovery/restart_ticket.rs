@@ -8,6 +8,9 @@
 //!
 //! If that member is away, the ticket is kept, also across further starts, and redeemed when the
 //! member is back: an old copy of the disk that ran alone is recognised then.
+//!
+//! Invariant: a ticket is redeemed at most once. So of all copies of a data directory, at most one
+//! continues the numbering, and no two writes get the same dot.
 
 use std::time::Duration;
 
@@ -42,10 +45,12 @@ pub(crate) async fn leave(base: &Base) -> Option<Ticket> {
     let mut keepers: Vec<NodeId> = members
         .filter(|id| *id != base.me && view.live.contains(id))
         .collect();
-    // Unique to this run of the process, and otherwise never sent.
+
+    // The seed is unique to this run of the process, and no other message reveals it.
     let number = base.store.options().random_seed;
     let first = number as usize % keepers.len().max(1);
     keepers.rotate_left(first);
+
     for keeper in keepers.into_iter().take(KEEPERS_TRIED) {
         if !is_free(&base.store, keeper).await {
             continue;
@@ -60,15 +65,16 @@ pub(crate) async fn leave(base: &Base) -> Option<Ticket> {
     None
 }
 
-/// Makes sure that no earlier ticket is expected at this member, which replaces it by the next one,
-/// even if its response is lost. Otherwise this node would take itself for an old copy later. Returns
-/// whether that is durable.
+/// Forgets a pending ticket that this keeper holds, and returns whether it may be given a new one.
+/// A keeper holds one ticket for each node, and replaces it even if its response is lost. Redeeming
+/// the old ticket would fail then, and this node would take itself for an old copy.
 async fn is_free(store: &ObjectStore, keeper: NodeId) -> bool {
     match load_pending(store) {
         Ok(Some(pending)) if pending.keeper == keeper => {}
         Ok(_) => return true,
         Err(_) => return false,
     }
+
     let mut batch = Batch::new();
     ObjectStore::stage_meta_removal(&mut batch, PENDING);
     match store.write(batch) {
@@ -77,9 +83,9 @@ async fn is_free(store: &ObjectStore, keeper: NodeId) -> bool {
     }
 }
 
-/// Invalidates the issuing positions unless the ticket is redeemed. Returns whether it had been
-/// redeemed before: then another process has used this data directory, or a copy of it, since the
-/// last clean stop.
+/// Redeems the ticket of the last stop. Unless that succeeds, voids the positions from which the
+/// store numbers its writes. Returns whether the ticket had been redeemed before: then another
+/// process has used this data directory, or a copy of it, since that stop.
 pub(crate) async fn prove_positions(base: &Base, ticket: Option<Ticket>) -> bool {
     let redeemed = match ticket {
         Some(ticket) => Some(redeem(base, ticket).await),
@@ -88,11 +94,14 @@ pub(crate) async fn prove_positions(base: &Base, ticket: Option<Ticket>) -> bool
     if let Some(Ok(true)) = redeemed {
         return false;
     }
+
     tracing::debug!("last clean stop not confirmed: writes get new epochs");
     if let Err(error) = base.store.void_positions() {
         // The store repeats this before its next write.
         tracing::warn!(%error, "issuing positions not invalidated yet");
     }
+
+    // If the keeper is away, the ticket is tried again later.
     if let (Some(ticket), Some(Err(ReplicaError::Unreachable(_)))) = (ticket, &redeemed) {
         let mut batch = Batch::new();
         ObjectStore::stage_meta(&mut batch, PENDING, ticket.encode());
@@ -140,6 +149,7 @@ pub(crate) async fn answer(
         if redeem && planted::is(Bug::TicketRedeemedTwice) {
             return Ok(true);
         }
+
         let mut batch = Batch::new();
         stage_kept(&mut batch, node, (!redeem).then_some(number));
         base.store.write(batch)?
@@ -189,7 +199,7 @@ pub(crate) fn drop_pending(store: &ObjectStore) {
     write_pending(store, batch);
 }
 
-/// Not synced: a lost ticket is no reason to doubt the data.
+/// Writes without a sync: a lost ticket is no reason to doubt the data.
 fn write_pending(store: &ObjectStore, batch: Batch) {
     if let Err(error) = store.write(batch) {
         tracing::warn!(%error, "restart ticket not saved");

@@ -9,7 +9,7 @@ use super::lost_records;
 use crate::base::saved_state;
 use crate::{Error, NodeConfig};
 
-/// Returns whether the opening has missed writes that a member gets back only by a refill.
+/// Returns whether the engine, when it opened, lacked writes that only a refill brings back.
 pub(crate) fn needs_refill(engine: &dyn Engine) -> bool {
     engine.lost_synced_writes() && {
         let losses = engine.losses();
@@ -58,6 +58,7 @@ pub fn accept_loss(engine: Arc<dyn Engine>) -> Result<bool, Error> {
     if find(engine.as_ref()).is_none() {
         return Ok(false);
     }
+
     let families = engine.families();
     if families.contains(&Family::META)
         && let Some(node) = ObjectStore::owner(engine.as_ref())?
@@ -67,6 +68,7 @@ pub fn accept_loss(engine: Arc<dyn Engine>) -> Result<bool, Error> {
         ObjectStore::open(engine, StoreOptions::new(node, node))?;
         return Ok(true);
     }
+
     // An engine reports a loss until any later write is synced.
     let family = families.first().unwrap_or(&Family::DEFAULT);
     let key = "loss accepted";

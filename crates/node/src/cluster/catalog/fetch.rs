@@ -1,5 +1,14 @@
-//! Keeps the copy up to date: fetches what other members have, makes a learner a voter, and completes
-//! interrupted orders.
+//! Keeps this node's copy of the catalog up to date. Once a gossip interval, the worker:
+//!
+//! 1. Deletes the entries that have expired.
+//! 2. Catches up, if this node is a learner (a member that may lack votes): it fetches the records
+//!    of all other nodes. Once these nodes intersect every majority, it becomes a voter.
+//! 3. Runs anti-entropy: each node gossips a digest of its records. For each unknown digest, this
+//!    node fetches the buckets that differ.
+//! 4. Finishes the Paxos attempts that their proposer has abandoned.
+//!
+//! Invariant: a learner becomes a voter only with every promise and proposal that a majority has
+//! granted, as far as any member still has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,62 +29,89 @@ use crate::base::workers::{Ended, Worker};
 const KEY_DIGEST: &str = "catalog";
 /// Longest wait for a page.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Age of an open ballot from which its order counts as interrupted.
+/// Time after which an undecided ballot counts as abandoned by its proposer.
 const INTERRUPTED_AFTER: Duration = Duration::from_secs(2);
 /// Entries are forgotten at whole hours, so that the members rarely differ by them.
 const FORGET_EVERY_S: u64 = 3_600;
 
+/// A ballot that was promised, but has led to no confirmed entry yet.
+struct OpenBallot {
+    ballot: Ballot,
+    /// When this node first saw it.
+    since: Instant,
+}
+
+/// The state of a node when it sent the first page of a fetch.
+struct Source {
+    standing: Standing,
+    /// The digest of all its records.
+    digest: u64,
+}
+
 /// Runs for as long as the node does.
 pub(crate) async fn run(base: &Base, catalog: &Catalog, worker: &Worker) -> Ended {
     let mut changes = base.cluster.changes();
-    // Digests of copies that have nothing beyond this one.
+    // Digests of the copies that are merged into this one, and need not be fetched again.
     let mut included = BTreeSet::new();
-    let mut proposals = BTreeMap::new();
+    let mut open_ballots = BTreeMap::new();
+
     loop {
         if catalog.is_on() {
             if let Some(now_ms) = base.clock.confirmed_ms() {
                 catalog.forget(now_ms / 1_000 / FORGET_EVERY_S * FORGET_EVERY_S);
             }
+
             if !catalog.state.lock().is_voter {
                 catch_up(base, catalog).await;
             }
             fetch_differences(base, catalog, &mut included, worker).await;
+
+            // Gossip the digest, so that the other members fetch what only this node has.
             catalog.sync().await?;
             let digest = format!("{:016x}", catalog.state.lock().table.digest());
             base.cluster
                 .gossip()
                 .with(|gossip| gossip.set_kv(KEY_DIGEST, digest))?;
-            complete_interrupted(base, catalog, &mut proposals, worker).await;
+
+            complete_interrupted(base, catalog, &mut open_ballots, worker).await;
         }
+
         worker
             .rest_until(changes.changed(), base.config.gossip_interval())
             .await;
     }
 }
 
-/// Fetches from all nodes that can be reached. Returns whether this node now has all that was
-/// confirmed or accepted by a majority; it is a voter then.
+/// Fetches from all nodes that can be reached. Returns whether this node now has, durably, all that
+/// a majority has accepted or confirmed. It is then a voter, unless it was demoted meanwhile.
 pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     let cluster = &base.cluster;
     let members = Members::new(&cluster.view(), cluster.given_up());
-    let (own, losses) = {
+    let (own, demotions) = {
         let state = catalog.state.lock();
         (
-            standing(base, cluster.fence(), (state.is_voter, state.has_copy)),
-            state.losses,
+            standing(base, cluster.fence(), state.flags()),
+            state.demotions,
         )
     };
+
     let others = reachable(base).into_iter().filter(|node| *node != base.me);
-    let fetches =
-        others.map(|node| async move { Some((node, fetch(base, catalog, node).await.ok()?.0)) });
+    let fetches = others.map(|node| async move {
+        let source = fetch(base, catalog, node).await.ok()?;
+        Some((node, source.standing))
+    });
     let mut answers: Answers = join_all(fetches).await.into_iter().flatten().collect();
-    // A member that knows of this start has voided all earlier votes of this node.
-    let start = |standing: &Standing| standing.generations.get(&base.me.0).copied();
-    answers.retain(|_, theirs| start(theirs) == start(&own));
+
+    // Only members that know this node's present generation count. Their later answers reveal it to
+    // proposers, which then discard the votes that this node cast before its restart. Otherwise a
+    // vote that this node has lost could still complete a majority.
+    let generation = |standing: &Standing| standing.generations.get(&base.me.0).copied();
+    answers.retain(|_, theirs| generation(theirs) == generation(&own));
     answers.insert(base.me, own);
+
     let is_complete = members.meets_every_quorum(&answers);
     if is_complete {
-        catalog.promote(Some(losses));
+        catalog.promote(Some(demotions));
     }
     is_complete && catalog.sync().await.is_ok()
 }
@@ -89,13 +125,14 @@ async fn fetch_differences(
 ) {
     let gossiped = base.cluster.gossip().with(|gossip| digests(gossip));
     included.retain(|digest| gossiped.values().any(|gossiped| gossiped == digest));
+
     for (node, digest) in gossiped {
         included.insert(catalog.state.lock().table.digest());
         if node == base.me || included.contains(&digest) {
             continue;
         }
         match fetch(base, catalog, node).await {
-            Ok((_, digest)) => drop(included.insert(digest)),
+            Ok(source) => drop(included.insert(source.digest)),
             Err(error) => worker.note(error),
         }
     }
@@ -108,60 +145,68 @@ fn digests(gossip: &Gossip) -> BTreeMap<NodeId, u64> {
         .collect()
 }
 
-/// Merges all that a node had when it was first asked. Returns its standing and its digest then.
-async fn fetch(
-    base: &Base,
-    catalog: &Catalog,
-    from: NodeId,
-) -> Result<(Standing, u64), ReplicaError> {
+/// Merges, page by page, at least the records that a node had when it sent the first page.
+async fn fetch(base: &Base, catalog: &Catalog, from: NodeId) -> Result<Source, ReplicaError> {
     let mut next = 0;
     let mut first = None;
     loop {
         let question = Question::Fetch(catalog.state.lock().table.fetch(next));
         let page: Response = question.ask(base, from, TIMEOUT).await?;
         catalog.merge(page.records);
-        let (standing, digest) = first.take().unwrap_or((page.standing.clone(), page.digest));
-        let start = |standing: &Standing| standing.generations.get(&from.0).copied();
-        if start(&standing) != start(&page.standing) {
+
+        // A node that restarts between two pages may have lost records of the later ones.
+        let source = first.take().unwrap_or(Source {
+            standing: page.standing.clone(),
+            digest: page.digest,
+        });
+        let generation = |standing: &Standing| standing.generations.get(&from.0).copied();
+        if generation(&source.standing) != generation(&page.standing) {
             return Err(ReplicaError::Failed(format!("{from} has started again")));
         }
+
         let Some(further) = page.next.filter(|further| *further > next) else {
-            if standing.has_copy {
+            if source.standing.has_copy {
                 catalog.promote(None);
             }
-            return Ok((standing, digest));
+            return Ok(source);
         };
+
         next = further;
-        first = Some((standing, digest));
+        first = Some(source);
     }
 }
 
-/// Completes or voids the orders whose ballots have been open for a while. Otherwise one that ended as
-/// unknown could take effect much later, when the only member that has its proposal returns.
+/// Completes or voids the Paxos attempts that have been undecided for a while. Otherwise a command
+/// that ended as unknown could take effect much later, when the only member that has its proposal
+/// returns.
 async fn complete_interrupted(
     base: &Base,
     catalog: &Catalog,
-    seen: &mut BTreeMap<String, (Ballot, Instant)>,
+    seen: &mut BTreeMap<String, OpenBallot>,
     worker: &Worker,
 ) {
     let open = catalog.state.lock().table.open.clone();
-    seen.retain(|name, (ballot, _)| {
-        open.contains(name) && catalog.record(name).promised == *ballot
-    });
+    seen.retain(|name, seen| open.contains(name) && catalog.record(name).promised == seen.ballot);
+
     for name in open {
         let promised = catalog.record(&name).promised;
-        let (_, since) = seen
-            .entry(name.clone())
-            .or_insert((promised, Instant::now()));
+        let OpenBallot { since, .. } = seen.entry(name.clone()).or_insert(OpenBallot {
+            ballot: promised,
+            since: Instant::now(),
+        });
+
+        // Only the live member with the lowest id acts. Several would outbid each other.
         if since.elapsed() < INTERRUPTED_AFTER
             || !base.cluster.gossip().with(|gossip| gossip.is_proposer())
         {
             continue;
         }
-        let mut order = Proposer::new(base, catalog, TIMEOUT);
+
+        // An attempt that changes nothing completes the proposal that it finds, and voids the rest.
+        let mut proposer = Proposer::new(base, catalog, TIMEOUT);
         let completed = async {
-            order.decide(&name, |_| Ok(None)).await?;
-            order.confirm(&name, |_, _| true).await
+            proposer.decide(&name, |_| Ok(None)).await?;
+            proposer.confirm(&name, |_, _| true).await
         };
         if let Err(error) = completed.await {
             return worker.note(error);

@@ -20,19 +20,19 @@ struct Request {
 /// What a member is asked, with the type of its answer.
 #[derive(Clone, PartialEq, Eq, Oneof)]
 pub(crate) enum Question {
-    /// Merges a record. [`Response`], with the merged one.
+    /// Merges a record into the member's. The answer is a [`Response`] with the result.
     #[prost(message, boxed, tag = "1")]
     Merge(Box<CatalogRecord>),
-    /// [`Response`], with a page of records.
+    /// Fetches records that the sender may lack. The answer is a [`Response`] with a page of them.
     #[prost(message, tag = "2")]
     Fetch(Fetch),
-    /// [`Creations`]
+    /// Asks how far the member is with new keyspaces. The answer is [`Creations`].
     #[prost(message, tag = "3")]
     Creations(()),
-    /// The text of its usage reports.
+    /// Asks for the member's usage reports. The answer is their text.
     #[prost(message, tag = "4")]
     Usage(()),
-    /// Counts keyspaces from a cursor on. `CountKeyspacesResponse`.
+    /// Counts keyspaces from a cursor on. The answer is a `CountKeyspacesResponse`.
     #[prost(bytes = "bytes", tag = "5")]
     Count(Bytes),
     /// An encoded `Scan` of its records. `Scanned`.
@@ -41,7 +41,7 @@ pub(crate) enum Question {
     /// Raises the floor of its registers. The answer is empty.
     #[prost(uint64, tag = "7")]
     Floor(u64),
-    /// Probes its health. The text of what impairs it; empty if nothing does.
+    /// Probes the member's health. The answer is the text of what impairs it, or empty.
     #[prost(message, tag = "8")]
     Health(()),
 }
@@ -49,6 +49,7 @@ pub(crate) enum Question {
 /// Requests the buckets that differ.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Fetch {
+    /// The bucket at which the page begins.
     #[prost(uint32, tag = "1")]
     pub(super) first: u32,
     /// The digests of the sender's buckets.
@@ -70,19 +71,20 @@ pub(crate) struct Response {
     pub(super) digest: u64,
 }
 
-/// What the answer of a member is worth.
+/// The state of the member that answers, which decides whether its answer is a vote.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Standing {
-    /// Whether its start is accepted, and the sender knows the rings that it requires.
+    /// Whether the member is out of quarantine, and the request has passed its fence: the requester
+    /// knows of every ring in which it needs a majority.
     #[prost(bool, tag = "1")]
     pub(super) counts: bool,
-    /// Whether it has all that it ever promised or accepted. Otherwise it is a learner.
+    /// Whether the member has all that it ever promised or accepted. Otherwise it is a learner.
     #[prost(bool, tag = "2")]
     pub(super) is_voter: bool,
-    /// Whether it has had a whole catalog, however old.
+    /// Whether the member has a complete copy of the catalog, even if an outdated one.
     #[prost(bool, tag = "3")]
     pub(super) has_copy: bool,
-    /// The latest generation that it knows of each node, its own too.
+    /// The latest generation (number of the start) that the member knows of each node and itself.
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub(super) generations: BTreeMap<u64, u64>,
 }

@@ -1,11 +1,19 @@
-//! The catalog: named entries that the cluster has confirmed, durable on every member.
-//! `docs/catalog.md` has the reasons, and `cluster_settings` the meaning of the entries.
+//! The catalog: a map from names to entries (keyspaces, tokens, cluster settings), of which every
+//! member has a durable copy. [`settings`](super::settings) gives the entries their meaning, and
+//! `docs/catalog.md` has the promises.
 //!
-//! - A [`record`] has the entry of a name and the votes for the next one. Records are only merged.
-//! - A [`proposer`] merges a promise, a proposal and then the entry into a [`quorum`]: Paxos.
-//! - Members [`fetch`] the buckets of the [`table`] in which they differ.
+//! Each name is decided by its own instance of Paxos, without a leader or a log:
 //!
-//! Rule: an entry is in force as soon as it is known, and counts for an order once it is synced.
+//! - Every member is an acceptor, which this file implements. Its state for one name is a
+//!   [`record`]: the confirmed entry, the highest promised ballot, and the latest proposal.
+//! - The node that takes an operator's command is the [`proposer`]. Its prepare, accept and commit
+//!   messages are all records. An acceptor merges each into its own, syncs, and returns the result.
+//! - A member that may have lost votes, or is new, is a *learner* instead of a *voter*. [`quorum`]
+//!   says whose answers count.
+//! - In the background, members [`fetch`] from each other the parts of the [`table`] that differ.
+//!
+//! Invariant: an acceptor answers a proposer only after the merged record is synced, so a crash
+//! loses no vote. A confirmed entry takes effect on a node as soon as the node learns of it.
 
 pub(crate) mod fetch;
 mod message;
@@ -41,11 +49,12 @@ pub(crate) struct Changes<'a> {
     pub(crate) entries: Vec<(&'a str, &'a Entry)>,
     /// Whether these are all entries.
     pub(crate) is_all: bool,
-    /// Whether this node has had a whole catalog, however old.
+    /// Whether this node has a complete copy of the catalog, even if an outdated one.
     pub(crate) has_copy: bool,
 }
 
-/// Puts changes in force. It is called under the lock of the catalog, so in their order.
+/// Applies changed entries to the node. It runs under the catalog's lock, so it gets the changes in
+/// the sequence in which they were merged.
 type Observer = Box<dyn Fn(&Changes<'_>) + Send + Sync>;
 
 /// This node's copy of the catalog.
@@ -58,18 +67,40 @@ pub(crate) struct Catalog {
 #[derive(Default)]
 struct State {
     table: Table,
+    /// Whether the cluster is known to use the catalog.
     is_on: bool,
+    /// Whether `table` is a complete copy, even if an outdated one.
     has_copy: bool,
+    /// Whether `table` has every vote that this node has cast.
     is_voter: bool,
-    /// Counts the demotions, so that a catch-up from before one is void.
-    losses: u64,
-    /// Names whose records the store has refused so far.
+    /// Number of demotions to a learner. A catch-up must not undo one that happened while it ran.
+    demotions: u64,
+    /// Names whose records are not written to the store yet.
     unsaved: BTreeSet<String>,
+    /// Whether `has_copy` or `is_voter` is not written yet.
     are_flags_unsaved: bool,
+    /// The latest write, which the next sync waits for.
     written: Option<WriteSeq>,
-    /// The members that each order in progress waits for.
+    /// The members that each running proposer waits for, by its id.
     waiting: BTreeMap<u64, Vec<NodeId>>,
+    /// How many random numbers were drawn.
     drawn: u64,
+}
+
+/// The flags of [`State`] at the moment at which an answer was made.
+#[derive(Clone, Copy)]
+struct Flags {
+    is_voter: bool,
+    has_copy: bool,
+}
+
+impl State {
+    fn flags(&self) -> Flags {
+        Flags {
+            is_voter: self.is_voter,
+            has_copy: self.has_copy,
+        }
+    }
 }
 
 impl Catalog {
@@ -85,6 +116,7 @@ impl Catalog {
             is_voter: is_set(CATALOG_VOTER) && trusts_disk,
             ..State::default()
         };
+
         for saved in store.meta_values(RECORDS)? {
             state.is_on = true;
             if let Some(record) = saved.and_then(|saved| CatalogRecord::decode(saved).ok()) {
@@ -96,6 +128,7 @@ impl Catalog {
                 state.are_flags_unsaved = true;
             }
         }
+
         let catalog = Self {
             store,
             observer,
@@ -112,13 +145,14 @@ impl Catalog {
         self.state.lock().is_on
     }
 
-    /// Begins with these records, at least one. [`sync`](Self::sync) must follow.
+    /// Switches the catalog on with these records, at least one. [`sync`](Self::sync) must follow.
     pub(crate) fn begin(&self, records: Vec<CatalogRecord>, has_copy: bool, is_voter: bool) {
         let mut state = self.state.lock();
         for record in records {
             state.unsaved.insert(record.name.clone());
             state.table.merge(record);
         }
+
         state.has_copy = has_copy;
         state.is_voter = is_voter;
         state.is_on = true;
@@ -131,17 +165,16 @@ impl Catalog {
         self.record(name).entry
     }
 
-    /// Returns a number that grows with each confirmed order, and the node that took the last one.
+    /// Returns a number that grows with each confirmed command, and the node that took the last
+    /// one.
     pub(crate) fn version(&self) -> (u64, Option<NodeId>) {
         let Table {
-            version,
-            latest: (_, writer),
-            ..
+            version, latest, ..
         } = self.state.lock().table;
-        (version, (version > 0).then_some(NodeId(writer)))
+        (version, (version > 0).then_some(NodeId(latest.writer)))
     }
 
-    /// Returns the members that orders in progress wait for.
+    /// Returns the members that running proposers wait for.
     pub(crate) fn waits_for(&self) -> BTreeSet<NodeId> {
         self.state
             .lock()
@@ -163,8 +196,9 @@ impl Catalog {
     pub(crate) fn demote(&self) {
         let mut state = self.state.lock();
         state.are_flags_unsaved |= std::mem::take(&mut state.is_voter);
-        state.losses += 1;
-        // A failure is met again by the next sync.
+        state.demotions += 1;
+
+        // If the write fails, the next `sync` repeats it and reports the error.
         let _ = self.save(&mut state);
     }
 
@@ -177,7 +211,8 @@ impl Catalog {
         }
     }
 
-    /// Merges the record of an order, and answers once it is synced.
+    /// Merges the record of a proposer, and returns the result once it is synced. The proposer sees
+    /// from the result whether its ballot is still the highest.
     pub(crate) async fn answer_merge(
         &self,
         base: &Base,
@@ -188,15 +223,14 @@ impl Catalog {
         let (merged, flags) = {
             let mut state = self.state.lock();
             self.merge_into(&mut state, [record]);
-            (
-                state.table.get(&name).cloned(),
-                (state.is_voter, state.has_copy),
-            )
+            (state.table.get(&name).cloned(), state.flags())
         };
+
         self.sync().await?;
         Ok(Response {
-            // After the merge, so that no fetch of a later stage or start has missed a vote that
-            // counts.
+            // The standing is read after the merge. If a node has caught up from this one before
+            // the merge, and so lacks this vote, the standing shows the membership change or the
+            // restart for which it did. The proposer then counts no outdated majority.
             standing: standing(base, fence, flags),
             records: merged.into_iter().collect(),
             ..Response::default()
@@ -206,7 +240,7 @@ impl Catalog {
     /// Answers with a page of the records that the sender may lack.
     pub(crate) fn answer_fetch(&self, base: &Base, fence: Fence, fetch: &Fetch) -> Response {
         let state = self.state.lock();
-        let standing = standing(base, fence, (state.is_voter, state.has_copy));
+        let standing = standing(base, fence, state.flags());
         let (records, next) = state.table.page(fetch);
         let digest = state.table.digest();
         Response {
@@ -237,15 +271,16 @@ impl Catalog {
             }
             state.unsaved.insert(name);
         }
-        // Written first, so that the log has an entry before any data that follows from it. A
-        // failure is met again by the next sync.
+
+        // An entry is written before it takes effect. Otherwise a crash could leave data of a
+        // keyspace without its entry. If the write fails, the next `sync` repeats it.
         let _ = self.save(state);
         if !confirmed.is_empty() {
             self.tell(state, &confirmed);
         }
     }
 
-    /// Forgets the entries that are kept until before a time.
+    /// Deletes the entries whose `kept_until_s` is before `horizon_s`.
     fn forget(&self, horizon_s: u64) {
         let mut state = self.state.lock();
         let names = state.table.forget(horizon_s);
@@ -255,11 +290,11 @@ impl Catalog {
         }
     }
 
-    /// Notes that the copy is whole; and that it has all votes, unless the node was demoted since
-    /// `losses` was read.
-    fn promote(&self, losses: Option<u64>) {
+    /// Marks the copy as complete. A catch-up passes the number of demotions at its beginning: the
+    /// node then also becomes a voter, unless it was demoted since.
+    fn promote(&self, demotions: Option<u64>) {
         let mut state = self.state.lock();
-        if losses == Some(state.losses) && !state.is_voter {
+        if demotions == Some(state.demotions) && !state.is_voter {
             state.is_voter = true;
             state.are_flags_unsaved = true;
         }
@@ -270,6 +305,7 @@ impl Catalog {
         }
     }
 
+    /// Passes the entries of these names to the observer.
     fn tell(&self, state: &State, names: &[String]) {
         let forgotten = Entry::default();
         let entry = |name| {
@@ -304,6 +340,7 @@ impl Catalog {
         if state.unsaved.is_empty() && !state.are_flags_unsaved {
             return Ok(state.written);
         }
+
         let mut batch = Batch::new();
         let mut stage = |name: &str, value: Option<Vec<u8>>| match value {
             Some(value) => ObjectStore::stage_meta(&mut batch, name, value),
@@ -319,9 +356,11 @@ impl Catalog {
             stage(HAS_COPY, state.has_copy.then(Vec::new));
             stage(CATALOG_VOTER, state.is_voter.then(Vec::new));
         }
+
         self.store.allow_keyspace_incarnations()?;
         state.written = Some(self.store.write(batch)?);
-        (state.unsaved, state.are_flags_unsaved) = Default::default();
+        state.unsaved.clear();
+        state.are_flags_unsaved = false;
         Ok(state.written)
     }
 
@@ -332,7 +371,8 @@ impl Catalog {
     }
 }
 
-fn standing(base: &Base, fence: Fence, (is_voter, has_copy): (bool, bool)) -> Standing {
+/// Returns this node's standing towards a request that carries `fence`.
+fn standing(base: &Base, fence: Fence, flags: Flags) -> Standing {
     let view = base.cluster.view();
     let generations = base.cluster.gossip().with(|gossip| {
         let remembered = gossip
@@ -341,18 +381,20 @@ fn standing(base: &Base, fence: Fence, (is_voter, has_copy): (bool, bool)) -> St
         let met = gossip.members().map(|state| (state.id.0, state.generation));
         remembered.chain(met).collect()
     });
+
     Standing {
         counts: view.fence.admit(&fence, view.required).is_ok() && !base.cluster.is_quarantined(),
-        is_voter,
-        has_copy,
+        is_voter: flags.is_voter,
+        has_copy: flags.has_copy,
         generations,
     }
 }
 
-/// Returns the nodes that may answer, this one too. Those outside the rings may be about to serve.
+/// Returns this node and all live ones. Nodes outside the rings are included: they may be about to
+/// serve requests, and need the entries then.
 pub(crate) fn reachable(base: &Base) -> BTreeSet<NodeId> {
     let mut live = BTreeSet::clone(&base.cluster.view().live);
-    // The view follows gossip a moment later.
+    // The view lags behind gossip, and may lack a node that has just come up.
     base.cluster.gossip().with(|gossip| {
         let known = gossip.members().map(|state| state.id);
         live.extend(known.filter(|id| gossip.is_live(*id)));

@@ -1,4 +1,20 @@
-//! Orders: changes of entries that a majority of the members confirms.
+//! The Paxos proposer of the catalog: carries out a command that changes the entry of a name.
+//!
+//! 1. **Prepare.** It sends a new ballot to all members. A majority must promise it. Their answers
+//!    are merged into the local record, which then has the latest entry and proposal.
+//! 2. **Choose.** If a proposal is open, a majority may have accepted it, so the proposer adopts
+//!    it, and begins again for its own command afterwards. Otherwise it applies its command to the
+//!    latest entry.
+//! 3. **Accept.** It sends the proposal. Once a majority has accepted it, the entry is decided.
+//! 4. **Commit.** It sends the entry to all members, and waits for those that it can reach.
+//!
+//! [`Proposer::decide`] does steps 1 to 3, and [`Proposer::confirm`] step 4. After a higher ballot,
+//! or without a majority, the proposer pauses and tries again until its deadline. An entry that
+//! cannot conflict with another, such as a revocation, skips the vote: [`Proposer::declare`].
+//!
+//! Invariant: decided commands for one name take effect one after the other, each on the result of
+//! the one before, and at most once. For the latter, an entry lists the ids of the commands that
+//! made it, so a proposer notices if a rival has completed its proposal.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,26 +39,26 @@ const PAUSE_MAX: Duration = Duration::from_millis(512);
 /// Interval at which a live member is asked again that does not use the catalog yet.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-/// The rank and the value that an order gives an entry.
+/// The rank and the value that a command gives an entry.
 pub(crate) type Next = (u64, Option<String>);
 
-/// One command of an operator, or one step that the cluster takes by itself.
+/// Carries out one command of an operator, or one step that the cluster takes by itself.
 pub(crate) struct Proposer<'a> {
     base: &'a Base,
     catalog: &'a Catalog,
     id: u64,
     deadline: Instant,
     pause: Duration,
-    /// The members that lack one of its entries.
+    /// The members that have not acknowledged an entry which this proposer has committed.
     pub(crate) lacking: BTreeSet<NodeId>,
 }
 
-/// The answers to one record.
-struct Round {
+/// The outcome of sending one record to all members.
+struct Broadcast {
     members: Members,
-    /// The members that have synced it.
+    /// The nodes that have synced the record without reporting a higher ballot.
     reached: BTreeSet<NodeId>,
-    /// Those of them that have not refused its ballot.
+    /// The standing of each of these nodes.
     answers: Answers,
 }
 
@@ -58,8 +74,10 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    /// Lets a majority decide the change that `next` makes of the latest entry of a name, if it makes
-    /// one. Returns that entry. [`confirm`](Self::confirm) must follow.
+    /// Lets a majority decide a change of the entry of `name`. `next` computes the change from the
+    /// latest entry, or `None` to keep it, and may be called once in each attempt.
+    ///
+    /// Returns the entry from *before* the change. [`confirm`](Self::confirm) must follow.
     ///
     /// # Errors
     /// That of `next`, which leaves the entry as it is; or [`AdminError::Unknown`].
@@ -69,10 +87,12 @@ impl<'a> Proposer<'a> {
         mut next: impl FnMut(&Entry) -> Result<Option<Next>, AdminError>,
     ) -> Result<Entry, AdminError> {
         let catalog = self.catalog;
-        let id = self.catalog.random();
-        // The entry that this order was last proposed to follow.
-        let mut follows: Option<Entry> = None;
+        let command = self.catalog.random();
+        // The entry from which this command's latest proposal was computed, if it has made one.
+        let mut predecessor: Option<Entry> = None;
+
         loop {
+            // Prepare: get promises for a ballot above all known ones.
             let number = catalog.state.lock().table.highest + 1;
             let ballot = Ballot {
                 number,
@@ -84,6 +104,8 @@ impl<'a> Proposer<'a> {
             {
                 continue;
             }
+
+            // The local record now includes the answers, and perhaps the higher ballot of a rival.
             let CatalogRecord {
                 entry,
                 proposal,
@@ -94,28 +116,33 @@ impl<'a> Proposer<'a> {
                 self.pause().await?;
                 continue;
             }
-            if let Some(before) = &follows {
-                match entry.includes(id, before.version + 1) {
+
+            // A rival may have completed the proposal of an earlier attempt. Proposing the command
+            // again would apply it twice.
+            if let Some(before) = &predecessor {
+                match entry.includes(command, before.version + 1) {
                     Some(true) => return Ok(before.clone()),
                     Some(false) => {}
                     None => return Err(unknown("too many other orders have come in between")),
                 }
             }
-            // A majority may have accepted an open proposal, so it is completed first.
+
+            // Choose: an open proposal comes first, since a majority may have accepted it.
             let (proposal, is_unchanged) =
                 match proposal.filter(|_| !planted::is(Bug::RivalOrderIgnored)) {
                     Some(open) => (*open, false),
                     None => match next(&entry)? {
-                        Some((rank, value)) => (
-                            follows
-                                .insert(entry)
-                                .after((id, self.base.me.0), rank, value),
-                            false,
-                        ),
-                        // It is accepted again, which voids any proposal that only a minority has.
+                        Some((rank, value)) => {
+                            let before = predecessor.insert(entry);
+                            (before.after(command, self.base.me.0, rank, value), false)
+                        }
+                        // The unchanged entry is proposed under the new ballot. That voids any
+                        // older proposal of a minority, which could otherwise take effect later.
                         None => (entry, true),
                     },
                 };
+
+            // Accept: with a majority, the proposal becomes the confirmed entry.
             let proposal = Entry { ballot, ..proposal };
             if self
                 .is_granted(CatalogRecord::propose(name, proposal.clone()))
@@ -125,14 +152,18 @@ impl<'a> Proposer<'a> {
                 if is_unchanged {
                     return Ok(proposal);
                 }
-                if let Some(before) = follows.take_if(|_| proposal.orders.first() == Some(&id)) {
+
+                // If the proposal was a rival's, this command needs another attempt.
+                let is_own = proposal.commands.first() == Some(&command);
+                if let Some(before) = predecessor.take_if(|_| is_own) {
                     return Ok(before);
                 }
             }
         }
     }
 
-    /// Puts an entry in force here that needs no vote: no other order could conflict with it.
+    /// Applies an entry on this node without a vote. No other command may be able to conflict with
+    /// it.
     /// [`confirm`](Self::confirm) must follow.
     pub(crate) fn declare(&self, record: CatalogRecord) {
         self.catalog.merge([record]);
@@ -141,7 +172,7 @@ impl<'a> Proposer<'a> {
     /// As [`declare`](Self::declare), for the successor of this node's entry. Its rank must be higher.
     pub(crate) fn declare_next(&self, name: &str, (rank, value): Next) {
         let entry = self.catalog.entry(name);
-        let next = entry.after((self.id, self.base.me.0), rank, value);
+        let next = entry.after(self.id, self.base.me.0, rank, value);
         self.declare(CatalogRecord::of(
             name,
             Entry {
@@ -151,8 +182,9 @@ impl<'a> Proposer<'a> {
         ));
     }
 
-    /// Completes when this node's entry of a name is durable on a majority and on those that
-    /// `suffice`, and in force on all members that can be reached.
+    /// Commits this node's entry of a name. Completes when the entry is durable on a majority, and
+    /// in force on all members that can be reached. `suffice` can demand more: it gets the nodes
+    /// that have the entry, and returns whether they are enough.
     ///
     /// # Errors
     /// [`AdminError::Unknown`]
@@ -163,22 +195,22 @@ impl<'a> Proposer<'a> {
     ) -> Result<(), AdminError> {
         loop {
             let view = self.base.cluster.view();
-            let round = self
-                .round(&CatalogRecord::of(name, self.catalog.entry(name)), None)
-                .await;
-            if round.members.is_quorum(&round.answers) && suffice(&view, &round.reached) {
+            let commit = CatalogRecord::of(name, self.catalog.entry(name));
+            let sent = self.broadcast(&commit, None).await;
+
+            if sent.members.is_quorum(&sent.answers) && suffice(&view, &sent.reached) {
                 self.lacking
-                    .extend(round.members.without(|node| round.reached.contains(&node)));
+                    .extend(sent.members.without(|node| sent.reached.contains(&node)));
                 return Ok(());
             }
             self.pause().await?;
         }
     }
 
-    /// Tells for which members the order waits, and pauses before its next attempt.
+    /// Shows operators which members the command waits for, and pauses before the next attempt.
     ///
     /// # Errors
-    /// [`AdminError::Unknown`] if its time has ended.
+    /// [`AdminError::Unknown`] if the deadline has passed.
     pub(crate) async fn wait_for(&mut self, members: Vec<NodeId>) -> Result<(), AdminError> {
         self.note_waiting(members);
         self.pause().await
@@ -186,8 +218,8 @@ impl<'a> Proposer<'a> {
 
     /// Returns whether a majority grants the ballot of the record. Pauses if it does not.
     async fn is_granted(&mut self, record: CatalogRecord) -> Result<bool, AdminError> {
-        let round = self.round(&record, Some(record.promised)).await;
-        let is_granted = round.members.is_quorum(&round.answers);
+        let sent = self.broadcast(&record, Some(record.promised)).await;
+        let is_granted = sent.members.is_quorum(&sent.answers);
         if !is_granted {
             self.pause().await?;
         }
@@ -196,19 +228,23 @@ impl<'a> Proposer<'a> {
 
     /// Merges a record into all nodes that can be reached. With a ballot, waits only until a majority
     /// has granted it or a member has refused it.
-    async fn round(&self, record: &CatalogRecord, ballot: Option<Ballot>) -> Round {
+    async fn broadcast(&self, record: &CatalogRecord, ballot: Option<Ballot>) -> Broadcast {
         let cluster = &self.base.cluster;
         let until = self.deadline.min(Instant::now() + ANSWER_MAX);
-        let mut round = Round {
+        let mut sent = Broadcast {
             members: Members::new(&cluster.view(), cluster.given_up()),
             reached: BTreeSet::new(),
             answers: Answers::new(),
         };
+
+        // Send to all nodes at once. A commit waits for all of them, since a client may use the
+        // entry at any node as soon as the command has ended.
         let ask =
             |node| async move { (node, timeout_at(until, self.ask(node, record, until)).await) };
         let mut calls: FuturesUnordered<_> = reachable(self.base).into_iter().map(ask).collect();
-        let is_eager = ballot.is_some() || planted::is(Bug::OrderNotAwaited);
-        self.note_waiting(round.members.without(|node| node == self.base.me));
+        let ends_at_quorum = ballot.is_some() || planted::is(Bug::OrderNotAwaited);
+        self.note_waiting(sent.members.without(|node| node == self.base.me));
+
         while let Some((node, answered)) = calls.next().await {
             let Ok(Ok(Response {
                 standing, records, ..
@@ -216,6 +252,8 @@ impl<'a> Proposer<'a> {
             else {
                 continue;
             };
+
+            // Learn what the node has. A higher ballot there is its refusal.
             let is_outbid =
                 |merged: &CatalogRecord| ballot.is_some_and(|ours| merged.promised > ours);
             let is_outbid = records.iter().any(is_outbid) && !planted::is(Bug::RivalOrderIgnored);
@@ -224,16 +262,19 @@ impl<'a> Proposer<'a> {
                 self.note_waiting(Vec::new());
                 break;
             }
-            round.reached.insert(node);
-            round.answers.insert(node, standing);
-            self.note_waiting(round.members.without(|node| votes(&round.answers, node)));
-            if is_eager && round.members.is_quorum(&round.answers) {
+
+            // Count the answer.
+            sent.reached.insert(node);
+            sent.answers.insert(node, standing);
+            self.note_waiting(sent.members.without(|node| votes(&sent.answers, node)));
+            if ends_at_quorum && sent.members.is_quorum(&sent.answers) {
                 break;
             }
         }
-        round
+        sent
     }
 
+    /// Sends a record to one acceptor, which may be this node.
     async fn ask(
         &self,
         to: NodeId,
@@ -247,13 +288,15 @@ impl<'a> Proposer<'a> {
                 .answer_merge(base, base.cluster.fence(), record.clone())
                 .await;
         }
+
         loop {
             let timeout = until.saturating_duration_since(Instant::now());
             match Question::Merge(record.clone().into())
                 .ask(base, to, timeout)
                 .await
             {
-                // Gossip is about to tell it.
+                // An empty response means that the member has not switched the catalog on yet.
+                // Gossip is about to make it do so.
                 Ok(Response { standing, .. }) if standing.generations.is_empty() => {
                     sleep(ASK_AGAIN).await
                 }

@@ -1,4 +1,15 @@
-//! Which answers confirm an order, and which ones include all that was confirmed.
+//! Quorums of the catalog: which answers suffice for a Paxos phase, and which for a catch-up.
+//!
+//! - A phase needs the votes of a majority. During a membership change it needs one in each ring
+//!   (joint consensus).
+//! - A catch-up needs so many voters that the other members are no majority.
+//! - Learners, which may have lost votes, count for neither. But the answers of *all* members of a
+//!   ring always suffice, since no other node could know more. Members that are being removed need
+//!   not answer for that. Without this exception, a cluster that has lost most disks could never
+//!   decide again.
+//!
+//! Invariant: apart from that exception, the quorum of a phase shares a voter with every other one,
+//! and with that of every catch-up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +23,9 @@ pub(super) type Answers = BTreeMap<NodeId, Standing>;
 
 /// The members of the current ring, and of the next one during a change.
 pub(super) struct Members {
-    /// Each ascending.
+    /// The members of each ring, by ascending id.
     rings: Vec<Vec<NodeId>>,
-    /// Those that are being removed, and are not waited for.
+    /// The members that are being removed, and are not waited for.
     given_up: BTreeSet<NodeId>,
 }
 
@@ -37,7 +48,7 @@ impl Members {
         awaited.filter(|node| !answered(*node)).collect()
     }
 
-    /// Returns whether the voters among the answers are a majority of each ring.
+    /// Returns whether the answers suffice for a Paxos phase in each ring.
     pub(super) fn is_quorum(&self, answers: &Answers) -> bool {
         planted::is(Bug::OrderConfirmedAlone) && !answers.is_empty()
             || self.each_ring(answers, |ring| {
@@ -45,14 +56,14 @@ impl Members {
             })
     }
 
-    /// Returns whether they meet every majority of each ring.
+    /// Returns whether the answers suffice for a catch-up: they intersect every majority.
     pub(super) fn meets_every_quorum(&self, answers: &Answers) -> bool {
         self.each_ring(answers, |ring| {
             !is_majority(ring, |node| !votes(answers, node))
         })
     }
 
-    /// If all have answered, learners too, no other node could know more.
+    /// Returns whether, for each ring, `suffices` holds or all members have answered.
     fn each_ring(&self, answers: &Answers, suffices: impl Fn(&[NodeId]) -> bool) -> bool {
         let is_heard = |node: &NodeId| counts(answers, *node) || self.given_up.contains(node);
         let is_done = |ring: &Vec<NodeId>| suffices(ring) || ring.iter().all(is_heard);
@@ -62,17 +73,20 @@ impl Members {
     }
 }
 
-/// As for removals: more than half, or half with the lowest id.
+/// Returns whether `has` holds for more than half of a ring, or for exactly half with the lowest id
+/// among them. Removals of members use the same rule.
 fn is_majority(ring: &[NodeId], has: impl Fn(NodeId) -> bool) -> bool {
     let lowest = ring.first().is_some_and(|node| has(*node));
     2 * ring.iter().filter(|node| has(**node)).count() + usize::from(lowest) > ring.len()
 }
 
+/// Returns whether a node has given a valid answer as a voter.
 pub(super) fn votes(answers: &Answers, node: NodeId) -> bool {
     counts(answers, node) && answers.get(&node).is_some_and(|own| own.is_voter)
 }
 
-/// An answer is void if another member knows a later start of its sender, which may have lost it.
+/// Returns whether a node has given a valid answer. It is void if another answer shows that the
+/// node has restarted since: the node may have lost its vote with its disk.
 fn counts(answers: &Answers, node: NodeId) -> bool {
     let generation = |standing: &Standing| standing.generations.get(&node.0).copied();
     let latest = answers.values().filter_map(generation).max();

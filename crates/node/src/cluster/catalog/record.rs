@@ -1,8 +1,21 @@
-//! What a member has of one name. Records are merged, in any order and any number of times.
+//! The state of a Paxos acceptor for one name, which is also the message of each phase.
+//!
+//! | phase | the record that is sent has |
+//! |---|---|
+//! | prepare | a ballot |
+//! | accept | a ballot, and a proposal under it |
+//! | commit | a confirmed entry |
+//!
+//! An acceptor has one operation, the merge. It keeps the greater entry, the higher promise, and
+//! the proposal with the higher ballot unless the entry supersedes it. An acceptor never refuses a
+//! message: the proposer counts the answer as a vote only if the merged promise is its own ballot.
+//!
+//! Invariant: entry and promise never decrease. So records may be repeated, reordered, and copied
+//! between members.
 
 use prost::Message;
 
-/// Orders the attempts to change an entry.
+/// The Paxos ballot of one attempt to change an entry. The higher ballot wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub(crate) struct Ballot {
     /// Above every number that the proposer had seen; 0 for an entry that needs no vote.
@@ -13,60 +26,63 @@ pub(crate) struct Ballot {
     pub(crate) nonce: u64,
 }
 
-/// The value of a name. Of two confirmed entries, the greater one holds.
+/// The value of a name. Of two confirmed entries the greater one wins: by rank, then by ballot.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub(crate) struct Entry {
     /// Counts the steps that are never undone: incarnations of a keyspace, the revocation of a
     /// token, or denials of a certificate and their ends.
     #[prost(uint64, tag = "1")]
     pub(crate) rank: u64,
+    /// The ballot under which the entry was proposed.
     #[prost(message, required, tag = "2")]
     pub(crate) ballot: Ballot,
-    /// Counts the orders that have changed it.
+    /// Number of commands that have changed the entry.
     #[prost(uint64, tag = "3")]
     pub(crate) version: u64,
     #[prost(string, optional, tag = "4")]
     pub(crate) value: Option<String>,
-    /// The node that took the last order.
+    /// The node that took the last command.
     #[prost(fixed64, tag = "5")]
     pub(crate) writer: u64,
-    /// The ids of the last orders, the latest first. An interrupted one finds itself here.
+    /// The ids of the last commands, the latest first. A proposer that retries looks for its id
+    /// here, so that it applies no command twice.
     #[prost(fixed64, repeated, tag = "6")]
-    pub(crate) orders: Vec<u64>,
+    pub(crate) commands: Vec<u64>,
     /// When it may be forgotten, in seconds since the Unix epoch.
     #[prost(uint64, optional, tag = "7")]
     pub(crate) kept_until_s: Option<u64>,
 }
 
-/// Number of orders that an entry remembers.
-const ORDERS_MAX: usize = 32;
+/// Number of commands that an entry remembers.
+const COMMANDS_MAX: usize = 32;
 
 impl Entry {
-    /// Returns the entry that an order makes of this one, still without a ballot.
+    /// Returns the entry that a command makes of this one, still without a ballot.
     pub(super) fn after(
         &self,
-        (order, writer): (u64, u64),
+        command: u64,
+        writer: u64,
         rank: u64,
         value: Option<String>,
     ) -> Self {
-        let earlier = self.orders.iter().copied().take(ORDERS_MAX - 1);
+        let earlier = self.commands.iter().copied().take(COMMANDS_MAX - 1);
         Self {
             rank,
             version: self.version + 1,
             value,
             writer,
-            orders: [order].into_iter().chain(earlier).collect(),
+            commands: [command].into_iter().chain(earlier).collect(),
             ..Self::default()
         }
     }
 
-    /// Returns whether an order that was proposed as `version` made this entry or an earlier one;
-    /// `None` if too many have followed to tell.
-    pub(super) fn includes(&self, order: u64, version: u64) -> Option<bool> {
+    /// Returns whether `command` made the given version of this entry. Returns `None` if that
+    /// version is too old to be remembered.
+    pub(super) fn includes(&self, command: u64, version: u64) -> Option<bool> {
         let Some(back) = self.version.checked_sub(version) else {
             return Some(false);
         };
-        Some(*self.orders.get(usize::try_from(back).ok()?)? == order)
+        Some(*self.commands.get(usize::try_from(back).ok()?)? == command)
     }
 }
 
@@ -77,7 +93,7 @@ pub(crate) struct CatalogRecord {
     pub(crate) name: String,
     #[prost(message, required, tag = "2")]
     pub(crate) entry: Entry,
-    /// The highest ballot. A member grants a ballot only while it is this one.
+    /// The highest ballot that the member has seen. It grants no lower one.
     #[prost(message, required, tag = "3")]
     pub(super) promised: Ballot,
     /// The proposal with the highest ballot above that of `entry`. A majority may have accepted it.
@@ -96,7 +112,7 @@ impl CatalogRecord {
         }
     }
 
-    /// The request of phase 1.
+    /// Returns the prepare message (phase 1 of Paxos).
     pub(super) fn prepare(name: &str, promised: Ballot) -> Self {
         Self {
             promised,
@@ -104,7 +120,7 @@ impl CatalogRecord {
         }
     }
 
-    /// The request of phase 2.
+    /// Returns the accept message (phase 2 of Paxos).
     pub(super) fn propose(name: &str, proposal: Entry) -> Self {
         let promise = Self::prepare(name, proposal.ballot);
         Self {
@@ -119,6 +135,9 @@ impl CatalogRecord {
             self.entry = other.entry;
         }
         self.promised = self.promised.max(other.promised);
+
+        // The entry supersedes proposals up to its ballot. It also supersedes those of a lower
+        // rank, which were made without knowing of a step that is never undone.
         let is_open = |proposal: &Entry| {
             proposal.ballot > self.entry.ballot && proposal.rank >= self.entry.rank
         };
@@ -166,7 +185,7 @@ mod tests {
             }
             let own = found
                 .entry
-                .after((order as u64, 0), 0, Some(order.to_string()));
+                .after(order as u64, 0, 0, Some(order.to_string()));
             let next = found.proposal.clone().map_or(own, |open| *open);
             *granted = BTreeSet::new();
             *proposal = Some(Entry { ballot, ..next });
@@ -184,7 +203,7 @@ mod tests {
         let mut both = 0;
         while let Some(world) = open.pop() {
             if let [first, second] = &world.confirmed[..] {
-                assert!(first.version != second.version || first.orders == second.orders);
+                assert!(first.version != second.version || first.commands == second.commands);
                 both += 1;
                 continue;
             }
@@ -205,14 +224,14 @@ mod tests {
 
     #[test]
     fn an_entry_tells_whether_an_order_made_it_until_it_has_forgotten() {
-        let mut entry = Entry::default().after((7, 0), 0, None);
+        let mut entry = Entry::default().after(7, 0, 0, None);
         assert_eq!(entry.includes(7, 2), Some(false));
-        for other in 100..100 + ORDERS_MAX as u64 {
+        for other in 100..100 + COMMANDS_MAX as u64 {
             assert_eq!(
                 (entry.includes(7, 1), entry.includes(8, 1)),
                 (Some(true), Some(false))
             );
-            entry = entry.after((other, 0), 0, None);
+            entry = entry.after(other, 0, 0, None);
         }
         assert_eq!(entry.includes(7, 1), None);
     }

@@ -1,4 +1,10 @@
-//! All records of a member, in buckets whose digests show where two members differ.
+//! All catalog records of a member, arranged for anti-entropy.
+//!
+//! The hash of a name selects its bucket. A member that fetches sends the digests of its buckets,
+//! and gets all records of the buckets whose digests differ.
+//!
+//! Invariant: the digest of a bucket is the XOR of the hashes of its records. So a change updates
+//! it without reading the others, and equal records give equal digests in any order of arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::message::Fetch;
 use super::record::{Ballot, CatalogRecord};
 
-/// With the most tokens, a bucket has about 100 records.
+/// Number of buckets. In a full catalog each has about 100 records.
 const BUCKETS: u64 = 1_024;
 /// Size of a page, which ends with a whole bucket.
 const PAGE_BYTES: usize = 1 << 20;
@@ -20,12 +26,20 @@ pub(super) struct Table {
     pub(super) open: BTreeSet<String>,
     /// The sum of the versions.
     pub(super) version: u64,
-    /// The highest ballot of an entry that an order made, and the node that took it.
-    pub(super) latest: (Ballot, u64),
+    pub(super) latest: LatestCommand,
     /// The highest number of any ballot.
     pub(super) highest: u64,
-    /// Entries that are kept until before this time are forgotten, and are not taken again.
+    /// Entries whose `kept_until_s` is before this time are deleted. A merge ignores them, since a
+    /// member that still has one would otherwise bring it back.
     horizon_s: u64,
+}
+
+/// The confirmed command with the highest ballot.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LatestCommand {
+    ballot: Ballot,
+    /// The node that took it.
+    pub(super) writer: u64,
 }
 
 #[derive(Default)]
@@ -63,34 +77,42 @@ impl Table {
         if merged == *before || is_forgotten(&merged, self.horizon_s) {
             return Changed::Nothing;
         }
+
         let changed = if merged.entry == before.entry {
             Changed::Votes
         } else {
             Changed::Entry
         };
         let difference = known.map_or(0, hash) ^ hash(&merged);
+
+        // Update the summaries of the table.
         self.version = self.version - before.entry.version + merged.entry.version;
         self.highest = self.highest.max(merged.promised.number);
         if merged.entry.version > 0 {
-            self.latest = self.latest.max((merged.entry.ballot, merged.entry.writer));
+            self.latest = self.latest.max(LatestCommand {
+                ballot: merged.entry.ballot,
+                writer: merged.entry.writer,
+            });
         }
         if merged.promised > merged.entry.ballot {
             self.open.insert(merged.name.clone());
         } else {
             self.open.remove(&merged.name);
         }
+
         let bucket = self.buckets.entry(bucket_of(&merged.name)).or_default();
         bucket.digest ^= difference;
         bucket.records.insert(merged.name.clone(), merged);
         changed
     }
 
-    /// Deletes the entries that are kept until before a time, and returns their names.
+    /// Deletes the entries whose `kept_until_s` is before `horizon_s`, and returns their names.
     pub(super) fn forget(&mut self, horizon_s: u64) -> Vec<String> {
         let mut names = Vec::new();
         if std::mem::replace(&mut self.horizon_s, horizon_s) == horizon_s {
             return names;
         }
+
         for Bucket { digest, records } in self.buckets.values_mut() {
             records.retain(|name, record| {
                 let is_kept = !is_forgotten(record, horizon_s);

@@ -1,5 +1,12 @@
 //! Cleanup after a membership change: sends data that this node no longer owns to its owners, then
 //! deletes the local copy.
+//!
+//! The worker scans the unowned ranges page by page, and repeats that until every object was
+//! accepted. It leaves objects with a hint to hinted handoff. A node that leaves the cluster stops
+//! only after a complete cleanup.
+//!
+//! Invariant: a copy is deleted only if all owners have synced exactly its state. It may be the
+//! only copy of a write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,6 +46,7 @@ pub(crate) async fn run(
     let retries = Mutex::new(Retries::new(of, PAUSES, &base.problems));
     let mut changes = base.cluster.changes();
     let mut done_for = None;
+
     loop {
         let view = base.cluster.view();
         let due =
@@ -49,7 +57,7 @@ pub(crate) async fn run(
                     done_for = Some(view.fence.number);
                     base.cluster.cleanup_done(view.fence.number);
                 }
-                // Hints are delivered separately, and soon.
+                // This is no failure: hinted handoff is about to deliver the hints.
                 Err(crate::Error::HintsLeft { .. }) => worker.rest(PAUSES.min).await,
                 Err(error) => {
                     worker.note(error);
@@ -58,6 +66,7 @@ pub(crate) async fn run(
             }
             continue;
         }
+
         let _idle = worker.resting();
         tokio::select! {
             biased;
@@ -80,6 +89,7 @@ async fn clean_up(
     let unowned = ring.partition_ids().filter(|id| !ring.owns(base.me, *id));
     // Neighbouring ranges are read together: there may be many partitions with few keys each.
     let unowned = Ranges::union(unowned.map(|id| ring.range_of(id)).collect());
+
     let mut cleaned_up = local::release_unowned(registers).map_err(Into::into);
     let ranges: Vec<TokenRange> = unowned.iter().collect();
     for (done, &range) in ranges.iter().enumerate() {
@@ -88,6 +98,7 @@ async fn clean_up(
             .and(cleaned_up);
         worker.progress(done + 1, ranges.len(), "ranges");
     }
+
     // A node that leaves for good delivers its hints first.
     if !ring.contains(base.me) {
         for target in hints.targets() {
@@ -111,24 +122,28 @@ async fn clean_up_range(
     let mut refused = 0;
     let mut first = None;
     let mut damaged = BTreeSet::new();
+
     loop {
         let (_guard, view) = base.coordinator.begin();
         let page = base
             .store
             .scan(range, after.as_ref(), PAGE_ITEMS, PAGE_BYTES)?;
+
+        // A damaged record cannot be sent, and anti-entropy repairs only owned ones. Replace it by
+        // the owners' copies, once, and read the page again.
         let news = page.damaged.iter().filter_map(|record| record.key.clone());
         let news: Vec<ObjectKey> = news.filter(|key| damaged.insert(key.clone())).collect();
         if let Some(one) = news.first() {
-            // Anti-entropy replaces only what this node owns. Replaced records are then read again.
             if !damage::replace(base, &view, &news).await? {
                 refused += news.len();
                 first.get_or_insert(ring.partition_of(one.token()));
             }
             continue;
         }
+
+        // Send the page to the owners, except what hinted handoff will deliver.
         let mut unowned = Vec::with_capacity(page.entries.len());
         for (key, state) in page.entries {
-            // Hints are delivered separately.
             if !hints.is_held(&key)? {
                 unowned.push(Entry { key, state });
             }
@@ -138,6 +153,8 @@ async fn clean_up_range(
         let accepted = send_to_recipients(base, &view, retries, &unowned, owners)
             .await
             .unwrap_or_else(|_| vec![false; unowned.len()]);
+
+        // Delete what all owners have accepted.
         for (entry, accepted) in unowned.iter().zip(&accepted) {
             if *accepted {
                 delete_unowned(base, hints, entry)?;
@@ -146,6 +163,7 @@ async fn clean_up_range(
                 first.get_or_insert(ring.partition_of(entry.key.token()));
             }
         }
+
         match (page.next, first) {
             (Some(next), _) => after = Some(next),
             (None, None) => return Ok(()),

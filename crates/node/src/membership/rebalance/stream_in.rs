@@ -1,5 +1,11 @@
 //! Streams in the partitions that this node gains by a membership change, before it counts as their
 //! owner.
+//!
+//! [`Transfer`] decides which page to fetch from which previous owner. This driver fetches it,
+//! merges it into the store, syncs, and saves the position, from which a restart continues. Writes
+//! that arrive meanwhile need no second pass: all nodes write to both rings by now.
+//!
+//! Invariant: a position is saved, and a partition complete, only after its data is synced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +43,12 @@ pub(crate) struct StreamInStatus {
     pub(crate) streams: Vec<Stream>,
 }
 
-type Fetched = (PartitionId, NodeId, Result<StoredPage, crate::Error>);
+/// The outcome of fetching and storing one page.
+struct Fetched {
+    partition: PartitionId,
+    source: NodeId,
+    page: Result<StoredPage, crate::Error>,
+}
 
 /// Fetches all `gains`. Completes when all data is stored and synced. Continues where an earlier
 /// run for the same change has stopped. Dropping the future cancels the rest.
@@ -54,6 +65,7 @@ pub(crate) async fn run(
         let positions = saved_state::load_transfer_progress(&base.store, change, partition);
         transfer.resume(partition, &positions);
     }
+
     let began = Instant::now();
     let resumed = transfer.progress().complete;
     tracing::info!(
@@ -65,15 +77,18 @@ pub(crate) async fn run(
         began,
         logged: began,
     };
+
     let pauses = Backoff {
         min: config.backoff_min,
         max: config.backoff_max,
     };
     let of = (Kind::Transfers, "transfer from");
     let mut retries = Retries::new(of, pauses, &base.problems);
-    // Separate tasks, so that pages are merged on all threads of the runtime.
+
+    // Each fetch is a task of its own, so that pages are merged on all threads of the runtime.
     let mut fetches: JoinSet<Fetched> = JoinSet::new();
     while !transfer.is_complete() {
+        // Start the fetches that are due.
         let now = Instant::now();
         while let Some(pull) = transfer.poll(now.into_std()) {
             let partition = pull.partition;
@@ -81,19 +96,27 @@ pub(crate) async fn run(
             let base = Arc::clone(base);
             let page_bytes = config.page_bytes.get();
             let blocking = base.blocking.clone();
-            let fetch =
-                async move { (partition, source, fetch_page(&base, pull, page_bytes).await) };
+            let fetch = async move {
+                let page = fetch_page(&base, pull, page_bytes).await;
+                Fetched {
+                    partition,
+                    source,
+                    page,
+                }
+            };
             fetches.spawn(async move { blocking.run(fetch).await });
             if planted::is(Bug::TransferConfirmedEarly) {
                 transfer.on_page(partition, source, None, 0, 0, now.into_std());
             }
         }
         log.update(&transfer, now);
+
+        // Wait for a page, or until the rate limit or a back-off allows the next fetch.
         let wakeup = transfer.next_wakeup(now.into_std());
         tokio::select! {
             biased;
             Some(fetched) = fetches.join_next() => match fetched {
-                Ok(fetched) => on_fetched(base, change, (&mut transfer, &mut retries), fetched),
+                Ok(fetched) => on_fetched(base, change, &mut transfer, &mut retries, fetched),
                 // Tasks are aborted only together with this future.
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => std::panic::resume_unwind(panic),
@@ -103,6 +126,7 @@ pub(crate) async fn run(
             () = sleep_until(wakeup) => {}
         }
     }
+
     let Progress {
         items,
         bytes,
@@ -118,13 +142,20 @@ pub(crate) async fn run(
 fn on_fetched(
     base: &Base,
     change: ChangeId,
-    (transfer, retries): (&mut Transfer, &mut Retries),
-    (partition, source, landed): Fetched,
+    transfer: &mut Transfer,
+    retries: &mut Retries,
+    fetched: Fetched,
 ) {
+    let Fetched {
+        partition,
+        source,
+        page,
+    } = fetched;
     let now = Instant::now().into_std();
-    match landed {
-        Ok(landed) => {
-            let had = transfer.on_pages(partition, source, landed, now);
+
+    match page {
+        Ok(page) => {
+            let had = transfer.on_pages(partition, source, page, now);
             tracing::debug!(%partition, partitions = had.len(), %source, "page stored");
             let reached = had.iter().map(|id| (*id, transfer.positions(*id)));
             if let Err(error) = saved_state::save_transfer_progress(&base.store, change, reached) {
@@ -153,6 +184,7 @@ async fn fetch_page(
         further: pull.further,
         asker: Some(base.me),
     };
+
     let mut page = base
         .transport
         .fetch_range(pull.source, fence, &request, PAGE_TIMEOUT)
@@ -160,6 +192,7 @@ async fn fetch_page(
     if planted::is(Bug::MoveSkipsKey) {
         page.entries.pop();
     }
+
     if let Some(newest) = base.join_all(page.entries.iter()).await? {
         base.store.wait_fsync(newest).await?;
     }

@@ -1,4 +1,9 @@
-//! Reads pages of partitions for other nodes.
+//! Reads pages of partitions for other nodes: the source's side of a transfer.
+//!
+//! The source keeps no cursor: each request names its partitions and the key after which it
+//! continues. An object that is too large for a page goes by hinted handoff instead.
+//!
+//! Invariant: a new owner gets the last page of a partition only after all such objects of it.
 
 use std::iter;
 
@@ -27,7 +32,7 @@ pub(crate) struct Wanted<'a> {
 /// `check` refuses.
 ///
 /// # Errors
-/// What `check` has against the first one.
+/// The error of `check` for the first partition.
 pub(crate) fn accepted(
     first: PartitionId,
     further: &[PartitionId],
@@ -50,13 +55,17 @@ pub(crate) fn read(
     let mut page = Page::default();
     let mut bytes = 0;
     let mut end = Token::MIN;
+
     // Neighbouring partitions are read together: there may be many with few keys each.
     let ranges = wanted.partitions.iter().map(|id| ring.range_of(*id));
     for range in Ranges::union(ranges.collect()).iter() {
-        let room = wanted.items.saturating_sub(page.entries.len());
-        let room = (room, wanted.bytes.saturating_sub(bytes));
-        let scanned = base.store.scan(range, wanted.after, room.0, room.1)?;
+        let items_left = wanted.items.saturating_sub(page.entries.len());
+        let bytes_left = wanted.bytes.saturating_sub(bytes);
+        let scanned = base
+            .store
+            .scan(range, wanted.after, items_left, bytes_left)?;
         let scanned = Page::from(scanned);
+
         bytes += scanned.bytes();
         page.entries.extend(scanned.entries);
         page.next = scanned.next;
@@ -65,6 +74,7 @@ pub(crate) fn read(
             break;
         }
     }
+
     page.further = further(ring, wanted.partitions, end);
     Ok(page)
 }
@@ -79,29 +89,35 @@ pub(crate) fn read(
 pub(crate) async fn read_for(
     base: &Base,
     hints: &Hints,
-    heir: NodeId,
+    new_owner: NodeId,
     ring: &dyn Placement,
     wanted: Wanted<'_>,
 ) -> Result<Page, ReplicaError> {
-    let is_waiting = hints.oldest_ms(heir).is_some();
+    // While hints wait for the new owner, a page stays within one partition. Going on to the next
+    // would declare the first one complete.
+    let is_waiting = hints.oldest_ms(new_owner).is_some();
     let first = wanted.partitions.get(..1).unwrap_or_default();
     let wanted = Wanted {
         partitions: if is_waiting { first } else { wanted.partitions },
         ..wanted
     };
     let mut page = read(base, ring, &wanted)?;
+
+    // End the page before a large object, and leave that to hinted handoff.
     if let Some(at) = page.entries.iter().position(Entry::is_large) {
         let large = page.entries.swap_remove(at).key;
         page.entries.truncate(at);
-        let held = hints.hold(&large, heir)?;
+        let held = hints.hold(&large, new_owner)?;
         // The next page continues after this object, so its hint must be durable.
         base.store.wait_fsync(held).await?;
         page.further = further(ring, wanted.partitions, large.token());
         page.next = Some(large);
         return Ok(page);
     }
+
+    // Keep the partition open while one of its hints is undelivered.
     let is_held = match first {
-        [id] if is_waiting => hints.holds_within(heir, ring.range_of(*id)),
+        [id] if is_waiting => hints.holds_within(new_owner, ring.range_of(*id)),
         _ => Ok(false),
     };
     if page.next.is_none() && is_held? {

@@ -27,13 +27,16 @@ pub(super) fn convert(snapshot: &Path, to: &Path, kind: EngineKind) -> Result<()
     if source.lost_synced_writes() {
         return Err(damaged(snapshot, "synced writes are missing"));
     }
+
     let target = engine::open(&NodeConfig {
         data_dir: to.to_owned(),
         engine: kind,
         ..NodeConfig::default()
     })?;
-    // Only the node knows whether its cluster has left the older releases.
+    // Keep the format that older releases read. Only the running node knows whether its cluster
+    // still needs that.
     target.hold_format(true);
+
     let entries = source.snapshot();
     let mut batch = Batch::new();
     let mut bytes = 0;
@@ -51,6 +54,7 @@ pub(super) fn convert(snapshot: &Path, to: &Path, kind: EngineKind) -> Result<()
             }
         }
     }
+
     target.write(batch)?;
     Ok(target.sync()?)
 }

@@ -22,15 +22,16 @@ use crate::{EngineKind, Error};
 /// # Errors
 /// [`Error::Restore`] names the folder that prevents the restore; [`Error::Storage`] if the
 /// snapshot cannot be opened.
-pub fn restore(order: &Restore) -> Result<(), Error> {
-    let snapshot = &order.snapshot;
-    let data_dir = &order.data_dir;
+pub fn restore(request: &Restore) -> Result<(), Error> {
+    let snapshot = &request.snapshot;
+    let data_dir = &request.data_dir;
     if FolderKind::of(snapshot).is_none() {
         return Err(refused(
             snapshot,
             "it is not a snapshot: it contains no store",
         ));
     }
+
     let draft = Draft::begin(data_dir).map_err(|error| refused(data_dir, error))?;
     let found = in_the_way(data_dir, snapshot).map_err(|error| refused(data_dir, error))?;
     if let Some(name) = found {
@@ -42,7 +43,8 @@ pub fn restore(order: &Restore) -> Result<(), Error> {
             ),
         ));
     }
-    match order.engine {
+
+    match request.engine {
         EngineKind::Auto => {
             copy(snapshot, draft.path()).map_err(|error| refused(data_dir, error))?;
         }
@@ -52,7 +54,8 @@ pub fn restore(order: &Restore) -> Result<(), Error> {
         }
         engine => convert(snapshot, draft.path(), engine)?,
     }
-    prepare(draft.path(), order)?;
+
+    prepare(draft.path(), request)?;
     share_owner(data_dir, draft.path()).map_err(|error| refused(data_dir, error))?;
     Ok(draft.publish()?)
 }
@@ -86,9 +89,9 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     File::open(to)?.sync_all()
 }
 
-fn prepare(draft: &Path, order: &Restore) -> Result<(), Error> {
+fn prepare(draft: &Path, request: &Restore) -> Result<(), Error> {
     let engine = open_folder(draft, Family::CLUSTER)?;
-    restore_on(engine.into(), order)
+    restore_on(engine.into(), request)
 }
 
 /// A service often runs as a user of its own, and the operator as another one.

@@ -53,67 +53,70 @@ impl Restore {
     }
 }
 
-/// Prepares a copy of a snapshot that is open in `engine`. The folders of `order` are only named in
+/// Prepares a copy of a snapshot that is open in `engine`. The folders of `request` are only named in
 /// errors. Leaves the store as after a crash, so that it uses new epochs.
 ///
 /// # Errors
 /// [`Error::Restore`] if the snapshot cannot be used; [`Error::Storage`] if it cannot be read.
-pub fn restore_on(engine: Arc<dyn Engine>, order: &Restore) -> Result<(), Error> {
+pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Error> {
     let Some(node) = ObjectStore::owner(engine.as_ref())? else {
-        return Err(refused(&order.snapshot, NO_NODE));
+        return Err(refused(&request.snapshot, NO_NODE));
     };
     let has_only_copies =
         saved_state::facts_in(engine.as_ref())?.is_some_and(|facts| facts.current.replicas < 2);
     if has_only_copies && Loss::are_keys_unknown(engine.lost_synced_writes(), &engine.losses()) {
         return Err(refused(
-            &order.snapshot,
+            &request.snapshot,
             "it has lost writes that no replica has: take another snapshot, or accept the loss \
              in a copy of this one with `dynamokv verify FOLDER --accept-loss`",
         ));
     }
+
     // The seed serves to draw epochs, and none is drawn here.
-    let store = ObjectStore::open(engine, StoreOptions::new(node, order.now_ms))?;
-    match order.new_cluster {
+    let store = ObjectStore::open(engine, StoreOptions::new(node, request.now_ms))?;
+    match request.new_cluster {
         None => {
-            check_age(&store, order)?;
+            check_age(&store, request)?;
             saved_state::save_full_refill(&store)?;
         }
         Some(id) => {
-            move_to_new_cluster(&store, id, &order.snapshot)?;
+            move_to_new_cluster(&store, id, &request.snapshot)?;
             if store.engine().lost_synced_writes() {
                 saved_state::save_full_refill(&store)?;
             }
         }
     }
-    // More than the cluster has seen of this node, so that the older copy is accepted.
+
+    // Raise heartbeats and generation above all that the cluster has seen of this node. Otherwise
+    // the members would refuse the snapshot as a stale disk.
     if let Some(alive) = saved_state::load_liveness(&store)? {
-        let (at_ms, newest_at_ms) = match order.new_cluster {
+        let (at_ms, newest_at_ms) = match request.new_cluster {
             None => (alive.at_ms, alive.newest_at_ms),
             // A new cluster has deleted nothing yet.
-            Some(_) => (order.now_ms, order.now_ms),
+            Some(_) => (request.now_ms, request.now_ms),
         };
         let alive = LivenessRecord {
             at_ms,
             newest_at_ms,
-            heartbeats: alive.heartbeats.max(order.now_ms),
+            heartbeats: alive.heartbeats.max(request.now_ms),
         };
         saved_state::save_liveness_blocking(&store, alive)?;
     }
-    Ok(store.raise_generation(order.now_ms)?)
+    Ok(store.raise_generation(request.now_ms)?)
 }
 
-fn check_age(store: &ObjectStore, order: &Restore) -> Result<(), Error> {
+fn check_age(store: &ObjectStore, request: &Restore) -> Result<(), Error> {
     let made_ms = saved_state::load_liveness(store)?.map_or(0, |alive| alive.newest_at_ms);
-    if order.now_ms.saturating_sub(made_ms) <= order.grace_ms {
+    if request.now_ms.saturating_sub(made_ms) <= request.grace_ms {
         return Ok(());
     }
     Err(refused(
-        &order.snapshot,
+        &request.snapshot,
         format!(
             "it is older than the {} s (`tombstone-grace-s`) for which the cluster keeps \
              tombstones, and would bring deleted keys back: start an empty node in its place \
              (`--replace`)",
-            order.grace_ms / 1_000
+            request.grace_ms / 1_000
         ),
     ))
 }
@@ -142,6 +145,7 @@ fn move_to_new_cluster(
             "it belongs to the cluster whose id was given: give a new id",
         ));
     }
+
     facts.cluster_id = cluster.get();
     saved_state::save_restored_cluster(store, &facts)
 }

@@ -1,9 +1,23 @@
-//! Tombstone garbage collection: deletes a tombstone once no replica can bring the old value back.
+//! Tombstone garbage collection: deletes a tombstone once no node can bring the old value back.
 //!
-//! The first owner of a partition asks every member whether it holds anything older than the
-//! tombstone, and saves when all have confirmed that they do not. After the grace time it asks
-//! again, and then all owners delete exactly this state. `docs/deletes.md` explains why that is
-//! enough. The agenda says when a tombstone is due, so each costs the same however many others wait.
+//! The first owner of a partition collects its tombstones. Each goes through these steps:
+//!
+//! 1. **Wait** until the operations that began before the delete have ended ([`ripe_after`]).
+//! 2. **Confirm.** Every member is asked, since a stand-in or a former owner may have an old value
+//!    too. An owner agrees if it has exactly this tombstone, any other member if it has that or
+//!    nothing. If all agree, the collector saves the time and the number of the ring.
+//! 3. **Wait for the grace time.** After it, any copy of a disk that still has the old value is too
+//!    old to be restored. A membership change voids the confirmation.
+//! 4. **Remove.** Every member is asked again. Then the other owners delete the tombstone, and the
+//!    collector last, so that it can try again after a failure.
+//!
+//! [`schedule`] decides which step is next, and shortens the way for values that expire. The
+//! [`Agenda`] is a queue in memory of the tombstones that are due soon; writes and [`search`] fill
+//! it. [`answer`] is the side of the members that are asked.
+//!
+//! Invariant: a tombstone is deleted only after every member has agreed, durably, under one ring
+//! and with no membership change open. So one member that is down delays all collection.
+//! `docs/deletes.md` shows for each place of an old value why that is enough.
 
 mod schedule;
 mod search;
@@ -46,6 +60,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Answer of a node in the minute after a pause of its process.
 const PAUSED: &str = "this process was paused in the last minute; earlier operations may still run";
 
+/// A tombstone as [`CollectRequest`] names it: its key, and the hash of its exact state.
 type Found = (ObjectKey, StateHash);
 
 /// What the collection of tombstones uses, and what it waits for.
@@ -91,7 +106,7 @@ pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
     let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
     let mut search = Search::default();
     loop {
-        let mut round = Round {
+        let mut period = Period {
             gc,
             worker,
             view: gc.cluster.view(),
@@ -99,9 +114,10 @@ pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
             deleted: 0,
             delays: BTreeMap::new(),
         };
-        while Instant::now() < round.ends {
+
+        while Instant::now() < period.ends {
             let began = Instant::now();
-            match round.step(&mut search).await {
+            match period.step(&mut search).await {
                 Ok(Some(overdue)) => worker.pace(began, overdue).await,
                 Ok(None) => worker.rest(interval.min(EVERY)).await,
                 Err(error) => {
@@ -110,10 +126,11 @@ pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
                 }
             }
         }
-        if round.deleted > 0 {
-            tracing::info!(objects = round.deleted, "tombstones deleted");
+
+        if period.deleted > 0 {
+            tracing::info!(objects = period.deleted, "tombstones deleted");
         }
-        gc.delays.replace(round.delays);
+        gc.delays.replace(period.delays);
     }
 }
 
@@ -139,8 +156,8 @@ struct Due {
     overdue: Option<Duration>,
 }
 
-/// One `tombstone-interval-ms` of work. The members are asked about a tombstone at most once in it.
-struct Round<'a> {
+/// One `tombstone-interval-ms` of work. A tombstone whose step fails waits for the next period.
+struct Period<'a> {
     gc: &'a TombstoneGc,
     worker: &'a Worker,
     /// The view of the present step.
@@ -150,9 +167,9 @@ struct Round<'a> {
     delays: BTreeMap<NodeId, String>,
 }
 
-impl Round<'_> {
-    /// Handles a page of tombstones, and returns how overdue it was; `None` if there is nothing to
-    /// do. That is also so while a membership change is open, or the time is not confirmed.
+impl Period<'_> {
+    /// Handles a page of tombstones, and returns how overdue it was. Returns `None` if nothing is
+    /// due, a membership change is open, or the clock is too uncertain to measure ages.
     async fn step(&mut self, search: &mut Search) -> Result<Option<Duration>, crate::Error> {
         let gc = self.gc;
         self.view = gc.cluster.view();
@@ -165,36 +182,44 @@ impl Round<'_> {
             change: self.view.fence.number,
             now_ms,
         };
-        let has_searched = search.step(gc, (&self.view, &schedule), self.worker);
+
+        // Fill the agenda, and advance the tombstones that are due.
+        let has_searched = search.step(gc, &self.view, &schedule, self.worker);
         let due = self.take_due(&schedule);
         let confirmed = self.confirm(&due.confirmation, &schedule).await;
         let removed = self.remove(&due.removal).await;
+
+        // Tombstones that did not advance are tried again in the next period, also after an error.
         let done: BTreeSet<_> = confirmed.iter().chain(&removed).flatten().collect();
         let asked = due.confirmation.iter().chain(&due.removal);
         for (key, hash) in asked.filter(|(_, hash)| !done.contains(hash)) {
             gc.agenda.put_back(key, *hash, self.ends);
         }
+
         confirmed.and(removed)?;
         Ok(due.overdue.or(has_searched.then_some(Duration::ZERO)))
     }
 
-    /// Takes a page of entries from the agenda. It forgets those that are outdated, and those that
-    /// another node collects.
+    /// Takes a page of due tombstones from the agenda, and sorts them by their next step. Drops
+    /// those whose key was written since, and those that another node collects.
     fn take_due(&self, schedule: &Schedule<'_>) -> Due {
         let gc = self.gc;
         let now = Instant::now();
         let mut due = Due::default();
         let mut bytes = 0;
+
         for (key, hash, at) in std::iter::from_fn(|| gc.agenda.take_due(now)).take(PAGE_ITEMS) {
             due.overdue.get_or_insert(now - at);
             if self.view.current.owners(key.token()).first() != Some(&gc.me) {
                 continue;
             }
+
             let found = gc.store.tombstone(&key, hash);
             let found = found.inspect_err(|error| self.worker.note(error));
             let Ok(Some((state, proof))) = found else {
                 continue;
             };
+
             bytes += key.key().len();
             match schedule.needs(&key, proof, state.context().expires_by_ms()) {
                 Needs::Confirmation => due.confirmation.push((key, hash)),
@@ -208,15 +233,17 @@ impl Round<'_> {
         due
     }
 
-    /// Looks at a tombstone again when the time that is `left` has passed, or leaves it to a search.
+    /// Puts a tombstone back on the agenda, due after `left`. If that is after the next search of
+    /// the index, the tombstone takes no memory: a search finds it again.
     fn wait(&self, key: &ObjectKey, hash: StateHash, left: Duration, schedule: &Schedule<'_>) {
         if left <= schedule.horizon() {
             self.gc.agenda.put_back(key, hash, Instant::now() + left);
         }
     }
 
-    /// Saves since when no member has anything older, and returns of which tombstones. This is
-    /// written after the tombstone itself, and so is never durable without it.
+    /// Asks all members, saves a confirmation for each tombstone to which all agree, and returns
+    /// these tombstones. The confirmation follows its tombstone in the log, so no crash leaves it
+    /// alone.
     async fn confirm(
         &mut self,
         tombstones: &[Found],
@@ -226,6 +253,7 @@ impl Round<'_> {
         let Some(since_ms) = self.gc.clock.confirmed_ms() else {
             return Ok(Vec::new());
         };
+
         let change = self.view.fence.number;
         for (key, hash) in &agreed {
             let proof = TombstoneConfirmation { change, since_ms };
@@ -235,18 +263,22 @@ impl Round<'_> {
         Ok(agreed.into_iter().map(|(_, hash)| hash).collect())
     }
 
-    /// Deletes the tombstones that all members confirm, first at the other owners, and returns them.
-    /// If the ring has changed meanwhile this node keeps them, and the others get them back.
+    /// Asks all members again, deletes the tombstones to which all agree, and returns them. The
+    /// other owners delete first.
     async fn remove(&mut self, tombstones: &[Found]) -> Result<Vec<StateHash>, crate::Error> {
         let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
         let gone = self.ask(CollectStep::Drop, agreed).await?;
         if gone.is_empty() {
             return Ok(Vec::new());
         }
+
+        // If a membership change has begun meanwhile, the answers may not cover all members. This
+        // node keeps its tombstones then, and anti-entropy returns them to the other owners.
         let (_guard, view) = self.gc.coordinator.begin();
         if view.fence != self.view.fence || view.next.is_some() {
             return Ok(Vec::new());
         }
+
         for (key, hash) in &gone {
             self.gc.store.delete_tombstone(key, *hash)?;
         }
@@ -278,6 +310,8 @@ impl Round<'_> {
         if tombstones.is_empty() {
             return Ok(tombstones);
         }
+
+        // Find the nodes to ask, each with the indices of its tombstones.
         let gc = self.gc;
         let live = Arc::clone(&self.view.live);
         let members = all_members(gc, &self.view);
@@ -287,13 +321,16 @@ impl Round<'_> {
             .into_iter()
             .filter(|(to, _)| live.contains(to) || !planted::is(Bug::TombstoneCollectedEarly));
         let by_recipient: Vec<(NodeId, Vec<usize>)> = by_recipient.collect();
+
+        // If one of them is down, the step cannot succeed, so no node is asked.
         let down = by_recipient.iter().filter(|(to, _)| !live.contains(to));
         let down = down.map(|(to, _)| (*to, "it is down".to_owned()));
         self.delays.extend(down);
         if let Some((to, _)) = by_recipient.iter().find(|(to, _)| !live.contains(to)) {
-            // No other member is asked: the step fails without this one.
             return Err(ReplicaError::Unreachable(format!("{to} is down")).into());
         }
+
+        // Ask them, a limited number at a time.
         let mut answers = Vec::with_capacity(by_recipient.len());
         for some in by_recipient.chunks(ASKED_AT_ONCE) {
             let asked = some.iter().map(|(to, indices)| {
@@ -314,6 +351,8 @@ impl Round<'_> {
             });
             answers.extend(join_all(asked).await);
         }
+
+        // Collect the votes, and note for operators which members delay the collection.
         let mut failure = None;
         let mut agreed = Vec::with_capacity(answers.len());
         for ((_, indices), (from, answer)) in by_recipient.into_iter().zip(answers) {
@@ -336,9 +375,12 @@ impl Round<'_> {
         if let Some(error) = failure {
             return Err(error.into());
         }
+
+        // After a pause of this process, one of its operations may still be sending an old value.
         if !gc.pauses.no_recent_pause(Instant::now()) {
             return Err(ReplicaError::Failed(PAUSED.to_owned()).into());
         }
+
         let agreed = accepted_by_all(tombstones.len(), &agreed);
         let found = tombstones.into_iter().zip(agreed);
         Ok(found
@@ -358,6 +400,7 @@ pub(crate) async fn answer(
     fence: Fence,
     request: CollectRequest,
 ) -> Result<Vec<bool>, ReplicaError> {
+    // The collector must have asked the members of the ring that this node knows.
     let (_guard, view) = gc.coordinator.begin();
     view.fence.admit(&fence, view.required)?;
     if view.fence != fence || view.next.is_some() {
@@ -366,9 +409,12 @@ pub(crate) async fn answer(
         }
         .into());
     }
+
+    // An operation that was suspended with this process may still store or send an old value.
     if !gc.pauses.no_recent_pause(Instant::now()) {
         return Err(ReplicaError::Failed(PAUSED.to_owned()));
     }
+
     let mut newest: Option<WriteSeq> = None;
     let mut agreed = Vec::with_capacity(request.tombstones.len());
     for (key, hash) in &request.tombstones {
@@ -384,13 +430,15 @@ pub(crate) async fn answer(
                 newest = newest.max(Some(seq));
                 agreed.push(agrees);
             }
-            // A no is always safe, and delays no other key.
+            // Disagreeing only keeps this tombstone. An error would delay the whole page.
             Err(error) => {
                 tracing::debug!(%key, %error, "tombstone not checked");
                 agreed.push(false);
             }
         }
     }
+
+    // Without the sync, a power loss could bring back an old value after this node has agreed.
     if let Some(newest) = newest {
         gc.store.wait_fsync(newest).await?;
     }
@@ -407,6 +455,8 @@ fn has_nothing_older(
     let settled = gc.store.update_locked(key, |state, _| {
         state.is_none_or(|(_, hash)| hash == tombstone)
     })?;
+
+    // A copy without a hint would stay here and block the tombstone: wake the cleanup for it.
     if !settled.output && !gc.hints.is_held(key)? {
         gc.hints.unowned_found();
     }

@@ -1,4 +1,13 @@
-//! Decides what a tombstone needs next, and when.
+//! Decides which step of the collection a tombstone needs next, and when. It does no I/O.
+//!
+//! A tombstone is due for removal at the earlier of two times:
+//!
+//! - The grace time has passed since all members confirmed it under the present ring.
+//! - The key has only ever had values that expire, all have expired, and their writes can no longer
+//!   be repeated. The tombstone is *harmless* to lose then, and needs no earlier confirmation.
+//!
+//! Invariant: at either time, no disk that may still be restored has a deleted value that a reader
+//! would get.
 
 use std::time::Duration;
 
@@ -15,8 +24,11 @@ const HORIZON_MAX: Duration = Duration::from_secs(3_600);
 /// What a tombstone needs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Needs {
+    /// All members must confirm it, which starts the grace time.
     Confirmation,
+    /// It must wait for this long.
     Time(Duration),
+    /// It can be deleted, if all members agree.
     Removal,
 }
 
@@ -35,7 +47,8 @@ impl Schedule<'_> {
         HORIZON_MAX.min(self.config.tombstone_grace() / 4)
     }
 
-    /// `expires_by_ms` is the latest expiry of the key's values, if all that it ever had expire.
+    /// Returns the next step of a tombstone. `proof` is its saved confirmation. `expires_by_ms` is
+    /// the latest expiry of the key's values, if all values that the key ever had expire.
     pub(super) fn needs(
         &self,
         key: &ObjectKey,
@@ -45,9 +58,11 @@ impl Schedule<'_> {
         let harmless_in = expires_by_ms.map_or(Duration::MAX, |at_ms| self.harmless_in(at_ms));
         let left = match self.grace_left(key, proof) {
             Some(left) => left.min(harmless_in),
+            // A confirmation would be wasted: its grace time would end no sooner.
             None if harmless_in <= self.grace(key) => harmless_in,
             None => return Needs::Confirmation,
         };
+
         if left.is_zero() {
             Needs::Removal
         } else {
@@ -55,8 +70,9 @@ impl Schedule<'_> {
         }
     }
 
-    /// Returns what is left of the grace time; `None` without a valid confirmation. That counts for
-    /// one ring only, and not if it is from the future, since a clock was set back then.
+    /// Returns what is left of the grace time, or `None` without a valid confirmation. A
+    /// confirmation is void under another ring, and if its time is in the future, which shows that
+    /// a clock was set back.
     pub(super) fn grace_left(
         &self,
         key: &ObjectKey,
@@ -67,16 +83,17 @@ impl Schedule<'_> {
         Some(self.grace(key).saturating_sub(age))
     }
 
-    /// Returns how long a confirmed tombstone is kept. With a longest ttl, all values that it covers
-    /// have expired after that time.
+    /// Returns how long a confirmed tombstone is kept: `tombstone-grace-s`, or less if the
+    /// keyspace's `ttl-max` makes all deleted values expire sooner.
     pub(super) fn grace(&self, key: &ObjectKey) -> Duration {
         if planted::is(Bug::TombstoneCollectedEarly) {
             return Duration::ZERO;
         }
+
         let keyspace = self.keyspaces.get(key.keyspace());
         let ttl_max_s = keyspace.ttl_max_s.filter(|_| !keyspace.pending);
         let expired = ttl_max_s.map_or(Duration::MAX, |ttl_s| {
-            // The time was uncertain at the write and at the confirmation, and is now.
+            // The clock may be off three times: at the write, at the confirmation, and now.
             Duration::from_secs(ttl_s.get()) + 3 * clock::skew_max(self.config)
         });
         expired.min(self.config.tombstone_grace())
@@ -91,6 +108,7 @@ impl Schedule<'_> {
         if planted::is(Bug::ExpiryNotAwaited) {
             return Duration::ZERO;
         }
+
         let repeats = self.config.idempotency_window() + self.config.operations_ended_after();
         let harmless = Duration::from_millis(expires_by_ms) + repeats;
         harmless.saturating_sub(Duration::from_millis(self.now_ms))

@@ -1,5 +1,9 @@
 //! Searches the index for tombstones that the agenda lacks: those from before a start or a
-//! membership change, and those that were not due for a long time.
+//! membership change, those that were not due for a long time, and those for which it had no room.
+//!
+//! A pass goes through the partitions of which this node is the first owner, a page at a time, and
+//! adds the tombstones that are due before the next pass. So the agenda may forget any tombstone:
+//! that delays its collection, but never prevents it.
 
 use std::time::Duration;
 
@@ -18,10 +22,31 @@ const PARTITIONS_AT_ONCE: u32 = 256;
 /// Passes over the partitions of which this node is the first owner.
 #[derive(Default)]
 pub(super) struct Search {
-    /// When the last pass began, and the number of its ring.
-    began: Option<(Instant, u64)>,
+    last_pass: Option<PassStart>,
     /// Where the pass continues; `None` after its end.
-    next: Option<(PartitionId, Option<Cursor>)>,
+    next: Option<Position>,
+}
+
+#[derive(Clone, Copy)]
+struct PassStart {
+    at: Instant,
+    /// Number of the membership change that made the ring.
+    change: u64,
+}
+
+/// A place in the index of tombstones.
+struct Position {
+    partition: PartitionId,
+    after: Option<Cursor>,
+}
+
+impl Position {
+    fn start_of(partition: PartitionId) -> Self {
+        Self {
+            partition,
+            after: None,
+        }
+    }
 }
 
 impl Search {
@@ -29,25 +54,38 @@ impl Search {
     pub(super) fn step(
         &mut self,
         gc: &TombstoneGc,
-        (view, schedule): (&View, &Schedule<'_>),
+        view: &View,
+        schedule: &Schedule<'_>,
         worker: &Worker,
     ) -> bool {
         let ring = &view.current;
         let change = view.fence.number;
-        let began = self.began.filter(|(_, of)| *of == change);
+
+        // Under a new ring a pass begins at once. Otherwise the last one must have ended first.
+        let last_pass = self.last_pass.filter(|pass| pass.change == change);
         let is_due = |at: Instant| at.elapsed() >= schedule.horizon() || gc.agenda.take_missed();
-        if began.is_none_or(|(at, _)| self.next.is_none() && is_due(at)) {
-            self.began = Some((Instant::now(), change));
-            self.next = Some((PartitionId(0), None));
+        if last_pass.is_none_or(|pass| self.next.is_none() && is_due(pass.at)) {
+            self.last_pass = Some(PassStart {
+                at: Instant::now(),
+                change,
+            });
+            self.next = Some(Position::start_of(PartitionId(0)));
         }
-        let Some((first, mut after)) = self.next.take_if(|_| gc.agenda.has_room()) else {
+        let Some(Position {
+            partition: first,
+            mut after,
+        }) = self.next.take_if(|_| gc.agenda.has_room())
+        else {
             return false;
         };
-        // The records of those that only wait are not worth reading.
+
+        // A tombstone whose grace time outlasts the next pass is skipped without reading its
+        // record.
         let is_wanted = |key: &ObjectKey, proof: Option<TombstoneConfirmation>| {
             let left = schedule.grace_left(key, proof);
             left.unwrap_or(Duration::ZERO) <= schedule.horizon()
         };
+
         let mut end = first.0;
         let mut added = 0;
         while end < ring.partitions().min(first.0 + PARTITIONS_AT_ONCE) && added < PAGE_ITEMS {
@@ -56,6 +94,7 @@ impl Search {
             if ring.owners_of(partition).first() != Some(&gc.me) {
                 continue;
             }
+
             let range = ring.range_of(partition);
             let after = after.take();
             let found = gc
@@ -65,16 +104,21 @@ impl Search {
                 worker.failed(format_args!("partition {partition}: {error}"));
                 (Vec::new(), None)
             });
+
             added += found.len();
             for tombstone in found {
                 gc.agenda.add(&tombstone.key, tombstone.hash);
             }
             if next.is_some() {
-                self.next = Some((partition, next));
+                self.next = Some(Position {
+                    partition,
+                    after: next,
+                });
                 return true;
             }
         }
-        self.next = (end < ring.partitions()).then_some((PartitionId(end), None));
+
+        self.next = (end < ring.partitions()).then_some(Position::start_of(PartitionId(end)));
         true
     }
 }
