@@ -7,7 +7,6 @@ mod deprecated;
 mod idempotency;
 mod object;
 mod object_store;
-mod pause;
 mod replica;
 mod request;
 pub mod testing;
@@ -16,7 +15,6 @@ mod write;
 
 pub use config::Config;
 pub use coordinator::{Coordinator, WallClock};
-pub use pause::{Clock, PauseDetector, RunPeriod};
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
@@ -31,7 +29,9 @@ pub use dynamokv_quorum::{
     ReplicaAnswer, ReplicaError, ReplicaState, RequestId, Retry, ScanAsk, ScanOp, Scanned, View,
     WritePlan, present_version,
 };
-pub use dynamokv_replication::{self as replication, Drain, DrainGuard, Membership, Scan};
+pub use dynamokv_replication::{
+    self as replication, Clock, Drain, DrainGuard, Membership, PauseDetector, RunPeriod, Scan,
+};
 pub use {
     bytes::Bytes, dynamokv_quorum as quorum, dynamokv_ring as ring, dynamokv_storage as storage,
     dynamokv_vclock as vclock,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{PauseDetector, RunPeriod};
+use dynamokv_replication::{PauseDetector, RunPeriod};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -27,4 +27,4 @@ pub use session::{Refusal, Session, TOKEN_HEADER};
 pub use slots::{ConnectionSlot, ConnectionSlots};
 pub use stream::FreshStream;
 
-pub use dynamokv_coordinator::PauseDetector;
+pub use dynamokv_replication::PauseDetector;

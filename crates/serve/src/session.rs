@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use dynamokv_coordinator::RequestId;
+use dynamokv_api::RequestId;
 use dynamokv_security::{Access, Attempts, Caller, Denied, Guard, Need, audit};
 use tokio::sync::watch;
 
