@@ -30,8 +30,8 @@ use crate::node::too_long;
 use crate::node_table::{NodeTable, Row};
 use crate::timestamp::Timestamp;
 use crate::{
-    ClusterFacts, Config, Error, Event, KEY_STOPPING, LocalNode, NodeState, Profile, Refusal,
-    Result, Seen, Snapshot, Status,
+    AddedSetting, ClusterFacts, Config, Error, Event, KEY_STOPPING, LocalNode, NodeState, Profile,
+    Refusal, Result, Seen, Snapshot, Status,
 };
 
 use clock::Clocks;
@@ -86,6 +86,8 @@ pub struct Gossip {
     left: BTreeMap<NodeId, Instant>,
     facts: Option<ClusterFacts>,
     partial_facts: Option<PartialFacts>,
+    /// See [`define_settings`](Self::define_settings).
+    pub(crate) added_settings: &'static [AddedSetting],
     rng: ChaCha8Rng,
     /// A random number that tells this process from others with the same node id.
     process: u64,
@@ -167,6 +169,7 @@ impl Gossip {
             heartbeats_allowed: u64::MAX,
             began: now,
             partial_facts: None,
+            added_settings: &[],
             process: rng.next_u64(),
             rng,
             generation_reported: None,

@@ -17,6 +17,7 @@ mod node;
 mod node_table;
 mod own_keys;
 mod ring_rules;
+mod settings;
 mod snapshot;
 mod stage;
 mod status;
@@ -41,6 +42,10 @@ pub use node::{
     NodeState, Profile, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
 };
 pub use own_keys::KEY_STOPPING;
+pub use settings::{
+    AddedSetting, ClusterSettings, Definition, Feature, KEY_FEATURES, KEY_PURGED, KEY_SETTINGS,
+    KEY_USAGE, KeyspaceDrops, KeyspaceSettings, UsageReport,
+};
 pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};
 pub use status::Status;

@@ -1,5 +1,4 @@
-//! What released programs name by a path of this crate, though it is no part of general gossip:
-//! former names, and DynamoKV's cluster settings and keyspaces. Other programs should not use it.
+//! Former names, for programs that still use them.
 
 use crate::GossipHandle;
 
@@ -7,11 +6,6 @@ use crate::GossipHandle;
 pub use dynamokv_gossip_core::{
     Beat, Beats, BucketRoster, Illegal, Pending, Probe, Reads, Target, Vouch, Wait, Wish, Wishes,
     Writes,
-};
-
-pub use dynamokv_gossip_core::{
-    ClusterSettings, Definition, Feature, KEY_FEATURES, KEY_PURGED, KEY_SETTINGS, KEY_USAGE,
-    KeyspaceDrops, KeyspaceSettings, UsageReport,
 };
 
 #[allow(missing_docs)]

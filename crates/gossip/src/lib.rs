@@ -27,4 +27,10 @@ pub use dynamokv_gossip_core::{
     WriteRings, Zone, format_ids, parse_ids,
 };
 
+// DynamoKV's cluster settings and keyspaces, which general gossip does not need.
+pub use dynamokv_gossip_core::{
+    AddedSetting, ClusterSettings, Definition, Feature, KEY_FEATURES, KEY_PURGED, KEY_SETTINGS,
+    KEY_USAGE, KeyspaceDrops, KeyspaceSettings, UsageReport,
+};
+
 pub use dynamokv_ring as ring;

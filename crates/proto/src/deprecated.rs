@@ -59,6 +59,7 @@ pub trait Proxy: KeyValue {
 
 /// A [`KeyValue`] as a [`Store`]. It learns the caller from its task, not from the call.
 #[doc(hidden)]
+#[deprecated(note = "use `dynamokv_api::Store`")]
 pub struct KeyValueStore<K>(pub Arc<K>);
 
 impl<K: KeyValue> Store for KeyValueStore<K> {

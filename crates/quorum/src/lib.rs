@@ -7,9 +7,11 @@ mod deprecated;
 mod error;
 mod key;
 mod merge;
+mod node_error;
 #[cfg(feature = "storage")]
 mod objects;
 mod plan;
+mod present_version;
 mod put;
 mod read;
 mod request_id;
@@ -27,9 +29,11 @@ pub use dynamokv_storage as storage;
 pub use error::{ErrorKind, QuorumError, ReplicaError};
 pub use key::Key;
 pub use merge::Merge;
+pub use node_error::Error;
 #[cfg(feature = "storage")]
 pub use objects::{GetAction, GetOp, GetVerdict, ReplicaAnswer, ReplicaState};
 pub use plan::{Fallbacks, LocalRole, ReadPlan, WritePlan};
+pub use present_version::present_version;
 pub use put::{PutAction, PutOp, PutVerdict};
 pub use read::{Found, ReadAction, ReadOp, ReadVerdict};
 pub use request_id::RequestId;

@@ -130,6 +130,7 @@ impl<S> Clone for KvHandler<S> {
 
 impl<S> KvHandler<S> {
     /// Calls `service` within the limits of `config`.
+    #[deprecated(note = "use `KvFrontEnd::new`")]
     pub fn new(service: Arc<S>, config: &ServerConfig) -> Self {
         Self {
             service,

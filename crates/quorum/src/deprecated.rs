@@ -1,19 +1,13 @@
-//! What released programs find in this crate, and a new one does not need: former names, and the
-//! error of a DynamoKV node.
+//! Former names, for programs that still use them.
 
 // The note of each says what to use instead.
 #![allow(missing_docs)]
-
-mod error;
-mod version;
 
 use std::sync::Arc;
 
 use dynamokv_ring::Token;
 
-pub use self::error::Error;
-pub use self::version::present_version;
-use crate::{QuorumMode, RECOVERING, View, WritePlan};
+use crate::{Error, QuorumMode, RECOVERING, View, WritePlan};
 
 #[deprecated(since = "0.1.0", note = "renamed to `RECOVERING`")]
 pub const FORGOTTEN: &str = RECOVERING;

@@ -2,6 +2,7 @@
 
 use dynamokv_ring::NodeId;
 
+use super::ON;
 use crate::ring_rules::RingRules;
 use crate::{ClusterSettings, Feature, Gossip, KEY_SETTINGS};
 
@@ -12,18 +13,20 @@ impl RingRules for Gossip {
     }
 
     fn follows_replicas(&self, id: NodeId) -> bool {
-        self.supports(id, Feature::Replicas)
+        self.supports(id, Feature::Replicas.name())
     }
 
     /// An earlier release would take partitions without their linearizable keys, and ignore the
     /// catalog and all settings of a keyspace with limits.
     fn may_enter(&self, id: NodeId) -> bool {
-        let lacks = |feature| !self.supports(id, feature);
-        !(lacks(Feature::Linearizable) && self.settings().has_linearizable()
-            || lacks(Feature::Catalog) && self.settings().is_on(Feature::Catalog)
-            || lacks(Feature::WriteOrder) && self.settings().is_on(Feature::WriteOrder)
-            || lacks(Feature::Receipts) && self.settings().is_on(Feature::Receipts)
-            || lacks(Feature::KeyspaceLimits) && self.settings().has_limits())
+        let lacks = |name| !self.supports(id, name);
+        let lacks_switch = self
+            .lasting_switches()
+            .any(|name| lacks(name) && self.settings().get(name) == Some(ON));
+
+        !(lacks_switch
+            || lacks(Feature::Linearizable.name()) && self.settings().has_linearizable()
+            || lacks(Feature::KeyspaceLimits.name()) && self.settings().has_limits())
     }
 
     fn needs_most_owners(&self) -> bool {

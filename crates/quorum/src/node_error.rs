@@ -1,11 +1,14 @@
 //! The error of a DynamoKV node. Released programs name it here, and match its variants.
+//!
+//! The enum is frozen, so that this crate does not grow with the product. A new cause gets its name
+//! in `dynamokv-api`, and travels as [`Error::Reported`].
 
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
-use super::version::PRESENT;
 use crate::error::list;
+use crate::present_version::PRESENT;
 use crate::{Answer, ErrorKind, QuorumError, Refusal};
 
 /// Why a DynamoKV node did not carry out a request, and whether it may have had an effect.
@@ -126,7 +129,8 @@ pub enum Error {
         /// Its message.
         message: String,
     },
-    /// As [`Relayed`](Self::Relayed), from a replica that names the cause for programs.
+    /// As [`Relayed`](Self::Relayed), from a node that names the cause for programs. This is also
+    /// the form of each cause that has no variant of its own.
     #[error("{message} (reported by {node})")]
     Reported {
         /// The node that coordinated.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::str::FromStr;
 
+use super::SHOWN_MAX;
 use crate::{ClusterSettings, Error, Feature};
 
 /// Settings of a keyspace. They hold for requests that do not say otherwise; `None` is the default
@@ -308,4 +309,3 @@ const EARLIER_TTL_S_MIN: u64 = 5;
 /// The same limits as those of a request.
 const TTL_S_MAX: u64 = 3_650 * 24 * 3_600;
 const VALUE_BYTES_LIMIT: u64 = 64 << 20;
-const SHOWN_MAX: usize = 64;
