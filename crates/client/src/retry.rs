@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dynamokv_api::{Failure, Method};
+use dynamokv_outbox::Backoff;
 use dynamokv_quorum::{ErrorKind, Retry};
 use dynamokv_ring::NodeId;
 
@@ -348,23 +349,26 @@ fn is_mistaken(failure: &Failure) -> bool {
 /// Pauses between attempts: exponential backoff. Half of each pause is random, the longest ones
 /// too, so that clients that failed together do not return together.
 pub(crate) struct Pauses {
-    next_max: Duration,
-    greatest: Duration,
+    limits: Backoff,
+    failures: u32,
     random: fastrand::Rng,
 }
 
 impl Pauses {
     pub(crate) fn new(config: &ClientConfig, seed: u64) -> Self {
         Self {
-            next_max: (config.backoff_min * 2).min(config.backoff_max),
-            greatest: config.backoff_max,
+            limits: Backoff {
+                min: config.backoff_min * 2,
+                max: config.backoff_max,
+            },
+            failures: 0,
             random: fastrand::Rng::with_seed(seed),
         }
     }
 
     pub(crate) fn next(&mut self) -> Duration {
-        let max = self.next_max;
-        self.next_max = (max * 2).min(self.greatest);
+        self.failures = self.failures.saturating_add(1);
+        let max = self.limits.after(self.failures);
         max.mul_f64((1.0 + self.random.f64()) / 2.0)
     }
 }

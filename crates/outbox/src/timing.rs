@@ -31,6 +31,17 @@ impl Backoff {
         self.min.saturating_mul(1 << doublings).min(self.max)
     }
 
+    /// A share of the wait [`after`](Self::after) this number of failures, from none to nearly all
+    /// of it, as the lowest 10 bits of `random` choose. So rivals that failed together do not return
+    /// together.
+    #[must_use]
+    pub fn jittered(self, failures: u32, random: u64) -> Duration {
+        const SHARES: u32 = 1_024;
+
+        let share = random as u32 % SHARES;
+        self.after(failures).saturating_mul(share) / SHARES
+    }
+
     /// The end of the wait that begins at `now`, after this number of failures in a row. It is at
     /// most one day away.
     #[must_use]

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use dynamokv_outbox::Backoff;
 use dynamokv_ring::NodeId;
 
 /// Least time between two probes of a peer that is suspected, or that fails them.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A peer is avoided for at least the first of these times. That doubles with each relapse, since a
-/// peer may pass probes and fail requests.
-const PENALTY_MIN: Duration = Duration::from_millis(200);
-const PENALTY_MAX: Duration = Duration::from_secs(5);
+/// The least time for which a peer is avoided. It doubles with each relapse, since a peer may pass
+/// probes and fail requests.
+const PENALTY: Backoff = Backoff {
+    min: Duration::from_millis(200),
+    max: Duration::from_secs(5),
+};
 
 /// Time after the last probe within which a failure is a relapse.
 const RELAPSE_WITHIN: Duration = Duration::from_secs(10);
@@ -45,8 +48,10 @@ pub struct Breakers(BTreeMap<NodeId, Breaker>);
 #[derive(Debug, Default)]
 struct Breaker {
     health: PeerHealth,
-    /// When it last opened, and the least time for which it stays open.
-    opened: Option<(Instant, Duration)>,
+    /// The end of the least time for which it stays open.
+    penalty_end: Option<Instant>,
+    /// How often it has opened in a row: once, and once for each relapse.
+    openings: u32,
     probed: Option<Instant>,
     is_probing: bool,
 }
@@ -120,15 +125,15 @@ impl Breaker {
         }
 
         let is_relapse = self.probed.is_some_and(|at| now < at + RELAPSE_WITHIN);
-        let penalty = match self.opened {
-            Some((_, penalty)) if is_relapse => PENALTY_MAX.min(penalty * 2),
-            _ => PENALTY_MIN,
+        self.openings = match is_relapse {
+            true => self.openings.saturating_add(1),
+            false => 1,
         };
-        self.opened = Some((now, penalty));
+        self.penalty_end = Some(PENALTY.until(self.openings, now));
     }
 
     fn penalty_left(&self, now: Instant) -> Duration {
-        let end = self.opened.map_or(now, |(at, penalty)| at + penalty);
+        let end = self.penalty_end.unwrap_or(now);
         end.saturating_duration_since(now)
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dynamokv_api::{
     ErrorKind, Failure, Get, Operation, Reason, Request, Response, Store, Values, Write,
 };
+use dynamokv_outbox::Backoff;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol};
 use dynamokv_security::Access;
 use dynamokv_serve::Account;
@@ -19,9 +20,11 @@ use crate::database::Database;
 use crate::fault::Fault;
 use crate::stall::Arrival;
 
-/// The pause before another attempt doubles from the first to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pauses between attempts.
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_millis(5),
+    max: Duration::from_millis(200),
+};
 /// Longest wait for a keyspace that is being created.
 const CREATION_MAX: Duration = Duration::from_secs(7);
 
@@ -124,7 +127,7 @@ impl<'a> Keyspace<'a> {
     /// settled instead: the store returns its answer, or promises that it never will be applied.
     pub(crate) async fn retry(&self, mut request: Request) -> Result<Response, Fault> {
         let mut began = Instant::now();
-        let mut pause = PAUSE_MIN;
+        let mut failures = 0;
         let mut is_in_doubt = false;
         let mut can_write = request.method().is_write() && !request.key.is_empty();
         // The age of the first attempt at `began`.
@@ -161,6 +164,8 @@ impl<'a> Keyspace<'a> {
                 continue;
             }
 
+            failures += 1;
+            let pause = PAUSES.after(failures);
             let patience = self.patience(&failure, is_in_doubt);
             if patience.is_none_or(|patience| began.elapsed() + pause > patience) {
                 self.is_failing.fetch_or(patience.is_some(), Relaxed);
@@ -174,7 +179,6 @@ impl<'a> Keyspace<'a> {
                 });
             }
             sleep(pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
         }
     }
 

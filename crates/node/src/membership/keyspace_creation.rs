@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{ClusterFacts, KeyspaceSettings, Status};
+use dynamokv_handoff::Backoff;
 use dynamokv_ring::{NodeId, TokenRange};
 use dynamokv_storage::{Keyspace, visible_values};
 use futures_util::future::join_all;
@@ -34,21 +35,27 @@ pub(crate) async fn run(
     worker: &Worker,
 ) -> Ended {
     let mut searched = None;
-    let mut pause = PAUSE_MIN;
-    let longest = base.config.gossip_interval();
+    let pauses = Backoff {
+        min: PAUSE_MIN,
+        max: base.config.gossip_interval(),
+    };
+    let mut looks = 1;
+
     loop {
         if !base.keyspaces.has_pending() {
             *metadata.creations.lock() = Default::default();
-            pause = longest;
+            looks = u32::MAX;
         } else if metadata.catalog.is_on() {
             step(base, metadata, registers, worker).await?;
         } else {
             super::gossiped_creation::step(base, metadata, registers, &mut searched).await?;
         }
+
         let _idle = worker.resting();
-        pause = match tokio::time::timeout(pause, metadata.create_now.notified()).await {
-            Ok(()) => PAUSE_MIN,
-            Err(_) => longest.min(pause * 2),
+        let pause = pauses.after(looks);
+        looks = match tokio::time::timeout(pause, metadata.create_now.notified()).await {
+            Ok(()) => 1,
+            Err(_) => looks.saturating_add(1),
         };
     }
 }

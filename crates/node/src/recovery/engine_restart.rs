@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
+use dynamokv_handoff::Backoff;
 use dynamokv_storage::{Engine, Error as StorageError};
 use futures_util::future::BoxFuture;
 
@@ -16,8 +17,10 @@ use crate::local::problems::{Kind, LOST_WRITES};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Shortest and longest pause before an attempt to start again.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_secs(1),
+    max: Duration::from_secs(30),
+};
 
 /// Reports that synced writes are missing, until this node is refilled.
 pub(crate) fn report_loss(base: &Base) {
@@ -81,13 +84,13 @@ pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool
 pub(crate) async fn retry<R>(
     mut attempt: impl FnMut() -> BoxFuture<'static, Result<R, Error>>,
 ) -> Result<R, Error> {
-    let mut pause = PAUSE_MIN;
+    let mut failures = 1;
     loop {
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep(PAUSES.after(failures)).await;
         match attempt().await {
             Err(error) if !needs_an_operator(&error) => {
-                tracing::warn!(%error, next_in = ?pause, "restart failed");
+                failures += 1;
+                tracing::warn!(%error, next_in = ?PAUSES.after(failures), "restart failed");
             }
             done => return done,
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
+use dynamokv_handoff::Backoff;
 use dynamokv_register::{Action, Outcome, Proposal, Register, Slot, Verdict, Vote};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_storage::planted::{self, Bug};
@@ -18,9 +19,11 @@ use super::peers::{Peers, epoch};
 use super::queue::Queue;
 use crate::base::lost;
 
-/// The pause before another attempt is random, and its limit doubles from the first to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(128);
+/// Limits of the random pause before another attempt.
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_millis(2),
+    max: Duration::from_millis(128),
+};
 
 /// A quorum has accepted this node's ballot, and so has promised it the next one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +51,8 @@ pub(super) struct Proposer<'a> {
     encoded_key: Bytes,
     partition: PartitionId,
     deadline: Instant,
-    pause: Duration,
+    /// Number of pauses so far.
+    pauses: u32,
     /// The answers to the last phase.
     pub(super) answers: Vec<Answer>,
 }
@@ -63,7 +67,7 @@ impl<'a> Proposer<'a> {
             encoded_key: key.encode(),
             partition,
             deadline,
-            pause: PAUSE_MIN,
+            pauses: 0,
             answers: Vec::new(),
         }
     }
@@ -312,12 +316,12 @@ impl<'a> Proposer<'a> {
     /// Waits before another attempt, which uses the current view. Fails if none can succeed.
     async fn pause(&mut self) -> Result<(), Error> {
         let registers = self.peers.registers;
-        let share = (registers.ballots.random() % 1_024) as u32;
-        let until = Instant::now() + self.pause * share / 1_024;
+        let until = Instant::now() + PAUSES.jittered(self.pauses + 1, registers.ballots.random());
         if until >= self.deadline || !self.has_live_quorum() {
             return Err(self.no_majority());
         }
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+
+        self.pauses += 1;
         sleep_until(until).await;
         self.peers = Peers::new(registers, registers.cluster.view(), self.partition);
         Ok(())

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_handoff::Backoff;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::planted::{self, Bug};
@@ -33,9 +34,11 @@ use crate::base::Base;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// The pause before another attempt is random, and its limit doubles from the first to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(8);
-const PAUSE_MAX: Duration = Duration::from_millis(512);
+/// Limits of the random pause before another attempt.
+const PAUSES: Backoff = Backoff {
+    min: Duration::from_millis(8),
+    max: Duration::from_millis(512),
+};
 /// Interval at which a live member is asked again that does not use the catalog yet.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -48,7 +51,7 @@ pub(crate) struct Proposer<'a> {
     catalog: &'a Catalog,
     id: u64,
     deadline: Instant,
-    pause: Duration,
+    failures: u32,
     /// The members that have not acknowledged an entry which this proposer has committed.
     pub(crate) lacking: BTreeSet<NodeId>,
 }
@@ -69,7 +72,7 @@ impl<'a> Proposer<'a> {
             catalog,
             id: catalog.random(),
             deadline: Instant::now() + within,
-            pause: PAUSE_MIN,
+            failures: 0,
             lacking: BTreeSet::new(),
         }
     }
@@ -310,16 +313,13 @@ impl<'a> Proposer<'a> {
     }
 
     async fn pause(&mut self) -> Result<(), AdminError> {
-        let share = (self.catalog.random() % 1_024) as u32;
-        sleep_until(
-            self.deadline
-                .min(Instant::now() + self.pause * share / 1_024),
-        )
-        .await;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        self.failures += 1;
+        let pause = PAUSES.jittered(self.failures, self.catalog.random());
+        sleep_until(self.deadline.min(Instant::now() + pause)).await;
         if Instant::now() < self.deadline {
             return Ok(());
         }
+
         let waiting = self.catalog.state.lock().waiting.remove(&self.id);
         Err(unknown(&match waiting.unwrap_or_default() {
             none if none.is_empty() => "its time has ended".to_owned(),
