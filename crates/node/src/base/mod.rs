@@ -4,6 +4,7 @@
 pub(crate) mod hints; // hinted handoff: writes kept for unreachable replicas
 pub(crate) mod keyspaces; // the settings of keyspaces
 pub(crate) mod lost; // keys of which no replica has a readable copy
+pub(crate) mod merged_page; // one page of a scan, merged from those of several nodes
 pub(crate) mod relayed; // failures that pass from node to node
 pub(crate) mod saved_state; // what a node knows of the cluster across restarts
 pub(crate) mod transport; // calls to other nodes, and the network below them

@@ -1,4 +1,8 @@
 //! Compares the registers of partitions with the same owners, page by page.
+//!
+//! Each page is read from all live owners, because its purpose is to find those that differ. They
+//! must be a quorum in each partition, so that every chosen value is listed by at least one of them.
+//! The caller then runs a round for each key on which they disagree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use tokio::time::Instant;
 use super::Registers;
 use super::peers::{Peers, sorted_owners};
 use super::proposer::Proposer;
+use crate::base::merged_page::MergedPage;
 use crate::local::problems::redaction::KeyName;
 
 /// Longest time for one request or round.
@@ -86,9 +91,12 @@ impl<'a> Survey<'a> {
             standings.push(acceptor.standing(*id)?);
             written = written.max(acceptor.last_write(*id)?);
         }
+
+        // The standings are told to other owners, so a crash must not take them back.
         if let Some(written) = written {
             registers.store.wait_fsync(written).await?;
         }
+
         let peers = Peers::new(registers, Arc::clone(view), group[0]);
         Ok(Self { peers, standings })
     }
@@ -99,36 +107,46 @@ impl<'a> Survey<'a> {
         let others = self.peers.live().into_iter().filter(|node| *node != me);
         let asked = join_all(others.map(|node| self.ask(node, &after))).await;
         let mut responses: Vec<_> = asked.into_iter().flatten().collect();
+
         for (_, response) in &responses {
             for (own, theirs) in self.standings.iter_mut().zip(&response.standings) {
                 own.merge(me, theirs);
             }
         }
+
         // This node comes last. Once it has the others' floors, no forgotten value can arrive.
         responses.push(self.ask(me, &after).await?);
         if !(0..self.standings.len()).all(|index| self.is_quorum(&responses, index)) {
             return Err(ReplicaError::Failed("too few owners answer".to_owned()));
         }
-        let cut = responses.iter().filter(|(_, response)| response.more);
-        let ends = cut.filter_map(|(_, response)| response.listed.last());
-        let mut page = Page {
-            owners: responses.len(),
-            keys: BTreeMap::new(),
-            next: ends.map(|listed| listed.key.clone()).min(),
-        };
-        for listed in responses
-            .into_iter()
-            .flat_map(|(_, response)| response.listed)
-        {
-            self.peers.registers.ballots.see(listed.promised);
-            if page.next.as_ref().is_none_or(|end| listed.key <= end) {
-                page.keys
-                    .entry(listed.key.clone())
-                    .or_default()
-                    .push(listed);
+
+        Ok(self.merge(responses))
+    }
+
+    /// Merges the owners' pages, and lets later ballots of this node exceed all that are listed.
+    fn merge(&self, responses: Vec<(NodeId, Response)>) -> Page {
+        let owners = responses.len();
+        let mut merged: MergedPage<Bytes, Vec<Listed>> = MergedPage::default();
+
+        for (_, response) in responses {
+            if response.more
+                && let Some(last) = response.listed.last()
+            {
+                merged.stop_at(last.key.clone());
+            }
+            for listed in response.listed {
+                self.peers.registers.ballots.see(listed.promised);
+                if let Some(slots) = merged.entry(listed.key.clone()) {
+                    slots.or_default().push(listed);
+                }
             }
         }
-        Ok(page)
+
+        Page {
+            owners,
+            next: merged.end().cloned(),
+            keys: merged.into_entries(),
+        }
     }
 
     /// Runs a round for each key. One that fails does not hold up the others.
@@ -153,18 +171,15 @@ impl<'a> Survey<'a> {
         node: NodeId,
         after: &Option<Bytes>,
     ) -> Result<(NodeId, Response), ReplicaError> {
-        let request = self
-            .peers
-            .request(Action::Survey(dynamokv_register::Survey {
-                standings: self.standings.clone(),
-                after: after.clone(),
-            }));
-        Ok((
-            node,
-            self.peers
-                .ask(node, &request, Instant::now() + TIMEOUT)
-                .await?,
-        ))
+        let survey = dynamokv_register::Survey {
+            standings: self.standings.clone(),
+            after: after.clone(),
+        };
+        let request = self.peers.request(Action::Survey(survey));
+
+        let deadline = Instant::now() + TIMEOUT;
+        let response = self.peers.ask(node, &request, deadline).await?;
+        Ok((node, response))
     }
 
     fn is_quorum(&self, responses: &[(NodeId, Response)], index: usize) -> bool {

@@ -4,7 +4,7 @@
 //!
 //! In a degraded range, stand-ins add all that they hold, with the deleted items.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
+use crate::base::merged_page::MergedPage;
 use crate::base::{keyspaces, lost};
 use crate::local::problems::redaction::KeyName;
 use crate::repair::{anti_entropy, expiry};
@@ -338,30 +339,30 @@ struct Merged {
 
 impl Merged {
     fn of(range: &ItemRange, owners: Vec<ItemStates>, stand_ins: Vec<ItemStates>) -> Self {
+        let mut page: MergedPage<Bytes, Copies> = match range.reverse {
+            true => MergedPage::descending(),
+            false => MergedPage::default(),
+        };
+
         // An answer with more items is complete up to its last one.
         let unfinished = owners.iter().chain(&stand_ins).filter(|states| states.more);
-        let ends = unfinished.filter_map(|states| states.items.last());
-        let ends = ends.map(|item| item.sort.clone());
-        let end = if range.reverse {
-            ends.max()
-        } else {
-            ends.min()
-        };
-        let rest = end.map(|end| range.behind(&end));
+        for last in unfinished.filter_map(|states| states.items.last()) {
+            page.stop_at(last.sort.clone());
+        }
 
         let owner_count = owners.len();
-        let is_covered =
-            |item: &ItemState| rest.as_ref().is_none_or(|rest| !rest.contains(&item.sort));
-        let mut copies: BTreeMap<Bytes, Copies> = BTreeMap::new();
         for (at, states) in owners.into_iter().chain(stand_ins).enumerate() {
-            for item in states.items.into_iter().filter(is_covered) {
-                let of_item = copies.entry(item.sort.clone()).or_default();
-                of_item.of_owners += usize::from(at < owner_count);
-                of_item.all.push(item);
+            for item in states.items {
+                if let Some(entry) = page.entry(item.sort.clone()) {
+                    let copies = entry.or_default();
+                    copies.of_owners += usize::from(at < owner_count);
+                    copies.all.push(item);
+                }
             }
         }
 
-        let items = copies.into_iter();
+        let rest = page.end().map(|end| range.behind(end));
+        let items = page.into_entries().into_iter();
         let mut items: Vec<_> = items
             .map(|(sort, copies)| (sort, joined(&copies, owner_count)))
             .collect();
@@ -408,6 +409,8 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use dynamokv_storage::Value;
     use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
     use proptest::collection::{btree_map, vec};

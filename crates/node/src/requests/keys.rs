@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::items;
+use crate::base::merged_page::MergedPage;
 use crate::base::{keyspaces, lost};
 use crate::membership::rebalance::stream_out;
 use crate::registers;
@@ -463,18 +464,23 @@ impl Merged {
             partition: end,
             after: None,
         };
-        let until = told.iter().map(reached).fold(all, Reached::min);
-        let is_within = |key: &ObjectKey| {
-            let partition = partition_of(key);
-            partition < until.partition
-                || partition == until.partition && Some(key) <= until.after.as_ref()
-        };
-        let mut keys: BTreeMap<ObjectKey, KeySummary> = BTreeMap::new();
+
+        let mut page = MergedPage::default();
+        page.stop_at(all.clone());
+        for told in &told {
+            page.stop_at(reached(told));
+        }
+
         for KeyState { key, hash, live } in told.into_iter().flat_map(|told| told.states.keys) {
-            if !is_within(&key) {
+            let position = Reached {
+                partition: partition_of(&key),
+                after: Some(key),
+            };
+            let Some(entry) = page.entry(position) else {
                 continue;
-            }
-            let seen = keys.entry(key).or_insert(KeySummary {
+            };
+
+            let seen = entry.or_insert(KeySummary {
                 owners: 0,
                 hash,
                 equal: true,
@@ -483,6 +489,12 @@ impl Merged {
             seen.owners += 1;
             seen.equal &= seen.hash == hash;
         }
+
+        let until = page.end().cloned().unwrap_or(all);
+        let entries = page.into_entries().into_iter();
+        let keys = entries
+            .filter_map(|(position, seen)| Some((position.after?, seen)))
+            .collect();
         Self { keys, until }
     }
 

@@ -1,4 +1,4 @@
-//! Collects the copies that all live members have of some partitions, in three rounds.
+//! Collects the copies that all live members have of some partitions, in three phases.
 //!
 //! Data only moves towards its owners, and is deleted where it was when they have it. So the members
 //! that may hand something over are asked before the owners: a hint that is delivered meanwhile is
@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
-use dynamokv_ring::{NodeId, PartitionId};
+use dynamokv_ring::{NodeId, PartitionId, Placement};
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::join_all;
@@ -18,6 +18,7 @@ use prost::Message;
 
 use super::TIMEOUT;
 use super::scan::{self, Scan, Scanned};
+use crate::base::merged_page::MergedPage;
 use crate::cluster::catalog::Question;
 use crate::requests::data_path::DataPath;
 
@@ -25,22 +26,25 @@ use crate::requests::data_path::DataPath;
 #[derive(Default)]
 pub(super) struct Gathered {
     /// The different encoded states of each key; none if all its records are damaged.
-    pub(super) copies: BTreeMap<ObjectKey, Vec<Bytes>>,
-    /// The last key that all have read, if more follow.
-    pub(super) end: Option<ObjectKey>,
+    pub(super) page: MergedPage<ObjectKey, Vec<Bytes>>,
     /// The members that are down or have failed.
     pub(super) absent: BTreeMap<NodeId, AnswerKind>,
     /// The size of one copy of what was scanned.
     pub(super) bytes: u64,
     pub(super) version_floor: u64,
+    /// The hashes of the copies so far, which later phases leave out.
     hashes: BTreeSet<[u8; 16]>,
+    /// The owners that count towards the quorum of a partition.
     whole: BTreeSet<(PartitionId, NodeId)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Round {
+enum Phase {
+    /// Members that may hand copies over: stand-ins, and nodes that gain or lose the partition.
     Holders,
+    /// The nearest owner, which sends all its copies.
     FirstOwner,
+    /// The remaining owners, which send only the copies that differ.
     OtherOwners,
 }
 
@@ -51,7 +55,8 @@ enum Round {
 pub(super) async fn gather(
     core: &DataPath,
     view: &View,
-    (mut scan, partitions): (Scan, RangeInclusive<u32>),
+    mut scan: Scan,
+    partitions: RangeInclusive<u32>,
     needed: usize,
     absent: BTreeMap<NodeId, AnswerKind>,
 ) -> Result<Gathered, Error> {
@@ -59,51 +64,36 @@ pub(super) async fn gather(
         absent,
         ..Gathered::default()
     };
-    let rings = || {
-        [Some(&view.current), view.next.as_ref()]
-            .into_iter()
-            .flatten()
-    };
-    let members = rings().flat_map(|ring| ring.members());
+    let members = rings(view).flat_map(|ring| ring.members());
     let members: BTreeSet<NodeId> = members.map(|member| member.id).collect();
     for node in members.difference(&view.live) {
         gathered.absent.insert(*node, AnswerKind::Down);
     }
+
     let mut scanned_owners = BTreeSet::new();
-    for round in [Round::Holders, Round::FirstOwner, Round::OtherOwners] {
+    for phase in [Phase::Holders, Phase::FirstOwner, Phase::OtherOwners] {
+        // Registers have no hints, and are not handed over.
+        if phase == Phase::Holders && scan.is_linearizable {
+            continue;
+        }
+
+        // Each node gets one request for all its partitions.
         let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for id in gathered.reached(view, &partitions) {
-            let owners = rings().flat_map(|ring| ring.owners_of(id));
-            let mut nodes: Vec<NodeId> = match round {
-                Round::Holders if scan.is_linearizable => Vec::new(),
-                Round::Holders if planted::is(Bug::HintsNotScanned) => Vec::new(),
-                Round::Holders => {
-                    let stays = |node: &&NodeId| rings().all(|ring| ring.owns(**node, id));
-                    members
-                        .iter()
-                        .filter(|node| !stays(node))
-                        .copied()
-                        .collect()
-                }
-                Round::FirstOwner | Round::OtherOwners => owners.copied().collect(),
-            };
-            nodes.retain(|node| !gathered.absent.contains_key(node));
-            if round == Round::FirstOwner {
-                nodes.sort_by_key(|node| (*node != view.me, !view.shares_zone(*node)));
-                nodes.truncate(1);
-            }
-            for node in nodes {
-                if round == Round::Holders || scanned_owners.insert((id, node)) {
+            for node in gathered.nodes_to_ask(view, &members, phase, id) {
+                if phase == Phase::Holders || scanned_owners.insert((id, node)) {
                     asked.entry(node).or_default().push(id.0);
                 }
             }
         }
-        if round == Round::OtherOwners {
-            // Their copies are a little different, which must not end the page earlier.
+
+        if phase == Phase::OtherOwners {
+            // These owners may have a few more bytes than the first, which must not shorten the page.
             scan.bytes_max *= 2;
         }
-        scan.until = gathered.end.as_ref().map(ObjectKey::encode);
+        scan.until = gathered.page.end().map(ObjectKey::encode);
         scan.known = gathered.hashes.iter().flatten().copied().collect();
+
         let scans = asked.into_iter().map(|(node, partitions)| {
             let scan = Scan {
                 partitions,
@@ -112,19 +102,23 @@ pub(super) async fn gather(
             async move { (node, ask(core, view, node, scan).await) }
         });
         for (node, answer) in join_all(scans).await {
-            if let Err(error) = answer.and_then(|scanned| gathered.add(node, round, scanned)) {
+            if let Err(error) = answer.and_then(|scanned| gathered.add(node, phase, scanned)) {
                 let failed = AnswerKind::Failed(error.to_string());
                 gathered.absent.insert(node, failed);
             }
         }
     }
+
     for id in gathered.reached(view, &partitions) {
         gathered.check_quorum(view, id, needed)?;
     }
-    if let Some(end) = &gathered.end {
-        gathered.copies.retain(|key, _| key <= end);
-    }
     Ok(gathered)
+}
+
+/// Returns the current ring, and the next one during a membership change.
+fn rings(view: &View) -> impl Iterator<Item = &dyn Placement> {
+    let rings = std::iter::once(&view.current).chain(&view.next);
+    rings.map(|ring| ring.as_ref() as &dyn Placement)
 }
 
 async fn ask(
@@ -137,6 +131,7 @@ async fn ask(
         let question = Question::Records(scan.encode_to_vec().into());
         return question.ask(core, node, TIMEOUT).await;
     }
+
     // The scan blocks this task, so the requests to the others are sent first.
     tokio::task::yield_now().await;
     let own = async { scan::own(core, view, &scan) };
@@ -151,27 +146,61 @@ impl Gathered {
         partitions: &RangeInclusive<u32>,
     ) -> impl Iterator<Item = PartitionId> + use<> {
         let of = |end: &ObjectKey| view.current.partition_of(end.token()).0;
-        let last = self.end.as_ref().map_or(*partitions.end(), of);
+        let last = self.page.end().map_or(*partitions.end(), of);
         (*partitions.start()..=last).map(PartitionId)
     }
 
-    fn add(&mut self, node: NodeId, round: Round, scanned: Scanned) -> Result<(), ReplicaError> {
+    /// Returns the nodes of a phase for one partition, without the absent ones.
+    fn nodes_to_ask(
+        &self,
+        view: &View,
+        members: &BTreeSet<NodeId>,
+        phase: Phase,
+        id: PartitionId,
+    ) -> Vec<NodeId> {
+        let mut nodes: Vec<NodeId> = match phase {
+            Phase::Holders if planted::is(Bug::HintsNotScanned) => Vec::new(),
+            Phase::Holders => {
+                let may_hand_over = |node: &NodeId| !rings(view).all(|ring| ring.owns(*node, id));
+                members.iter().copied().filter(may_hand_over).collect()
+            }
+            Phase::FirstOwner | Phase::OtherOwners => {
+                let owners = rings(view).flat_map(|ring| ring.owners_of(id));
+                owners.copied().collect()
+            }
+        };
+        nodes.retain(|node| !self.absent.contains_key(node));
+
+        if phase == Phase::FirstOwner {
+            nodes.sort_by_key(|node| (*node != view.me, !view.shares_zone(*node)));
+            nodes.truncate(1);
+        }
+        nodes
+    }
+
+    fn add(&mut self, node: NodeId, phase: Phase, scanned: Scanned) -> Result<(), ReplicaError> {
         for copy in scanned.copies {
             let key = ObjectKey::decode(&copy.key)?;
-            if self.hashes.insert(copy.hash()) {
-                self.copies.entry(key).or_default().push(copy.state);
+            if self.hashes.insert(copy.hash())
+                && let Some(states) = self.page.entry(key)
+            {
+                states.or_default().push(copy.state);
             }
         }
         for key in &scanned.lost {
-            self.copies.entry(ObjectKey::decode(key)?).or_default();
+            if let Some(states) = self.page.entry(ObjectKey::decode(key)?) {
+                states.or_default();
+            }
         }
-        let end = scanned.end.as_ref().map(ObjectKey::decode).transpose()?;
-        self.end = self.end.take().into_iter().chain(end).min();
+        if let Some(end) = &scanned.end {
+            self.page.stop_at(ObjectKey::decode(end)?);
+        }
+
         self.version_floor = self.version_floor.max(scanned.version_floor);
-        if round == Round::FirstOwner {
+        if phase == Phase::FirstOwner {
             self.bytes += scanned.bytes;
         }
-        if round != Round::Holders {
+        if phase != Phase::Holders {
             let whole = scanned.whole.into_iter().map(PartitionId);
             self.whole.extend(whole.map(|id| (id, node)));
         }
@@ -184,6 +213,7 @@ impl Gathered {
         if owners.iter().filter(is_whole).count() >= needed.min(owners.len()) {
             return Ok(());
         }
+
         let answer = |node: &NodeId| {
             let kind = match self.absent.get(node) {
                 _ if is_whole(&node) => AnswerKind::Replica,

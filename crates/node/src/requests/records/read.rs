@@ -192,13 +192,15 @@ impl Reading<'_> {
         };
         let needed = self.quorum.unwrap_or(usual);
         let absent = std::mem::take(&mut self.absent);
-        let gathered = gather(self.core, &view, (scan, first.0..=last), needed, absent).await?;
+        let gathered = gather(self.core, &view, scan, first.0..=last, needed, absent).await?;
         drop(guard);
         self.absent = gathered.absent;
         self.page.scanned_bytes += gathered.bytes;
         self.page.version_floor = self.page.version_floor.max(gathered.version_floor);
 
-        let present = gathered.copies.into_iter().filter_map(|(key, states)| {
+        let end = gathered.page.end().cloned();
+        let copies = gathered.page.into_entries();
+        let present = copies.into_iter().filter_map(|(key, states)| {
             let (age, settings) = self.core.keyspaces.find(key.keyspace());
             let is_present = age.is_eq() && settings.linearizable == at.is_linearizable;
             is_present.then_some((key, settings, states))
@@ -206,12 +208,12 @@ impl Reading<'_> {
         let present: Vec<_> = present.collect();
         let end = if at.is_linearizable {
             let keys = present.into_iter().map(|(key, ..)| key);
-            self.add_registers(keys.collect()).await?.or(gathered.end)
+            self.add_registers(keys.collect()).await?.or(end)
         } else {
             for (key, settings, states) in present {
                 self.add_object(key, &settings, states)?;
             }
-            gathered.end
+            end
         };
         let last = view.current.range_of(dynamokv_ring::PartitionId(last)).last;
         Ok(match end {
