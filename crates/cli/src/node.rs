@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dynamokv_client::{ClientConfig, ClientSecurity};
+use dynamokv_rpc::host_port;
+use dynamokv_rpc::operator::{Link, fail_over};
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::keyspaces_client::KeyspacesClient;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
@@ -15,7 +17,6 @@ use dynamokv_rpc::pb::{
     RingRequest, RingResponse, SettingsRequest, SettingsResponse, StatusRequest, StatusResponse,
     WorkerStatus,
 };
-use dynamokv_rpc::{endpoint, host_port};
 use dynamokv_settings::items;
 use futures_util::future::join_all;
 use tonic::transport::Channel;
@@ -77,8 +78,6 @@ pub(crate) const NO_NODE: &str =
 const WAIT_MS: u32 = 5_000;
 /// Time for the answer to an order that has waited for all of `--wait-ms`.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
-/// A node that is silent for this time while a response is awaited is probed.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 impl Connect {
     /// These nodes, with the default timeout.
@@ -113,14 +112,13 @@ impl Connect {
     /// Connects to the admin service of the first node that answers.
     pub(crate) async fn admin(&self) -> Result<Admin> {
         self.security()?;
-        let mut failures = Vec::new();
-        for address in self.nodes() {
-            match self.admin_of(address).await {
-                Ok(admin) => return Ok(admin),
-                Err(reason) => failures.push(format!("cannot connect to {address}: {reason}")),
-            }
-        }
-        Err(Error::NotDone(failures.join("; ")).with_hint(NO_NODE))
+
+        let attempt = |address: String| async move {
+            let admin = self.admin_of(&address).await;
+            admin.map_err(|reason| format!("cannot connect to {address}: {reason}"))
+        };
+        let admin = fail_over(self.nodes().cloned().collect(), attempt).await;
+        admin.map_err(|failures| Error::NotDone(failures.join("; ")).with_hint(NO_NODE))
     }
 
     /// Connects to the member that `target` [names](find), or else to the first node that answers.
@@ -154,23 +152,19 @@ impl Connect {
 
     /// Connects to the admin service of one node.
     pub(crate) async fn admin_of(&self, address: &str) -> Result<Admin, String> {
-        let endpoint = endpoint(address).map_err(|error| error.to_string())?;
-        let timeout = self.timeout();
-        let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
-        let endpoint = endpoint.tcp_nodelay(true);
+        // No token travels to an invalid address, so it must cause no warning.
+        host_port(address).map_err(|error| error.to_string())?;
         let security = self.security().map_err(|error| error.to_string())?;
         warn_if_exposed(&security, [address]);
-        let channel = tokio::time::timeout(timeout, security.connect(&endpoint))
+
+        let timeout = self.timeout();
+        let link = tokio::time::timeout(timeout, Link::connect(address, security))
             .await
-            .map_err(|_| format!("no connection within {timeout:?} (--wait-ms)"))?
-            .map_err(|error| reason(&error))?;
+            .map_err(|_| format!("no connection within {timeout:?} (--wait-ms)"))??;
         Ok(Admin {
             address: address.to_owned(),
             timeout: Some(timeout),
-            security,
-            channel: channel.clone(),
-            client: AdminClient::new(channel)
-                .max_decoding_message_size(ClientConfig::default().message_bytes_max),
+            link,
         })
     }
 }
@@ -198,10 +192,7 @@ pub(crate) struct Admin {
     pub(crate) address: String,
     /// Longest wait for a response; `None` waits as long as the connection is alive.
     timeout: Option<Duration>,
-    security: ClientSecurity,
-    client: Client,
-    /// For the other services of the node.
-    channel: Channel,
+    pub(crate) link: Link,
 }
 
 impl Admin {
@@ -209,16 +200,6 @@ impl Admin {
     pub(crate) fn without_timeout(self) -> Self {
         let timeout = None;
         Self { timeout, ..self }
-    }
-
-    /// The same client, with a timeout of at least this.
-    pub(crate) fn waiting_at_least(self, least: Duration) -> Self {
-        let timeout = self.timeout.map(|timeout| timeout.max(least));
-        Self { timeout, ..self }
-    }
-
-    pub(crate) fn channel(&self) -> Channel {
-        self.channel.clone()
     }
 
     /// Returns the time for which the node may wait for other members, and a client that waits for
@@ -274,18 +255,12 @@ impl Admin {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let mut request = Request::new(message);
-        self.security.identify(request.metadata_mut());
-        let Some(timeout) = self.timeout else {
-            return Ok(call(self.client.clone(), request).await?.into_inner());
+        let bytes_max = ClientConfig::default().message_bytes_max;
+        let method = |channel, request| {
+            let client = AdminClient::new(channel).max_decoding_message_size(bytes_max);
+            call(client, request)
         };
-        request.set_timeout(timeout);
-        let answer = tokio::time::timeout(timeout, call(self.client.clone(), request)).await;
-        let late = |_| {
-            let message = format!("no answer within {} ms", timeout.as_millis());
-            Status::deadline_exceeded(message)
-        };
-        Ok(answer.map_err(late)??.into_inner())
+        self.link.call(message, self.timeout, method).await
     }
 
     /// Fetches the state of the node.
@@ -320,7 +295,7 @@ impl Admin {
         let mut request = CountKeyspacesRequest::default();
         loop {
             let call = async |_, request| {
-                KeyspacesClient::new(self.channel())
+                KeyspacesClient::new(self.link.channel())
                     .count_keyspaces(request)
                     .await
             };
@@ -340,7 +315,7 @@ impl Admin {
     /// Fetches its background workers.
     pub(crate) async fn workers(&self) -> Result<Vec<WorkerStatus>> {
         let call = async |_, request| {
-            WorkersClient::new(self.channel())
+            WorkersClient::new(self.link.channel())
                 .list_workers(request)
                 .await
         };
@@ -413,15 +388,6 @@ pub(crate) fn find<'a>(members: &'a [Member], text: &str) -> Result<&'a Member> 
     Err(Error::NotFound(format!(
         "no node has the name or id {text:?}"
     )))
-}
-
-/// Returns the innermost cause, which is the error of the operating system.
-fn reason(error: &dyn std::error::Error) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }
 
 #[cfg(test)]

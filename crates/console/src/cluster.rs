@@ -1,13 +1,12 @@
 //! Asks the nodes of a cluster.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynamokv_rpc::endpoint;
+use dynamokv_rpc::operator::{Link, Links, fail_over};
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::{self, Member, NodeStatus};
-use dynamokv_security::{Access, ClientSecurity, Identity};
+use dynamokv_security::{ClientSecurity, Identity};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -41,7 +40,7 @@ pub struct Cluster {
     seeds: Vec<String>,
     security: ClientSecurity,
     timeout: Duration,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    links: Links,
     /// Where any node is looked for, the last one that has answered first.
     addresses: Mutex<Vec<String>>,
 }
@@ -69,7 +68,7 @@ impl Cluster {
             seeds,
             security,
             timeout: TIMEOUT,
-            channels: Mutex::default(),
+            links: Links::default(),
         }
     }
 
@@ -96,6 +95,7 @@ impl Cluster {
         members.sort_by(|one, other| {
             (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name))
         });
+
         let mut addresses = self.addresses.lock();
         addresses.truncate(1);
         let live = members
@@ -107,10 +107,8 @@ impl Cluster {
                 addresses.push(address.clone());
             }
         }
-        let mut channels = self.channels.lock();
-        if channels.len() > members.len() + addresses.len() {
-            channels.clear();
-        }
+
+        self.links.clear_above(members.len() + addresses.len());
         Ok(members)
     }
 
@@ -123,19 +121,25 @@ impl Cluster {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let addresses = self.addresses.lock().clone();
-        let mut failures = Vec::new();
-        for address in addresses {
-            match self.ask(&address, message.clone(), &call).await {
-                Err(Error::Unreachable(cause)) => failures.push(format!("{address}: {cause}")),
-                answer => {
-                    self.addresses.lock().sort_by_key(|other| *other != address);
-                    return answer;
+        let call = &call;
+        let attempt = move |address: String| {
+            let message = message.clone();
+            async move {
+                match self.ask(&address, message, call).await {
+                    Err(Error::Unreachable(cause)) => Err(format!("{address}: {cause}")),
+                    answer => {
+                        self.addresses.lock().sort_by_key(|other| *other != address);
+                        Ok(answer)
+                    }
                 }
             }
-        }
-        let first = failures.first().map_or("none is named", String::as_str);
-        Err(Error::Unreachable(format!("no node answers; {first}")))
+        };
+
+        let addresses = self.addresses.lock().clone();
+        fail_over(addresses, attempt).await.map_err(|failures| {
+            let first = failures.first().map_or("none is named", String::as_str);
+            Error::Unreachable(format!("no node answers; {first}"))
+        })?
     }
 
     /// Asks each of these nodes. The answers are in their order.
@@ -164,34 +168,19 @@ impl Cluster {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let mut request = Request::new(message);
-        // Not as the present viewer: answers are shared, and the routes check the roles.
-        Access::default().enter(|| self.security.identify(request.metadata_mut()));
-        let answer = call(self.channel(address)?, request);
-        let Ok(answer) = tokio::time::timeout(self.timeout, answer).await else {
-            // The connection may lead nowhere any more.
-            self.channels.lock().remove(address);
-            return Err(Error::Unreachable(format!(
-                "no answer within {:?}",
-                self.timeout
-            )));
+        let open = async { Link::lazy(address, self.security.clone()) };
+        let Ok(link) = self.links.get_or_open(address, open).await else {
+            return Err(Error::Unreachable("its address is unknown".to_owned()));
         };
-        Ok(answer?.into_inner())
-    }
 
-    fn channel(&self, address: &str) -> Result<Channel, Error> {
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
-        }
-        let unknown = |_| Error::Unreachable("its address is unknown".to_owned());
-        let channel = self
-            .security
-            .channel(&endpoint(address).map_err(unknown)?.tcp_nodelay(true));
-        Ok(channels
-            .entry(address.to_owned())
-            .or_insert(channel)
-            .clone())
+        // The timeout stays on this side, to tell a silent connection from a status of the node.
+        let answer = link.call(message, None, call);
+        let Ok(answer) = tokio::time::timeout(self.timeout, answer).await else {
+            self.links.fail(address);
+            let cause = format!("no answer within {:?}", self.timeout);
+            return Err(Error::Unreachable(cause));
+        };
+        Ok(answer?)
     }
 }
 

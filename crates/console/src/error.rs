@@ -1,3 +1,4 @@
+use dynamokv_rpc::operator::root_cause;
 use tonic::{Code, Status};
 
 /// Why the nodes have not told something.
@@ -20,17 +21,13 @@ pub enum Error {
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        let mut cause: &dyn std::error::Error = &status;
-        while let Some(source) = cause.source() {
-            cause = source;
-        }
         let message = status.message().to_owned();
         match status.code() {
             Code::Unauthenticated | Code::PermissionDenied => Self::Denied(message),
             Code::InvalidArgument | Code::FailedPrecondition => Self::Refused(message),
             Code::Unimplemented => Self::EarlierRelease,
             _ if std::error::Error::source(&status).is_some() => {
-                Self::Unreachable(cause.to_string())
+                Self::Unreachable(root_cause(&status))
             }
             _ => Self::Unreachable(message),
         }

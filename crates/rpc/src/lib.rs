@@ -12,6 +12,8 @@ mod keys;
 mod monitor_service;
 #[doc(hidden)]
 pub mod objects;
+#[doc(hidden)]
+pub mod operator;
 pub mod pb;
 mod peers;
 mod record_service;

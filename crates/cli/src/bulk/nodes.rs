@@ -1,6 +1,5 @@
 //! Sends requests that can be repeated to whichever node answers, an owner if possible.
 
-use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +7,12 @@ use std::time::Duration;
 use dynamokv::ring::{Placement, Token};
 use dynamokv_client::Topology;
 use dynamokv_rpc::failure_in;
+use dynamokv_rpc::operator::{Link, Links};
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::backups_client::BackupsClient;
 use dynamokv_rpc::pb::kv_client::KvClient;
 use dynamokv_rpc::pb::records_client::RecordsClient;
 use dynamokv_rpc::pb::{SettingsRequest, SettingsResponse, StatusResponse};
-use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -38,13 +37,7 @@ pub(crate) struct Nodes {
     pub(crate) topology: Arc<Topology>,
     connect: Connect,
     first: String,
-    links: Mutex<BTreeMap<String, Link>>,
-}
-
-#[derive(Default)]
-struct Link {
-    admin: Option<Admin>,
-    failed: Option<Instant>,
+    links: Links,
 }
 
 /// The services of one node.
@@ -73,7 +66,7 @@ impl Nodes {
             first: admin.address,
             topology,
             connect: connect.clone(),
-            links: Mutex::default(),
+            links: Links::default(),
         }))
     }
 
@@ -88,8 +81,8 @@ impl Nodes {
 
     /// Connects to a node that has not failed, for an order.
     pub(crate) async fn admin(&self) -> Result<Admin> {
-        let address = self.choose(None).await;
-        let admin = self.connect.admin_of(&address).await;
+        let address = self.choose(None);
+        let admin = self.connect.admin_of(address).await;
         admin.map_err(|reason| Error::NotDone(format!("cannot connect to {address}: {reason}")))
     }
 
@@ -116,19 +109,22 @@ impl Nodes {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
+        let timeout = self.connect.timeout().max(ANSWER_TIME);
         let mut retries = Retries::default();
         let mut refusal = None;
+
         loop {
-            let address = self.choose(token).await;
-            let error = match self.link(&address).await {
+            let address = self.choose(token);
+            let error = match self.links.get_or_open(address, self.open(address)).await {
                 Err(reason) => Error::NotDone(format!("cannot connect to {address}: {reason}")),
-                Ok(admin) => {
-                    let send = |_, request| call(Services(admin.channel()), request);
-                    let status = match admin.call(request.clone(), send).await {
+                Ok(link) => {
+                    let send = |channel, request| call(Services(channel), request);
+                    let status = match link.call(request.clone(), Some(timeout), send).await {
                         Ok(answer) => return Ok(answer),
                         Err(status) => status,
                     };
-                    let error = Error::of_status(&address, &status);
+
+                    let error = Error::of_status(address, &status);
                     if !may_pass(&status) {
                         return Err(error);
                     } else if failure_in(&status).is_some() {
@@ -137,14 +133,8 @@ impl Nodes {
                     Error::NotDone(error.to_string())
                 }
             };
-            let failed = Some(Instant::now());
-            self.links.lock().await.insert(
-                address,
-                Link {
-                    admin: None,
-                    failed,
-                },
-            );
+
+            self.links.fail(address);
             if !retries.pause().await {
                 // A node that works knows more than a connection that fails.
                 return Err(refusal.unwrap_or(error));
@@ -152,46 +142,27 @@ impl Nodes {
         }
     }
 
-    /// Returns the first node that has never failed, or else the one whose failure is longest ago. The
-    /// given addresses are among them, since those of the members may not be reachable from here.
-    async fn choose(&self, token: Option<Token>) -> String {
+    /// Returns the address for the next attempt. The given addresses are candidates too, since those
+    /// of the members may not be reachable from here.
+    fn choose(&self, token: Option<Token>) -> &str {
         let owners = token.into_iter().flat_map(|token| self.owners(token));
         let given = [&self.first].into_iter().chain(self.connect.nodes());
         let members = self.topology.nodes().iter().map(|node| &node.address);
         let all = owners.chain(given.chain(members).map(String::as_str));
-        let links = self.links.lock().await;
+
         let known = all.filter(|address| !address.is_empty());
-        let best = known.min_by_key(|address| links.get(*address).and_then(|link| link.failed));
-        best.unwrap_or(&self.first).to_owned()
+        self.links.choose(known).unwrap_or(&self.first)
     }
 
-    async fn link(&self, address: &str) -> Result<Admin, String> {
-        let known = self
-            .links
-            .lock()
-            .await
-            .get(address)
-            .and_then(|link| link.admin.clone());
-        if let Some(admin) = known {
-            return Ok(admin);
-        }
+    async fn open(&self, address: &str) -> Result<Link, String> {
         let admin = self.connect.admin_of(address).await?;
+
         // Another cluster may have taken over the address, or have it on this machine.
-        let found = admin
-            .status()
-            .await
-            .map_err(|error| error.to_string())?
-            .cluster_id;
-        if found != self.status.cluster_id {
+        let found = admin.status().await.map_err(|error| error.to_string())?;
+        if found.cluster_id != self.status.cluster_id {
             return Err("the node there is not of this cluster".to_owned());
         }
-        let admin = admin.waiting_at_least(ANSWER_TIME);
-        let link = Link {
-            admin: Some(admin.clone()),
-            failed: None,
-        };
-        self.links.lock().await.insert(address.to_owned(), link);
-        Ok(admin)
+        Ok(admin.link)
     }
 }
 

@@ -1,0 +1,170 @@
+//! How the command line and the console reach nodes. Not promised to other programs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dynamokv_proto::{AddressError, endpoint};
+use dynamokv_security::{Access, ClientSecurity};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Response, Status};
+
+/// A node that is silent for this time while a response is awaited is probed.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+
+/// A connection to all services of one node, with the identity of the tool. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Link {
+    channel: Channel,
+    security: ClientSecurity,
+}
+
+impl Link {
+    /// Connects at once. Calls may wait without a timeout, since the link notices a dead node.
+    ///
+    /// # Errors
+    /// Why the address is invalid, or the connection has failed.
+    pub async fn connect(address: &str, security: ClientSecurity) -> Result<Self, String> {
+        let endpoint = Self::endpoint(address).map_err(|error| error.to_string())?;
+        let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE);
+
+        match security.connect(&endpoint).await {
+            Ok(channel) => Ok(Self { channel, security }),
+            Err(error) => Err(root_cause(&error)),
+        }
+    }
+
+    /// Creates a link that connects at its first call.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn lazy(address: &str, security: ClientSecurity) -> Result<Self, AddressError> {
+        let channel = security.channel(&Self::endpoint(address)?);
+        Ok(Self { channel, security })
+    }
+
+    fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
+        Ok(endpoint(address)?.tcp_nodelay(true))
+    }
+
+    /// Returns the channel, for a generated client.
+    pub fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+
+    /// Sends a message by a `method` of a generated client. The node is told the timeout.
+    ///
+    /// # Errors
+    /// The status of the node or of the connection, or the timeout has passed.
+    pub async fn call<Q, A, F>(
+        &self,
+        message: Q,
+        timeout: Option<Duration>,
+        method: impl FnOnce(Channel, Request<Q>) -> F,
+    ) -> Result<A, Status>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let mut request = Request::new(message);
+        // Never in the name of the console's present viewer: viewers share the answers, and its
+        // routes check their roles.
+        Access::default().enter(|| self.security.identify(request.metadata_mut()));
+
+        let Some(timeout) = timeout else {
+            return Ok(method(self.channel(), request).await?.into_inner());
+        };
+
+        request.set_timeout(timeout);
+        let Ok(answer) = tokio::time::timeout(timeout, method(self.channel(), request)).await
+        else {
+            let message = format!("no answer within {} ms", timeout.as_millis());
+            return Err(Status::deadline_exceeded(message));
+        };
+        Ok(answer?.into_inner())
+    }
+}
+
+/// A pool with one link for each address.
+#[derive(Debug, Default)]
+pub struct Links(Mutex<BTreeMap<String, LinkState>>);
+
+#[derive(Debug)]
+enum LinkState {
+    Open(Link),
+    FailedAt(Instant),
+}
+
+impl Links {
+    /// Returns the link to an address. Awaits `open` if there is none, or if it has failed.
+    ///
+    /// # Errors
+    /// That of `open`.
+    pub async fn get_or_open<E>(
+        &self,
+        address: &str,
+        open: impl Future<Output = Result<Link, E>>,
+    ) -> Result<Link, E> {
+        if let Some(LinkState::Open(link)) = self.0.lock().get(address) {
+            return Ok(link.clone());
+        }
+
+        let link = open.await?;
+        let state = LinkState::Open(link.clone());
+        self.0.lock().insert(address.to_owned(), state);
+        Ok(link)
+    }
+
+    /// Records a failure, and drops the link, which may lead nowhere any more.
+    pub fn fail(&self, address: &str) {
+        let state = LinkState::FailedAt(Instant::now());
+        self.0.lock().insert(address.to_owned(), state);
+    }
+
+    /// Returns the first address that has not failed, or else the one whose failure is longest ago.
+    pub fn choose<'a>(&self, addresses: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+        let links = self.0.lock();
+        addresses.min_by_key(|address| match links.get(*address) {
+            Some(LinkState::FailedAt(failed)) => Some(*failed),
+            Some(LinkState::Open(_)) | None => None,
+        })
+    }
+
+    /// Empties a pool of more than so many addresses, so that former members do not pile up.
+    pub fn clear_above(&self, addresses_max: usize) {
+        let mut links = self.0.lock();
+        if links.len() > addresses_max {
+            links.clear();
+        }
+    }
+}
+
+/// Tries one address after another, and returns the first success.
+///
+/// # Errors
+/// The failure of each address, in their order.
+pub async fn fail_over<A, E, F>(
+    addresses: Vec<String>,
+    mut attempt: impl FnMut(String) -> F,
+) -> Result<A, Vec<E>>
+where
+    F: Future<Output = Result<A, E>>,
+{
+    let mut failures = Vec::new();
+    for address in addresses {
+        match attempt(address).await {
+            Ok(answer) => return Ok(answer),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    Err(failures)
+}
+
+/// Returns the innermost cause of a failed connection: the error of the operating system, or of TLS.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut innermost = error;
+    while let Some(source) = innermost.source() {
+        innermost = source;
+    }
+    innermost.to_string()
+}
