@@ -9,6 +9,7 @@ mod data;
 mod folder;
 mod key;
 mod keyspace;
+pub(crate) mod linearizable;
 mod parse;
 mod profile;
 mod rows;
@@ -27,8 +28,7 @@ pub(crate) use change::{
 };
 pub(crate) use console::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 pub(crate) use data::{
-    DeleteArgs, GetArgs, IncrementArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs,
-    Repeat, SettleArgs, TouchArgs,
+    DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs, Repeat, TouchArgs,
 };
 pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
 pub(crate) use key::KeyBytes;
@@ -88,13 +88,8 @@ pub(crate) enum Command {
     Touch(TouchArgs),
     /// Deletes the values that a key has now, or its items
     Delete(DeleteArgs),
-    /// Adds to the number in a linearizable key, and prints the result
-    Increment(IncrementArgs),
-    /// Ends a write to a linearizable key whose outcome is unknown, and says whether it was applied
-    #[command(
-        after_help = "Exit codes: 0 applied, 3 not applied and never will be; after any other, the outcome is still unknown."
-    )]
-    Settle(SettleArgs),
+    #[command(flatten)]
+    Linearizable(linearizable::Command),
     /// Lists the keys of a keyspace
     Keys(KeysArgs),
     /// Shows the items of a key in the order of their sort keys

@@ -5,35 +5,46 @@ use dynamokv_client::{Increment, Options};
 use super::attempt::Attempt;
 use super::data::{connected, failure};
 use super::printed;
-use crate::args::{IncrementArgs, SettleArgs};
+use crate::args::linearizable::{Command, IncrementArgs, SettleArgs};
 use crate::error::{Error, Result};
 use crate::output::Screen;
-use crate::view::{Incremented, Settled};
+use crate::view::linearizable::{Incremented, Settled};
 
-pub(super) async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
+pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
+    match command {
+        Command::Increment(args) => increment(args, screen).await,
+        Command::Settle(args) => settle(args, screen).await,
+    }
+}
+
+async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
     let attempt = Attempt::new(&args.repeat);
     let keyspace = &args.keyspace.name;
     let key = &args.key;
     let advise = |error| attempt.advise(error, (&args.connect, keyspace, key), true);
+
     let client = connected(&args.connect).await.map_err(advise)?;
     let mut client = client.in_keyspace(keyspace);
     if let Some(ttl) = args.ttl {
         client = client.expiring_after(ttl);
     }
+
     let mut increment = Increment::by(args.by);
     increment.min = args.min;
     increment.max = args.max;
     let client = attempt.through(&client, Options::default());
     let result = client.increment(key.clone(), increment).await;
     let result = result.map_err(|error| advise(failure(&key.to_string(), &error)))?;
+
     let view = Incremented::new(keyspace, key.as_bytes(), result.value, result.version);
     printed(screen.show(&view))
 }
 
-pub(super) async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
+async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
     let attempt = Attempt::new(&args.repeat);
     let keyspace = &args.keyspace.name;
     let key = &args.key;
+
     let client = connected(&args.connect).await?.in_keyspace(keyspace);
     let name = attempt.idempotency_key.clone();
     let written = client.settle(key.clone(), name, attempt.age()).await;
@@ -50,6 +61,7 @@ pub(super) async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
         ),
         error => error,
     })?;
+
     let shown = screen.show(&Settled::new(keyspace, key.as_bytes(), written.as_ref()));
     // Before the result of printing, since a closed pipe counts as success.
     if written.is_none() {

@@ -495,9 +495,9 @@ fn examples() -> Vec<(String, String)> {
     let deleted = super::DeletedItems::new("default", b"room:42", 2);
     examples.extend(both("delete --items", &deleted));
     examples.extend(both("put", &Wrote::example()));
-    let incremented = super::Incremented::new("counters", b"visits", 42, 7);
+    let incremented = super::linearizable::Incremented::new("counters", b"visits", 42, 7);
     examples.extend(both("increment", &incremented));
-    examples.extend(both("settle", &super::Settled::example()));
+    examples.extend(both("settle", &super::linearizable::Settled::example()));
     examples.extend(both("bench", &load()));
     examples.extend(both("status", &Statuses::one(status(0))));
     examples.extend(both("status --all", &Statuses::all(answers(status))));
