@@ -22,8 +22,8 @@ pub struct Failure {
     pub present_version: Option<u64>,
     /// The answers of the replicas, if they are the cause.
     pub answers: Vec<Answer>,
-    /// The clock of the cluster, if the [deadline](crate::Write::deadline_ms) of a write had passed.
-    /// A sender that still waits sends the write again, with a deadline by this clock.
+    /// The clock of the cluster, if the [deadline](crate::Attempt::deadline_ms) of a write had
+    /// passed. A sender that still waits sends the write again, with a deadline by this clock.
     pub clock_ms: Option<u64>,
 }
 
@@ -169,6 +169,31 @@ impl Failure {
         self.present_version.is_some() || matches!(self.reason, NotANumber | OutOfBounds | Settled)
     }
 
+    /// Returns the failure of a write whose retry has failed like this. That the retry had no effect
+    /// says nothing of the earlier attempts, so the outcome is [unknown](Self::into_unknown). A
+    /// failure that another retry would not mend stays, or the caller would never stop.
+    #[must_use]
+    pub fn of_retry(self) -> Self {
+        match self.kind {
+            ErrorKind::NotApplied | ErrorKind::Overloaded => self.into_unknown(),
+            _ => self,
+        }
+    }
+
+    /// Returns a failure of any kind as an unknown outcome, since an earlier attempt may be applied.
+    /// The reason stays: it tells a client whether to try another node.
+    #[must_use]
+    pub fn into_unknown(mut self) -> Self {
+        if self.kind != ErrorKind::Unknown {
+            // These words would contradict the new message.
+            let cause = self.message.replace("not applied: ", "");
+            self.message =
+                format!("unknown: an earlier attempt may be applied; this one failed: {cause}");
+            self.kind = ErrorKind::Unknown;
+        }
+        self
+    }
+
     /// Creates the failure of a store whose response does not belong to the request.
     pub fn mismatch() -> Self {
         let message = "the response does not match the request";
@@ -300,5 +325,31 @@ fn storage_cause(error: &dynamokv_storage::Error) -> (Reason, Option<u64>) {
         E::DiskFull { .. } => (Reason::DiskFull, None),
         E::MemoryFull { .. } => (Reason::MemoryFull, None),
         _ => (Reason::Other, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_without_effect_is_unknown_and_keeps_its_reason() {
+        for error in [Error::TooLate, Error::RateLimited { limit: 1 }] {
+            let failure = Failure::from(error);
+            let of_retry = failure.clone().of_retry();
+
+            assert_eq!(of_retry.kind, ErrorKind::Unknown);
+            assert_eq!(of_retry.reason, failure.reason);
+            assert!(!of_retry.message.contains("not applied"), "{of_retry}");
+            assert_eq!(of_retry.clone().into_unknown(), of_retry);
+        }
+    }
+
+    #[test]
+    fn a_retry_that_is_refused_for_good_stays_refused() {
+        for error in [Error::Settled, Error::ContextRequired] {
+            let failure = Failure::from(error);
+            assert_eq!(failure.clone().of_retry(), failure);
+        }
     }
 }

@@ -1,7 +1,10 @@
 #![doc = include_str!("../README.md")]
 
+mod adapter;
 mod caller;
 mod failure;
+mod flags;
+mod mutation;
 mod names;
 mod probe;
 mod request;
@@ -9,13 +12,14 @@ mod response;
 mod slots;
 mod store;
 
+pub use adapter::{adapt_caller, adapt_store};
 pub use caller::{Caller, Credential, Trusted};
 pub use failure::{Failure, Reason};
+pub use flags::Write;
+pub use mutation::*;
 pub use names::NodeNames;
 pub use probe::Probe;
-pub use request::{
-    DeleteRange, Get, Increment, ListKeys, Method, Operation, Range, Request, Write,
-};
+pub use request::{DeleteRange, Get, ListKeys, Method, Operation, Range, Request};
 pub use response::{Deleted, Item, Items, Keys, Response, Value, Values};
 pub use slots::{Slots, Ticket};
 pub use store::{Outcome, Outcomes, Store, concurrently};

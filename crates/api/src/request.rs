@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_quorum::{Error, QuorumMode};
 
-use crate::{Failure, Reason};
+use crate::{Action, Attempt, Failure, Mutation, Write};
 
 /// A request: what all operations have in common, and the operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct Request {
 pub enum Operation {
     /// Reads a key; answered by [`Values`](crate::Values).
     Get(Get),
-    /// Writes or deletes a key; answered by [`Values`](crate::Values).
+    /// A mutation in the form that every [`Store`](crate::Store) takes.
     Write(Write),
     /// Reads items in the order of their sort keys; answered by [`Items`](crate::Items).
     Range(Range),
@@ -41,6 +41,9 @@ pub enum Operation {
     ListKeys(ListKeys),
     /// Deletes the items of a range; answered by [`Deleted`](crate::Deleted).
     DeleteRange(DeleteRange),
+    /// Changes a key, in a store that [takes mutations](crate::Store::takes_mutations); answered by
+    /// [`Values`](crate::Values).
+    Mutation(Mutation),
 }
 
 /// A read of the concurrent values of a key.
@@ -49,85 +52,8 @@ pub enum Operation {
 pub struct Get {
     /// The context of the last page, if that had more values; empty for the first page.
     pub after: Bytes,
-    /// Commands of Redis that only read, as in [`Write::program`]; empty means none.
+    /// Commands of Redis that only read, as in [`Action::Program`]; empty means none.
     pub program: Bytes,
-}
-
-/// A write. The default is a delete.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Write {
-    /// The new value; `None` deletes.
-    pub value: Option<Bytes>,
-    /// Media type, stored with the value.
-    pub content_type: Option<String>,
-    /// Time until the value expires; zero means never. By default that of the keyspace.
-    pub ttl: Option<Duration>,
-    /// The context of the last read or write. The write replaces the values that it covers.
-    pub context: Bytes,
-    /// Whether the response to a put has all values of the key.
-    pub return_values: bool,
-    /// At most 64 bytes, by which a write that is sent twice is applied once; empty means none.
-    pub idempotency_key: Bytes,
-    /// The version that a linearizable key must have; 0 if it must not exist.
-    pub if_version: Option<u64>,
-    /// Whether an earlier attempt with this idempotency key has an unknown outcome.
-    pub repeated: bool,
-    /// Whether the write replaces all values that the key has, without a context.
-    pub replace: bool,
-    /// Whether the new value expires when the present one does. Without a context the put replaces
-    /// all values. A key without a value is created only if the put has a `ttl` for it.
-    pub keep_ttl: bool,
-    /// Whether the present values get the `ttl` and otherwise stay; see [`touch`](Self::touch).
-    pub touch: bool,
-    /// Adds to the number in a linearizable key; see [`increment`](Self::increment).
-    pub increment: Option<Increment>,
-    /// Whether this only ends the write with the same idempotency key; see [`settle`](Self::settle).
-    pub settle: bool,
-    /// In a repeat: the time since the first attempt was sent. Implies `repeated`.
-    pub age: Option<Duration>,
-    /// Whether the value is a program; see [`program`](Self::program).
-    pub is_program: bool,
-    /// When the sender gives this attempt up, by the clock of the cluster, in milliseconds since
-    /// the Unix epoch. A last-writer keyspace refuses to begin it later, and tells its
-    /// [clock](Failure::clock_ms). A sender that does not know the clock yet sends 0.
-    pub deadline_ms: Option<u64>,
-}
-
-/// An addition to a signed 64-bit number, which is stored as decimal text.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Increment {
-    /// The amount; a negative one subtracts.
-    pub by: i64,
-    /// A step down to a lower result is refused.
-    pub min: Option<i64>,
-    /// A step up to a higher result is refused.
-    pub max: Option<i64>,
-}
-
-impl Increment {
-    /// Creates an increment without bounds.
-    pub fn by(by: i64) -> Self {
-        Self {
-            by,
-            ..Self::default()
-        }
-    }
-
-    /// Refuses a step down to less than `min`.
-    #[must_use]
-    pub fn at_least(self, min: i64) -> Self {
-        let min = Some(min);
-        Self { min, ..self }
-    }
-
-    /// Refuses a step up to more than `max`.
-    #[must_use]
-    pub fn at_most(self, max: i64) -> Self {
-        let max = Some(max);
-        Self { max, ..self }
-    }
 }
 
 /// A read of a page of items.
@@ -175,9 +101,9 @@ pub struct DeleteRange {
 pub enum Method {
     /// A [`Get`].
     Get,
-    /// A [`Write`] with a value.
+    /// A [`Mutation`] other than a delete.
     Put,
-    /// A [`Write`] without a value.
+    /// An [`Action::Delete`].
     Delete,
     /// A [`Range`].
     Range,
@@ -217,6 +143,10 @@ impl Request {
     pub fn method(&self) -> Method {
         match &self.operation {
             Operation::Get(_) => Method::Get,
+            Operation::Mutation(mutation) => match mutation.action {
+                Action::Delete(_) => Method::Delete,
+                _ => Method::Put,
+            },
             Operation::Write(write) if write.value.is_some() => Method::Put,
             Operation::Write(_) => Method::Delete,
             Operation::Range(_) => Method::Range,
@@ -231,8 +161,23 @@ impl Request {
         match &self.operation {
             _ if !self.key.is_empty() => None,
             Operation::Get(get) if !get.program.is_empty() => Some(&get.program),
+            Operation::Mutation(Mutation {
+                action: Action::Program(program),
+                ..
+            }) => Some(program),
             Operation::Write(write) if write.is_program => write.value.as_ref(),
             _ => None,
+        }
+    }
+
+    /// Returns whether it is a mutation that [asks for an outcome](Mutation::asks_for_outcome), so
+    /// that its failure is that [of a retry](Failure::of_retry).
+    #[inline]
+    pub fn asks_for_outcome(&self) -> bool {
+        match &self.operation {
+            Operation::Mutation(mutation) => mutation.asks_for_outcome(),
+            Operation::Write(write) => write.age.is_some() || write.settle,
+            _ => false,
         }
     }
 
@@ -241,9 +186,15 @@ impl Request {
     /// # Errors
     /// The timeout has passed: the caller has stopped waiting, so the request must not start.
     pub fn charge(&mut self, waited: Duration) -> Result<(), Failure> {
-        if let Operation::Write(Write { age: Some(age), .. }) = &mut self.operation {
+        if let Operation::Mutation(Mutation {
+            attempt: Attempt { age: Some(age), .. },
+            ..
+        })
+        | Operation::Write(Write { age: Some(age), .. }) = &mut self.operation
+        {
             *age = age.saturating_add(waited);
         }
+
         match &mut self.timeout {
             // Zero stays, so that the store refuses it as invalid.
             Some(timeout) if timeout.is_zero() => {}
@@ -272,75 +223,6 @@ impl ListKeys {
     /// Returns the token at which the page has ended whose cursor this listing has.
     pub fn position(&self) -> Option<u64> {
         self.cursor.first_chunk().copied().map(u64::from_be_bytes)
-    }
-}
-
-impl Write {
-    /// Creates a write of a value that replaces nothing.
-    pub fn put(value: impl Into<Bytes>) -> Self {
-        Self {
-            value: Some(value.into()),
-            ..Self::default()
-        }
-    }
-
-    /// Creates a write that gives all values of a key a new ttl. It is a put with an empty value,
-    /// which is not stored. It fails for a key without a value.
-    pub fn touch() -> Self {
-        Self {
-            touch: true,
-            ..Self::put(Bytes::new())
-        }
-    }
-
-    /// Creates a write that adds to a number. A key that does not exist counts as 0, and only such
-    /// a key gets the `ttl`. The response has the new number as its only value.
-    pub fn increment(increment: Increment) -> Self {
-        Self {
-            increment: Some(increment),
-            ..Self::put(Bytes::new())
-        }
-    }
-
-    /// Creates a request that ends a write to a linearizable key whose outcome is unknown. It gets
-    /// the response of that write if it was applied. After a failure that
-    /// [is final](Failure::is_final), the write never will be.
-    pub fn settle(idempotency_key: impl Into<Bytes>) -> Self {
-        Self {
-            settle: true,
-            idempotency_key: idempotency_key.into(),
-            ..Self::put(Bytes::new())
-        }
-    }
-
-    /// Creates a write that runs commands of Redis on the key: an encoded `Program` of
-    /// `dynamokv-redis-core`. The response has the encoded `Answer` as its only value.
-    pub fn program(program: Bytes) -> Self {
-        Self {
-            is_program: true,
-            ..Self::put(program)
-        }
-    }
-
-    /// Checks that a program is no longer than a value, the longest key, and some further words.
-    ///
-    /// # Errors
-    /// Its length and the limit.
-    pub fn check_program(program: &[u8], value_bytes_max: usize) -> Result<(), Failure> {
-        let bytes = program.len();
-        let limit = value_bytes_max + (128 << 10);
-        if bytes <= limit {
-            return Ok(());
-        }
-        let message = format!(
-            "the commands for one key have {bytes} bytes, but a value may have {value_bytes_max}"
-        );
-        Err(Failure::beyond(Reason::Length, limit as u64, message))
-    }
-
-    /// Returns whether an earlier attempt may have been applied.
-    pub fn is_repeat(&self) -> bool {
-        self.repeated || self.settle || self.age.is_some()
     }
 }
 
@@ -401,11 +283,18 @@ macro_rules! operations {
     )*};
 }
 
-operations!(Get Write Range ListKeys DeleteRange);
+operations!(Get Write Range ListKeys DeleteRange Mutation);
+
+impl From<Action> for Operation {
+    fn from(action: Action) -> Self {
+        Mutation::new(action).into()
+    }
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Reason;
 
     #[test]
     fn a_request_does_not_start_after_its_timeout() {

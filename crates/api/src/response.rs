@@ -42,7 +42,7 @@ pub struct Values {
     /// Whether the last writer wins in the keyspace, so that a write also replaces unseen values.
     pub last_writer: bool,
     /// If the last writer wins: the clock of the cluster, for the
-    /// [deadlines](crate::Write::deadline_ms) of later writes.
+    /// [deadlines](crate::Attempt::deadline_ms) of later writes.
     pub clock_ms: Option<u64>,
 }
 

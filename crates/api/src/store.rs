@@ -28,6 +28,12 @@ pub trait Store: Send + Sync + 'static {
         ready(Ok(())).boxed()
     }
 
+    /// Returns whether [`call`](Self::call) takes a [`Mutation`](crate::Mutation) as well as a
+    /// [`Write`](crate::Write). By default front ends send only the latter.
+    fn takes_mutations(&self) -> bool {
+        false
+    }
+
     /// Runs a batch of one request. `R` is the type of its response, or [`Response`].
     fn send<R>(
         &self,
@@ -53,6 +59,10 @@ impl<S: Store + ?Sized> Store for Arc<S> {
 
     fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
         S::confirm(self, caller)
+    }
+
+    fn takes_mutations(&self) -> bool {
+        S::takes_mutations(self)
     }
 }
 

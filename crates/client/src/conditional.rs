@@ -110,12 +110,7 @@ impl Prepared {
     /// Returns whether only a key with one value accepts the request, so that any node may get a repeat.
     pub(crate) fn is_linearizable(&self) -> bool {
         match &self.request {
-            Request::Put(put) => {
-                put.if_version.is_some()
-                    || put.increment.is_some()
-                    || put.settle.is_some()
-                    || put.is_program
-            }
+            Request::Put(put) => put.needs_one_value(),
             Request::Delete(delete) => delete.if_version.is_some(),
             _ => false,
         }

@@ -210,10 +210,9 @@ impl Details {
 
     /// Says that a failure without effect has followed an attempt with an unknown outcome.
     pub(crate) fn note_earlier_attempt(&mut self) {
+        let last = Failure::new(ErrorKind::NotApplied, self.reason, &self.message);
+        self.message = last.of_retry().message;
         self.clear_cause();
-        let last = self.message.replace("not applied: ", "");
-        self.message =
-            format!("an earlier attempt may have been applied; the last one failed: {last}");
     }
 
     pub(crate) fn of(failure: Failure, attempts: u32) -> Self {

@@ -19,7 +19,7 @@ use crate::{Client, Options};
 /// if that is safe. The keyspace and options of this handle do not apply: the requests have their
 /// own. A write without an idempotency key gets one, so that it can be repeated. The age of a
 /// repeat grows by the time that it spends here. No attempt has a later
-/// [deadline](dynamokv_api::Write::deadline_ms) than the request.
+/// [deadline](dynamokv_api::Attempt::deadline_ms) than the request.
 impl<T: Transport> Store for Client<T> {
     fn call<'a>(
         &'a self,
@@ -30,6 +30,10 @@ impl<T: Transport> Store for Client<T> {
             caller.authorize(&request)?;
             on_behalf_of(caller, self.forward(request)).await
         })
+    }
+
+    fn takes_mutations(&self) -> bool {
+        true
     }
 
     fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
@@ -47,11 +51,13 @@ impl<T: Transport> Client<T> {
             ..Options::default()
         };
         let token = Token::of(request.keyspace().as_bytes(), &request.key);
-        let kind = match request.operation {
-            Operation::Write(_) | Operation::DeleteRange(_) => Kind::Write { repeatable: true },
-            _ => Kind::Read,
+
+        let kind = match request.method().is_write() {
+            true => Kind::Write { repeatable: true },
+            false => Kind::Read,
         };
         let deadline_ms = match &request.operation {
+            Operation::Mutation(mutation) => mutation.attempt.deadline_ms,
             Operation::Write(write) => write.deadline_ms,
             _ => None,
         };

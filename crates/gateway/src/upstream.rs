@@ -131,6 +131,10 @@ impl Store for Upstream {
         })
     }
 
+    fn takes_mutations(&self) -> bool {
+        true
+    }
+
     fn confirm<'a>(
         &'a self,
         caller: &'a dyn Caller,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use dynamokv_api::{
-    ErrorKind, Failure, Operation, Reason, Request, Response, Slots, Store, Values,
+    ErrorKind, Failure, Operation, Reason, Request, Response, Slots, Store, Values, adapt_store,
 };
 use dynamokv_security::Access;
 use dynamokv_serve::{Account, Charge, Purpose};
@@ -25,7 +25,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(store: Arc<dyn Store>, limits: Limits) -> Self {
         Self {
-            store,
+            store: adapt_store(store),
             limits,
             slots: Slots::new(RandomState::new().hash_one(0)),
         }
@@ -49,17 +49,20 @@ impl Backend {
         self.store.send(&self.caller, request).await
     }
 
-    /// Sends an increment or a write with a condition. If it has no idempotency key it gets one, so
+    /// Sends a mutation of a linearizable key. If it has no idempotency key it gets one, so
     /// that the caller can resolve an unknown outcome.
     pub(crate) async fn send_linearizable(&self, mut request: Request) -> Result<Values, Failed> {
         let ticket = match &mut request.operation {
-            Operation::Write(write) if write.idempotency_key.is_empty() && !write.is_repeat() => {
+            Operation::Mutation(mutation)
+                if mutation.attempt.idempotency_key.is_empty() && !mutation.is_repeat() =>
+            {
                 let ticket = self.shared.slots.take();
-                write.idempotency_key = ticket.key();
+                mutation.attempt.idempotency_key = ticket.key();
                 ticket
             }
             _ => return Ok(self.send(request).await?),
         };
+
         match self.send(request).await {
             Err(failure) if Outcome::of(&failure) == Outcome::Unknown => Err(Failed {
                 failure,

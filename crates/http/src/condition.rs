@@ -94,12 +94,13 @@ impl Conditions {
     ) -> Result<Values, Failed> {
         if self.is_empty() {
             return match &request.operation {
-                Operation::Write(write) if write.increment.is_some() => {
+                Operation::Mutation(mutation) if mutation.action.needs_linearizable() => {
                     backend.send_linearizable(request).await
                 }
                 _ => Ok(backend.send(request).await?),
             };
         }
+
         let began = Instant::now();
         let only = self.only_version();
         let mut version = only.unwrap_or(NO_VERSION);
@@ -107,26 +108,29 @@ impl Conditions {
         loop {
             let mut attempt = request.clone();
             attempt.charge(waited)?;
-            if let Operation::Write(write) = &mut attempt.operation {
+            if let Operation::Mutation(mutation) = &mut attempt.operation {
                 // A key knows a write again by its idempotency key together with its version.
-                if only.is_none() && !write.idempotency_key.is_empty() {
+                if only.is_none() && !mutation.attempt.idempotency_key.is_empty() {
                     return Err(Failure::malformed(
                         "idempotency-key: the condition allows several versions, so a repeat could be applied again; send `if-match` with one etag, or no idempotency key",
                     ).into());
                 }
-                write.if_version = Some(version);
-                write.repeated &= version != NO_VERSION;
+                mutation.if_version = Some(version);
+                mutation.attempt.repeated &= version != NO_VERSION;
             }
+
             let failed = match backend.send_linearizable(attempt).await {
                 Ok(written) => return Ok(written),
                 Err(failed) => failed,
             };
+
             // A missing value is refused whatever the version.
             let may_pass = only.is_none() && failed.failure.reason != Reason::NotFound;
             version = match failed.failure.present_version {
                 Some(present) if may_pass && self.allow(present) => present,
                 _ => return Err(self.named_in(failed)),
             };
+
             waited = began.elapsed();
             if waited >= request.timeout.unwrap_or(CONTENDED_MAX) {
                 let message = "other writes of the key came first each time; the request had no effect, retry with backoff";

@@ -8,8 +8,10 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, Get, QuorumMode, Reason, Request, Value, Values, Write};
+use dynamokv_api::{
+    Action, Delete, ErrorKind, Failure, Get, Mutation, Put, QuorumMode, Reason, Request, Value,
+    Values,
+};
 use dynamokv_serve::Purpose;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -174,13 +176,24 @@ pub(crate) async fn put_key(
         let text = value.to_str();
         text.map_err(|_| Problem::bad_request("content-type: not visible ASCII"))
     });
-    let mut write = options.write(&headers)?;
+
+    let mut put = Put::default();
+    put.context = context::of_request(&headers)?;
+    put.content_type = content_type.transpose()?.map(str::to_owned);
+    put.ttl = options.ttl();
+    put.replace = options.replace;
+    put.keep_ttl = options.keep_ttl;
+    let mut mutation = options.mutation(Action::Put(put), &headers)?;
     let conditions = Conditions::of_write(&headers)?;
-    write.content_type = content_type.transpose()?.map(str::to_owned);
+
+    // The body comes last, so that a request with a wrong header is refused before its upload.
     let bytes_max = backend.limits().value_bytes_max;
     let mut charge = backend.charge(Purpose::Request);
-    write.value = Some(body::read(body, &uri, "a value", bytes_max, &mut charge).await?);
-    let mut request = options.request(path, write);
+    if let Action::Put(put) = &mut mutation.action {
+        put.value = body::read(body, &uri, "a value", bytes_max, &mut charge).await?;
+    }
+
+    let mut request = options.request(path, mutation);
     // The time for the body counts towards the timeout.
     repeat::charge(&mut request, received.elapsed())?;
     let reply = conditions.write(&backend, request).await?;
@@ -204,13 +217,18 @@ pub(crate) async fn touch_key(
             "body: PATCH changes only the ttl; PUT with `?keep_ttl=true` changes only the value";
         return Err(Problem::bad_request(detail));
     }
-    let mut write = options.write(&headers)?;
-    write.touch = true;
-    write.value = Some(Bytes::new());
-    let request = options.request(path, write);
-    let reply = Conditions::of_write(&headers)?
-        .write(&backend, request)
-        .await?;
+
+    let context = context::of_request(&headers)?;
+    let mutation = options.mutation(Action::Touch { ttl: options.ttl() }, &headers)?;
+    let conditions = Conditions::of_write(&headers)?;
+    mutation.action.check_unused(&[
+        ("context", !context.is_empty() && conditions.is_empty()),
+        ("replace", options.replace),
+        ("keep_ttl", options.keep_ttl),
+    ])?;
+
+    let request = options.request(path, mutation);
+    let reply = conditions.write(&backend, request).await?;
     Ok(etag::tagged(written(&reply), reply.version))
 }
 
@@ -231,13 +249,16 @@ pub(crate) async fn delete_key(
         return Err(Problem::bad_request("keep_ttl: a delete has no ttl"));
     }
     let path = KeyPath::of_object(&uri)?;
-    let write = options.write(&headers)?;
     let conditions = Conditions::of_write(&headers)?;
-    let is_blind = write.context.is_empty() && conditions.is_empty() && !write.replace;
-    match conditions
-        .write(&backend, options.request(path, write))
-        .await
-    {
+
+    let mut delete = Delete::default();
+    delete.context = context::of_request(&headers)?;
+    delete.replace = options.replace;
+    let is_blind = delete.context.is_empty() && conditions.is_empty() && !delete.replace;
+
+    let mutation = options.mutation(Action::Delete(delete), &headers)?;
+    let request = options.request(path, mutation);
+    match conditions.write(&backend, request).await {
         Ok(reply) => Ok(written(&reply)),
         // Nodes of earlier releases name no reason.
         Err(Failed { failure, .. })
@@ -258,19 +279,16 @@ pub(crate) fn context_required() -> Failure {
 }
 
 impl WriteOptions {
-    /// Returns the write without its value.
-    fn write(&self, headers: &HeaderMap) -> Result<Write, Problem> {
-        let mut write = Write::default();
-        write.context = context::of_request(headers)?;
-        repeat::identify(&mut write, headers, self.repeated, self.age_ms)?;
-        write.ttl = self.ttl_ms.map(Duration::from_millis);
-        write.replace = self.replace;
-        write.keep_ttl = self.keep_ttl;
-        Ok(write)
+    fn ttl(&self) -> Option<Duration> {
+        self.ttl_ms.map(Duration::from_millis)
     }
 
-    fn request(&self, path: KeyPath, write: Write) -> Request {
-        let mut request = path.request(write, self.w, self.timeout_ms);
+    fn mutation(&self, action: Action, headers: &HeaderMap) -> Result<Mutation, Failure> {
+        repeat::identify(action, headers, self.repeated, self.age_ms)
+    }
+
+    fn request(&self, path: KeyPath, mutation: Mutation) -> Request {
+        let mut request = path.request(mutation, self.w, self.timeout_ms);
         request.mode = self.mode.into();
         request
     }

@@ -9,7 +9,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::header::ORIGIN;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
-use dynamokv_api::{Failure, Increment, Values, Write};
+use dynamokv_api::{Action, Failure, Increment, Mutation, Values};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -54,20 +54,23 @@ pub(crate) async fn post_key(
     let options = query(options)?;
     let path = KeyPath::of(&uri)?;
     let conditions = Conditions::of_write(&headers)?;
-    let write = options.write(&headers, &conditions)?;
+    let mutation = options.mutation(&headers, &conditions)?;
+
     if !body.is_end_stream() {
         let detail = "body: POST to a key has none; PUT writes a value";
         return Err(Problem::bad_request(detail));
     }
     // A browser sends a form to any host, with the certificate of its user. Before a request with
     // this header it asks first.
-    if headers.contains_key(ORIGIN) && write.idempotency_key.is_empty() {
+    if headers.contains_key(ORIGIN) && mutation.attempt.idempotency_key.is_empty() {
         let detail = "idempotency-key: missing; a browser must send one";
         return Err(Problem::bad_request(detail));
     }
-    let mut request = path.request(write, options.w, options.timeout_ms);
+
+    let mut request = path.request(mutation, options.w, options.timeout_ms);
     request.mode = options.mode.into();
     let reply = conditions.write(&backend, request).await;
+
     if options.settle {
         let settled = Settled::of(reply)?;
         return Ok(etag::tagged(Json(settled).into_response(), settled.version));
@@ -79,16 +82,15 @@ pub(crate) async fn post_key(
 }
 
 impl PostOptions {
-    fn write(&self, headers: &HeaderMap, conditions: &Conditions) -> Result<Write, Problem> {
-        let mut write = match (
-            integer("increment", self.increment.as_deref())?,
-            self.settle,
-        ) {
+    fn mutation(&self, headers: &HeaderMap, conditions: &Conditions) -> Result<Mutation, Problem> {
+        let amount = integer("increment", self.increment.as_deref())?;
+        let action = match (amount, self.settle) {
             (Some(by), false) => {
                 let mut increment = Increment::by(by);
                 increment.min = integer("min", self.min.as_deref())?;
                 increment.max = integer("max", self.max.as_deref())?;
-                Write::increment(increment)
+                let ttl = self.ttl_ms.map(Duration::from_millis);
+                Action::Increment { increment, ttl }
             }
             (None, false) => {
                 return Err(Problem::bad_request(
@@ -97,13 +99,18 @@ impl PostOptions {
             }
             (_, true) => {
                 self.check_settle(conditions)?;
-                Write::settle("")
+                Action::Settle
             }
         };
-        write.context = context::of_request(headers)?;
-        write.ttl = self.ttl_ms.map(Duration::from_millis);
-        repeat::identify(&mut write, headers, self.repeated, self.age_ms)?;
-        Ok(write)
+
+        let context = context::of_request(headers)?;
+        action.check_unused(&[("context", !context.is_empty() && conditions.is_empty())])?;
+        Ok(repeat::identify(
+            action,
+            headers,
+            self.repeated,
+            self.age_ms,
+        )?)
     }
 
     /// Refuses what settling would ignore.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Uri};
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, Operation, Request, Write};
+use dynamokv_api::{Action, Failure, Mutation, Request};
 
 use crate::path::query_value;
 
@@ -25,22 +25,27 @@ impl From<Failure> for Failed {
     }
 }
 
-/// Gives a write its idempotency key and deadline, and says whether it is a repeat.
+/// Returns an attempt at an action, with the idempotency key and the deadline of the headers.
 pub(crate) fn identify(
-    write: &mut Write,
+    action: Action,
     headers: &HeaderMap,
     repeated: bool,
     age_ms: Option<u64>,
-) -> Result<(), Failure> {
-    write.repeated = repeated;
-    write.age = age_ms.map(Duration::from_millis);
-    write.deadline_ms = deadline_ms(headers)?;
+) -> Result<Mutation, Failure> {
+    let mut mutation = Mutation::new(action);
+    let attempt = &mut mutation.attempt;
+    attempt.repeated = repeated;
+    attempt.age = age_ms.map(Duration::from_millis);
+    attempt.deadline_ms = deadline_ms(headers)?;
+
     match headers.get("idempotency-key") {
         Some(key) if key.is_empty() => return Err(Failure::malformed("idempotency-key: empty")),
-        Some(key) => write.idempotency_key = Bytes::copy_from_slice(key.as_bytes()),
+        Some(key) => attempt.idempotency_key = Bytes::copy_from_slice(key.as_bytes()),
         None => {}
     }
-    check_key("idempotency-key", write)
+
+    check_key("idempotency-key", &mutation)?;
+    Ok(mutation)
 }
 
 /// Returns the deadline of the writes of a request.
@@ -56,8 +61,8 @@ pub(crate) fn deadline_ms(headers: &HeaderMap) -> Result<Option<u64>, Failure> {
 }
 
 /// Refuses a write that refers to an earlier attempt, but does not name it in `field`.
-pub(crate) fn check_key(field: &str, write: &Write) -> Result<(), Failure> {
-    if write.idempotency_key.is_empty() && asks_for_outcome(write) {
+pub(crate) fn check_key(field: &str, mutation: &Mutation) -> Result<(), Failure> {
+    if mutation.attempt.idempotency_key.is_empty() && mutation.asks_for_outcome() {
         let message = format!("{field}: missing; send that of the write to repeat or settle");
         return Err(Failure::malformed(message));
     }
@@ -75,33 +80,17 @@ pub(crate) fn charge(request: &mut Request, waited: Duration) -> Result<(), Fail
 
 /// Returns the failure of a request that has not reached the store.
 pub(crate) fn unsent(request: &Request, failure: Failure) -> Failure {
-    match &request.operation {
-        Operation::Write(write) if asks_for_outcome(write) => still_unknown(failure),
-        _ => failure,
+    if request.asks_for_outcome() {
+        return failure.of_retry();
     }
+    failure
 }
 
 /// As [`unsent`], for a request that was not parsed.
 pub(crate) fn unparsed(uri: &Uri, failure: Failure) -> Failure {
     let has = |name| query_value(uri, name).is_some();
     if has("age_ms") || has("settle") {
-        return still_unknown(failure);
-    }
-    failure
-}
-
-fn asks_for_outcome(write: &Write) -> bool {
-    write.settle || write.age.is_some()
-}
-
-/// That a repeat was not sent says nothing of the earlier attempts.
-fn still_unknown(mut failure: Failure) -> Failure {
-    if matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded) {
-        failure.kind = ErrorKind::Unknown;
-        let cause = failure.message;
-        failure.message = format!(
-            "unknown: an earlier attempt may be applied, and this one was not sent: {cause}"
-        );
+        return failure.of_retry();
     }
     failure
 }

@@ -8,7 +8,7 @@ use dynamokv_api::{Keys, NodeId, Values};
 use dynamokv_coordinator::{
     Degrade, Error as RequestError, GetReply, GetRequest, PutReply, PutRequest,
 };
-use dynamokv_rpc::objects::{Call, Listing, Reply};
+use dynamokv_objects::{Call, Listing, Reply, WriteCall, WriteKind};
 use dynamokv_rpc::{Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, Topology};
 use tokio::time::Instant;
 
@@ -43,12 +43,12 @@ pub async fn asked_to_stop() -> Result<(), Error> {
     StopSignal::new()?.received().await
 }
 
-/// Passes the gate as a trusted caller, and returns the reply of the same name as the call.
+/// Passes the gate as a trusted caller, and returns the content of the reply with this name.
 macro_rules! call {
-    ($service:ident, $name:ident($($argument:expr),*)) => {
-        match $service.services.counted(Call::$name($($argument),*)).await? {
-            Reply::$name(reply) => Ok(reply),
-            _ => unreachable!("a reply has the name of its call"),
+    ($service:ident, $call:expr => $reply:ident) => {
+        match $service.services.counted($call).await? {
+            Reply::$reply(reply) => Ok(reply),
+            _ => unreachable!("a reply matches its call"),
         }
     };
 }
@@ -56,7 +56,7 @@ macro_rules! call {
 #[allow(deprecated)]
 impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
     async fn get(&self, request: GetRequest) -> Result<GetReply, RequestError> {
-        call!(self, Get(request))
+        call!(self, Call::Get(request) => Get)
     }
 
     async fn put(&self, request: PutRequest) -> Result<PutReply, RequestError> {
@@ -68,7 +68,15 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
         request: PutRequest,
         condition: Condition,
     ) -> Result<PutReply, RequestError> {
-        call!(self, Put(request, condition, None, Default::default()))
+        let write = WriteCall {
+            request,
+            kind: WriteKind::Plain,
+            if_version: condition.if_version,
+            repeated: condition.repeated,
+            age: None,
+            deadline_ms: None,
+        };
+        call!(self, Call::Write(write) => Put)
     }
 
     async fn list_keys(&self, request: KeysRequest) -> Result<KeyPage, RequestError> {
@@ -81,11 +89,11 @@ impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
             limit: Some(request.limit.max(1)),
             options: Default::default(),
         };
-        call!(self, List(listing))
+        call!(self, Call::List(listing) => List)
     }
 
     async fn range(&self, request: ItemsRequest) -> Result<ItemPage, RequestError> {
-        call!(self, Range(request))
+        call!(self, Call::Range(request) => Range)
     }
 
     fn topology(&self) -> Option<Arc<Topology>> {
@@ -102,8 +110,15 @@ impl Services {
             .requests
             .traffic
             .label(call.keyspace().as_str(), true);
-        // The callers of this trait do not expect degraded reads.
+
+        // The callers of this trait expect no degraded reads, and a version as a dot.
         let reply = self.gate.run(call, Degrade::Never).await;
+        let reply = reply.map(|reply| match reply {
+            Reply::RegisterGet(reply) => Reply::Get(reply.into_get()),
+            Reply::RegisterPut { reply, shows_value } => Reply::Put(reply.into_put(shows_value)),
+            other => other,
+        });
+
         // Of a response, the metrics count only the siblings of a read.
         let outcome = match &reply {
             Ok(Reply::Get(read)) => {

@@ -28,7 +28,7 @@ pub fn resume_after(
 ///
 /// # Errors
 /// The message for the caller, if the cursor is malformed or belongs to another keyspace.
-pub(super) fn decode(cursor: &Bytes, listed: &Keyspace) -> Result<Option<ObjectKey>, String> {
+pub(crate) fn decode(cursor: &Bytes, listed: &Keyspace) -> Result<Option<ObjectKey>, String> {
     if cursor.is_empty() {
         return Ok(None);
     }

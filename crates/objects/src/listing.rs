@@ -9,8 +9,7 @@ use dynamokv_ring::Token;
 use dynamokv_storage::{Keyspace, ObjectKey};
 use tokio::time::Instant;
 
-use super::cursor;
-use crate::{KeyPage, KeysRequest};
+use crate::{KeyPage, KeysRequest, cursor};
 
 /// A request for a page of keys.
 #[derive(Debug)]

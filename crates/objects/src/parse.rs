@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{
-    DeleteRange, Failure, ListKeys, Operation, QuorumMode, Range, Reason, Request, Write,
+    Action, Attempt, DeleteRange, Failure, ListKeys, Mutation, Operation, Put, QuorumMode, Range,
+    Reason, Request, Write,
 };
 use dynamokv_coordinator::{GetRequest, Options, PutRequest};
 use dynamokv_storage::{Error as StorageError, ItemRange, Keyspace, ObjectKey};
 use dynamokv_vclock::{CausalContext, ContextToken};
 
-use super::{Amendment, Attempt, Call, Listing, Run, Timing, cursor};
-use crate::convert::some_bytes;
-use crate::{Condition, ItemsRequest};
+use crate::{Call, ItemsRequest, Listing, Responder, Run, WriteCall, WriteKind, cursor};
 
-/// Returns the call, and for a read the values that the caller has from earlier pages.
-pub(super) fn call(
-    request: Request,
-    value_bytes_max: usize,
-) -> Result<(Call, CausalContext), Failure> {
+/// Returns the call of a request, and what turns its reply into the response.
+///
+/// # Errors
+/// The field that is malformed or beyond its limit.
+pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responder), Failure> {
     let keyspace = Keyspace::new(request.keyspace())?;
     let options = Options {
         quorum: request.quorum.map(|quorum| quorum as usize),
@@ -28,27 +27,26 @@ pub(super) fn call(
     };
     let key = request.key;
     let sort = request.sort;
+
     let mut after = CausalContext::new();
     let call = match request.operation {
         Operation::Get(get) if !get.program.is_empty() => {
             let key = object_key(keyspace, key, sort)?;
-            run(key, (get.program, None), options, value_bytes_max)?
-        }
-        Operation::Write(write) if write.is_program => {
-            let key = object_key(keyspace, key, sort)?;
-            run(key, program(write)?, options, value_bytes_max)?
+            run(key, get.program, None, options, value_bytes_max)?
         }
         Operation::Get(get) => {
             let key = object_key(keyspace, key, sort)?;
             after = open("after", &get.after, &key)?;
             Call::Get(GetRequest { key, options })
         }
-        Operation::Write(write) => put(
-            object_key(keyspace, key, sort)?,
-            write,
-            options,
-            value_bytes_max,
-        )?,
+        Operation::Mutation(mutation) => {
+            let key = object_key(keyspace, key, sort)?;
+            mutate(key, mutation, options, value_bytes_max)?
+        }
+        Operation::Write(flags) => {
+            let key = object_key(keyspace, key, sort)?;
+            mutate(key, flags.try_into()?, options, value_bytes_max)?
+        }
         Operation::Range(_) | Operation::ListKeys(_) | Operation::DeleteRange(_)
             if sort.is_some() =>
         {
@@ -74,66 +72,127 @@ pub(super) fn call(
             limit: list.limit.map(|limit| limit as usize),
             options,
         }),
-        _ => return Err(Failure::malformed("operation: unknown to this node")),
+        _ => return Err(unknown_operation()),
     };
-    Ok((call, after))
+
+    let key = call.key().cloned();
+    Ok((call, Responder { key, after }))
 }
 
-fn put(key: ObjectKey, write: Write, options: Options, limit: usize) -> Result<Call, Failure> {
-    let bytes = write.value.as_ref().map_or(0, Bytes::len);
-    if bytes > limit {
-        return Err(StorageError::ValueLength { bytes, limit }.into());
-    }
-    let amendment = Amendment::of(&write)?;
-    let is_put = write.value.is_some();
-    let repeated = write.is_repeat();
-    let ttl = write.ttl.filter(|_| is_put).map(ttl).transpose()?;
+fn unknown_operation() -> Failure {
+    Failure::malformed("operation: unknown to this node")
+}
+
+fn mutate(
+    key: ObjectKey,
+    mutation: Mutation,
+    mut options: Options,
+    limit: usize,
+) -> Result<Call, Failure> {
+    mutation.check()?;
+    options.ttl = mutation.action.ttl().map(ttl).transpose()?;
+    check_idempotency_key(&mutation.attempt)?;
+    let repeated = mutation.is_repeat();
+    let mut attempt = mutation.attempt;
+
+    let change = match mutation.action {
+        Action::Put(put) => Change::put(put, limit)?,
+        Action::Delete(delete) => Change {
+            kind: replacing_if(delete.replace),
+            value: None,
+            content_type: None,
+            context: delete.context,
+        },
+        Action::Touch { .. } => Change::valueless(WriteKind::Touch),
+        Action::Settle => Change::valueless(WriteKind::Settle),
+        Action::Program(program) => {
+            attempt.repeated = repeated;
+            return run(key, program, Some(attempt), options, limit);
+        }
+        action if action.needs_linearizable() => {
+            Change::valueless(WriteKind::Function(Box::new(action)))
+        }
+        _ => return Err(unknown_operation()),
+    };
+
     let request = PutRequest {
-        context: match write.if_version {
+        context: match mutation.if_version {
             // Clients send an invalid context with a condition, which earlier releases refuse.
             Some(_) => CausalContext::new(),
-            None => open("context", &write.context, &key)?,
+            None => open("context", &change.context, &key)?,
         },
-        value: write.value,
-        content_type: write.content_type.filter(|_| is_put).map(Into::into),
-        return_values: write.return_values && is_put,
-        idempotency_key: idempotency_key(write.idempotency_key, write.age)?,
-        options: Options { ttl, ..options },
+        return_values: mutation.return_values && change.value.is_some(),
+        value: change.value,
+        content_type: change.content_type.map(Into::into),
+        idempotency_key: Some(attempt.idempotency_key).filter(|key| !key.is_empty()),
+        options,
         key,
     };
-    let condition = Condition {
-        if_version: write.if_version,
+
+    Ok(Call::Write(WriteCall {
+        request,
+        kind: change.kind,
+        if_version: mutation.if_version,
         repeated,
-    };
-    let timing = Timing {
-        age: write.age,
-        deadline_ms: write.deadline_ms,
-    };
-    Ok(Call::Put(request, condition, amendment, timing))
+        age: attempt.age,
+        deadline_ms: attempt.deadline_ms,
+    }))
 }
 
-fn program(mut write: Write) -> Result<(Bytes, Option<Attempt>), Failure> {
-    let repeated = write.is_repeat();
-    let age = write.age.take();
-    let attempt = Attempt {
-        idempotency_key: idempotency_key(std::mem::take(&mut write.idempotency_key), age)?,
-        repeated,
-        age,
-        deadline_ms: write.deadline_ms.take(),
-    };
-    let program = write.value.take().unwrap_or_default();
-    write.is_program = false;
-    write.repeated = false;
-    if write != Write::default() {
-        let message = "is_program: the commands say what is written; leave the other fields empty";
-        return Err(Failure::malformed(message));
+/// The parts of a [`WriteCall`] that come from the action.
+struct Change {
+    kind: WriteKind,
+    value: Option<Bytes>,
+    content_type: Option<String>,
+    context: Bytes,
+}
+
+impl Change {
+    fn put(put: Put, limit: usize) -> Result<Self, Failure> {
+        let bytes = put.value.len();
+        if bytes > limit {
+            return Err(StorageError::ValueLength { bytes, limit }.into());
+        }
+
+        let kind = if put.keep_ttl {
+            WriteKind::KeepTtl {
+                replaces: put.replace || put.context.is_empty(),
+                creates: put.ttl.is_some(),
+            }
+        } else {
+            replacing_if(put.replace)
+        };
+
+        Ok(Self {
+            kind,
+            value: Some(put.value),
+            content_type: put.content_type,
+            context: put.context,
+        })
     }
-    Ok((program, Some(attempt)))
+
+    fn valueless(kind: WriteKind) -> Self {
+        Self {
+            kind,
+            value: Some(Bytes::new()),
+            content_type: None,
+            context: Bytes::new(),
+        }
+    }
+}
+
+fn replacing_if(replace: bool) -> WriteKind {
+    if replace {
+        WriteKind::Replace
+    } else {
+        WriteKind::Plain
+    }
 }
 
 fn run(
     key: ObjectKey,
-    (program, write): (Bytes, Option<Attempt>),
+    program: Bytes,
+    write: Option<Attempt>,
     options: Options,
     limit: usize,
 ) -> Result<Call, Failure> {
@@ -184,7 +243,7 @@ fn delete_range(key: ObjectKey, range: DeleteRange, mut options: Options) -> Cal
             ..options
         },
     };
-    Call::DeleteRange(read, options)
+    Call::DeleteRange { read, options }
 }
 
 fn object_key(keyspace: Keyspace, key: Bytes, sort: Option<Bytes>) -> Result<ObjectKey, Failure> {
@@ -203,18 +262,19 @@ fn open(field: &'static str, token: &Bytes, key: &ObjectKey) -> Result<CausalCon
     })
 }
 
-fn idempotency_key(key: Bytes, age: Option<Duration>) -> Result<Option<Bytes>, Failure> {
-    if age.is_some() && key.is_empty() {
+fn check_idempotency_key(attempt: &Attempt) -> Result<(), Failure> {
+    let bytes = attempt.idempotency_key.len();
+    if attempt.age.is_some() && bytes == 0 {
         let message = "age_ms: a repeat needs the idempotency key of its first attempt";
         return Err(Failure::malformed(message));
     }
-    let bytes = key.len();
+
     let limit = IDEMPOTENCY_KEY_BYTES_MAX;
     if bytes > limit {
         let message = format!("idempotency_key: {bytes} bytes; the limit is {limit}");
         return Err(Failure::beyond(Reason::Length, limit as u64, message));
     }
-    Ok(some_bytes(key))
+    Ok(())
 }
 
 fn ttl(ttl: Duration) -> Result<Duration, Failure> {

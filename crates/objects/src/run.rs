@@ -1,9 +1,7 @@
 //! Requests that have a program: commands of Redis for one key.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use dynamokv_api::{HybridTime, NodeId, Response, Value, Values};
+use dynamokv_api::{Attempt, HybridTime, NodeId, Response, Value, Values};
 use dynamokv_coordinator::Options;
 use dynamokv_storage::ObjectKey;
 
@@ -16,21 +14,8 @@ pub struct Run {
     pub program: Bytes,
     /// Quorum, mode and timeout.
     pub options: Options,
-    /// `None` if it may only read.
+    /// `None` if it may only read. `repeated` is set in each repeat, also in one with an age.
     pub write: Option<Attempt>,
-}
-
-/// What relates a write to its other attempts.
-#[derive(Debug)]
-pub struct Attempt {
-    /// The same in all attempts.
-    pub idempotency_key: Option<Bytes>,
-    /// Whether an earlier one may have been applied.
-    pub repeated: bool,
-    /// The time since the first one was sent.
-    pub age: Option<Duration>,
-    /// See [`Write::deadline_ms`](dynamokv_api::Write::deadline_ms).
-    pub deadline_ms: Option<u64>,
 }
 
 /// The result of a [`Run`].

@@ -3,6 +3,7 @@
 use dynamokv_api::{self as api, Failure, Method, Request, Response};
 
 use crate::pb::{self, call::Operation, reply::Outcome};
+use crate::request::{of_delete, of_put};
 
 impl From<Operation> for pb::Call {
     fn from(operation: Operation) -> Self {
@@ -24,25 +25,29 @@ impl TryFrom<pb::Call> for Request {
     type Error = Failure;
 
     fn try_from(call: pb::Call) -> Result<Self, Failure> {
-        let partition_keys = matches!(call.operation, Some(Operation::ListPartitionKeys(_)));
-        let mut request = match call.operation {
-            Some(Operation::Get(get)) => Self::try_from(get),
-            Some(Operation::Put(put)) => put.try_into(),
-            Some(Operation::Delete(delete)) => delete.try_into(),
+        let mutation = |mut write: api::Write| {
+            write.deadline_ms = call.deadline_ms;
+            api::Operation::Write(write).into_typed()
+        };
+
+        match call.operation {
+            Some(Operation::Get(get)) => get.try_into(),
+            Some(Operation::Put(put)) => of_put(put, mutation),
+            Some(Operation::Delete(delete)) => of_delete(delete, mutation),
             Some(Operation::Range(range)) => Ok(range.into()),
             Some(Operation::DeleteRange(range)) => Ok(range.into()),
-            Some(Operation::ListKeys(list) | Operation::ListPartitionKeys(list)) => Ok(list.into()),
+            Some(Operation::ListKeys(list)) => Ok(list.into()),
+            Some(Operation::ListPartitionKeys(list)) => {
+                let mut request = Self::from(list);
+                if let api::Operation::ListKeys(list) = &mut request.operation {
+                    list.partition_keys = true;
+                }
+                Ok(request)
+            }
             None => Err(Failure::malformed(
                 "operation: missing, or unknown to this node; set one, or upgrade the node",
             )),
-        };
-
-        match request.as_mut().map(|request| &mut request.operation) {
-            Ok(api::Operation::Write(write)) => write.deadline_ms = call.deadline_ms,
-            Ok(api::Operation::ListKeys(list)) => list.partition_keys = partition_keys,
-            _ => {}
         }
-        request
     }
 }
 

@@ -3,10 +3,8 @@
 use dynamokv_quorum::{Answer, AnswerKind, ErrorKind};
 use dynamokv_ring::NodeId;
 
+use crate::older_peers::{NO_COPY, has_no_copy};
 use crate::{Error, Result, pb};
-
-/// The reason that tells [`AnswerKind::Empty`] from other fallbacks, since the enum cannot grow.
-const NO_COPY: &str = "has no copy";
 
 impl From<&Answer> for pb::Answer {
     fn from(answer: &Answer) -> Self {
@@ -38,7 +36,7 @@ impl TryFrom<pb::Answer> for Answer {
             pb::AnswerKind::Holder => AnswerKind::Holder {
                 stands_for: node_from("answers.stands_for", &message.stands_for)?,
             },
-            pb::AnswerKind::Fallback if message.reason == NO_COPY => AnswerKind::Empty,
+            pb::AnswerKind::Fallback if has_no_copy(&message) => AnswerKind::Empty,
             pb::AnswerKind::Fallback => AnswerKind::Fallback,
             pb::AnswerKind::Down => AnswerKind::Down,
             pb::AnswerKind::Silent => AnswerKind::Silent,

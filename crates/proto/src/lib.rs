@@ -8,6 +8,8 @@ mod deprecated;
 mod error;
 #[cfg(feature = "gossip")]
 mod node_status;
+#[doc(hidden)]
+pub mod older_peers;
 pub mod pb;
 mod request;
 mod response;

@@ -45,7 +45,8 @@ impl TryFrom<Request> for KvRequest {
             (key, Some(sort)) => (Bytes::new(), Some(pb::ItemKey { key, sort })),
             (key, None) => (key, None),
         };
-        Ok(match request.operation {
+
+        Ok(match request.operation.into_flags() {
             Operation::Get(get) => Self::Get(pb::GetRequest {
                 keyspace,
                 key,
@@ -183,6 +184,15 @@ impl pb::PutRequest {
         self
     }
 
+    /// Returns whether a keyspace with siblings refuses the put.
+    #[doc(hidden)]
+    pub fn needs_one_value(&self) -> bool {
+        self.if_version.is_some()
+            || self.increment.is_some()
+            || self.settle.is_some()
+            || self.is_program
+    }
+
     /// Returns the put in a form that earlier releases refuse, if they would ignore a part of it.
     #[doc(hidden)]
     #[must_use]
@@ -235,7 +245,7 @@ impl TryFrom<pb::GetRequest> for Request {
 
 /// Completes a write by the fields that the messages of puts and deletes share.
 macro_rules! write_request {
-    ($write:ident, $message:ident) => {{
+    ($write:ident, $message:ident, $operation:ident) => {{
         $write.context = $message.context;
         $write.idempotency_key = $message.idempotency_key;
         $write.if_version = $message.if_version;
@@ -244,50 +254,71 @@ macro_rules! write_request {
         $write.age = $message.age_ms.map(Duration::from_millis);
         let is_guarded = $write.replace || $write.keep_ttl || $write.is_program;
         $write.context = unguard($write.context, is_guarded);
-        let request = Request::new($message.keyspace, $message.key, $write);
+
+        let request = Request::new($message.keyspace, $message.key, $operation($write));
         let request = with_limits(request, $message.w, $message.timeout_ms);
         of_object(request, $message.item, $message.mode)
     }};
 }
 
+/// Returns the request of a put. `operation` gets the flags of the message.
+pub(crate) fn of_put(
+    mut message: pb::PutRequest,
+    operation: impl FnOnce(Write) -> Operation,
+) -> Result<Request, Failure> {
+    let mut write = Write::put(message.value);
+
+    // An action names its key in a field of its own, so that a node without it finds no key.
+    let mut name = |field: &str, key: Bytes, sort: Option<Bytes>| {
+        if !message.key.is_empty() || !key.is_empty() && message.item.is_some() {
+            return Err(Failure::malformed(format!(
+                "{field}: the request has a `key` or an `item` too; send one of them"
+            )));
+        }
+        match sort {
+            Some(sort) => message.item = Some(pb::ItemKey { key, sort }),
+            None => message.key = key,
+        }
+        Ok(())
+    };
+
+    if let Some(pb::TouchKey { key, sort }) = message.touch {
+        name("touch", key, sort)?;
+        write.touch = true;
+    }
+    if let Some(pb::IncrementKey { key, by, min, max }) = message.increment.map(|boxed| *boxed) {
+        name("increment", key, None)?;
+        let increment = write.increment.insert(Increment::by(by));
+        increment.min = min;
+        increment.max = max;
+    }
+    if let Some(settle) = message.settle {
+        name("settle", settle.key, None)?;
+        write.settle = true;
+    }
+
+    write.content_type = message.content_type;
+    write.return_values = message.return_values;
+    write.ttl = message.ttl_ms.map(Duration::from_millis);
+    write.keep_ttl = message.keep_ttl;
+    write.is_program = message.is_program;
+    write_request!(write, message, operation)
+}
+
+/// As [`of_put`], for a delete.
+pub(crate) fn of_delete(
+    message: pb::DeleteRequest,
+    operation: impl FnOnce(Write) -> Operation,
+) -> Result<Request, Failure> {
+    let mut write = Write::default();
+    write_request!(write, message, operation)
+}
+
 impl TryFrom<pb::PutRequest> for Request {
     type Error = Failure;
 
-    fn try_from(mut message: pb::PutRequest) -> Result<Self, Failure> {
-        let mut write = Write::put(message.value);
-        let mut name = |field: &str, key: Bytes, sort: Option<Bytes>| {
-            if !message.key.is_empty() || !key.is_empty() && message.item.is_some() {
-                return Err(Failure::malformed(format!(
-                    "{field}: the request has a `key` or an `item` too; send one of them"
-                )));
-            }
-            match sort {
-                Some(sort) => message.item = Some(pb::ItemKey { key, sort }),
-                None => message.key = key,
-            }
-            Ok(())
-        };
-        if let Some(pb::TouchKey { key, sort }) = message.touch {
-            name("touch", key, sort)?;
-            write.touch = true;
-        }
-        if let Some(pb::IncrementKey { key, by, min, max }) = message.increment.map(|boxed| *boxed)
-        {
-            name("increment", key, None)?;
-            let increment = write.increment.insert(Increment::by(by));
-            increment.min = min;
-            increment.max = max;
-        }
-        if let Some(settle) = message.settle {
-            name("settle", settle.key, None)?;
-            write.settle = true;
-        }
-        write.content_type = message.content_type;
-        write.return_values = message.return_values;
-        write.ttl = message.ttl_ms.map(Duration::from_millis);
-        write.keep_ttl = message.keep_ttl;
-        write.is_program = message.is_program;
-        write_request!(write, message)
+    fn try_from(message: pb::PutRequest) -> Result<Self, Failure> {
+        of_put(message, Operation::Write)
     }
 }
 
@@ -295,8 +326,7 @@ impl TryFrom<pb::DeleteRequest> for Request {
     type Error = Failure;
 
     fn try_from(message: pb::DeleteRequest) -> Result<Self, Failure> {
-        let mut write = Write::default();
-        write_request!(write, message)
+        of_delete(message, Operation::Write)
     }
 }
 
@@ -304,7 +334,10 @@ impl TryFrom<pb::Operation> for Request {
     type Error = Failure;
 
     fn try_from(message: pb::Operation) -> Result<Self, Failure> {
-        pb::Call::from(message).try_into()
+        // As from the messages within it, callers expect a `Write`.
+        let mut request = Self::try_from(pb::Call::from(message))?;
+        request.operation = request.operation.into_flags();
+        Ok(request)
     }
 }
 

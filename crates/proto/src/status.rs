@@ -1,13 +1,13 @@
 //! Converts errors to gRPC statuses, and back.
 
 use dynamokv_api::{Failure, Reason};
-use dynamokv_quorum::{Error, ErrorKind, present_version};
+use dynamokv_quorum::{Error, ErrorKind};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use crate::convert::known_answers;
-use crate::pb;
+use crate::{older_peers, pb};
 
 /// Returns the message for clients that describes an error.
 pub fn failure_of(error: &Error) -> pb::Failure {
@@ -40,13 +40,9 @@ impl From<pb::Failure> for Failure {
         failure.limit = sent.limit;
         failure.present_version = sent.present_version;
         failure.answers = known_answers(sent.answers);
-        // Earlier releases have the version only in the message.
-        if kind == ErrorKind::Precondition
-            && sent.reason.is_empty()
-            && let Some(version) = present_version(&failure.message)
-        {
-            failure.reason = Reason::VersionDiffers;
-            failure.present_version = Some(version);
+
+        if sent.reason.is_empty() {
+            older_peers::complete(&mut failure);
         }
         failure
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Failure, Get, Operation, Reason, Request, Write};
+use dynamokv_api::{Action, Failure, Get, Operation, Reason, Request};
 use dynamokv_redis_core::{Answer, Change, Key, Program, Stamp};
 use dynamokv_serve::Purpose;
 use parking_lot::Mutex;
@@ -37,7 +37,7 @@ impl Keyspace<'_> {
 
     /// As [`admit`](Self::admit), for one command that needs the role `write`.
     pub(crate) async fn admit_write(&self) -> Result<Facts, Fault> {
-        let write = Write::program(counting(1).into_program());
+        let write = Action::Program(counting(1).into_program());
         self.inquire(write.into()).await
     }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::{
-    ErrorKind, Failure, Get, Operation, Reason, Request, Response, Store, Values, Write,
+    Action, ErrorKind, Failure, Get, Mutation, Operation, Reason, Request, Response, Store, Values,
+    Write,
 };
 use dynamokv_outbox::Backoff;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol};
@@ -64,12 +65,13 @@ impl<'a> Keyspace<'a> {
         let words = program.commands.iter().map(|it| it.words().len()).sum();
         let encoded = self.by_size(words, || program.encode()).await?;
         Write::check_program(&encoded, self.front.config.value_bytes_max)?;
+
         let ticket = program.is_write().then(|| self.front.slots.take());
         let operation = match &ticket {
             Some(ticket) => {
-                let mut write = Write::program(encoded);
-                write.idempotency_key = ticket.key();
-                Operation::Write(write)
+                let mut mutation = Mutation::new(Action::Program(encoded));
+                mutation.attempt.idempotency_key = ticket.key();
+                mutation.into()
             }
             None => {
                 let mut get = Get::default();
@@ -77,6 +79,7 @@ impl<'a> Keyspace<'a> {
                 get.into()
             }
         };
+
         let sent = self.send::<Values>(key.clone(), operation).await;
         // Otherwise the slot stays with this write, which may still arrive.
         if let Some(ticket) = ticket.filter(|_| !sent.as_ref().is_err_and(Fault::is_unknown)) {
@@ -133,7 +136,7 @@ impl<'a> Keyspace<'a> {
         // The age of the first attempt at `began`.
         let mut age = Duration::ZERO;
         loop {
-            if let Operation::Write(write) = &mut request.operation {
+            if let Operation::Mutation(mutation) = &mut request.operation {
                 if can_write && self.arrival.is_late() {
                     if !is_in_doubt {
                         return Err(Fault::not_applied(STALLED));
@@ -143,12 +146,12 @@ impl<'a> Keyspace<'a> {
                     age = began.elapsed() + period.last_pause();
                     began = Instant::now();
                     can_write = false;
-                    *write = Write::settle(write.idempotency_key.clone());
+                    mutation.action = Action::Settle;
                 }
-                write.age = is_in_doubt.then(|| age + began.elapsed());
+                mutation.attempt.age = is_in_doubt.then(|| age + began.elapsed());
             }
 
-            let mut failure = match self.attempt(request.clone(), can_write).await {
+            let failure = match self.attempt(request.clone(), can_write).await {
                 Ok(response) => {
                     self.is_failing.store(false, Relaxed);
                     return Ok(response);
@@ -172,10 +175,7 @@ impl<'a> Keyspace<'a> {
                 return Err(match (is_in_doubt, can_write) {
                     (false, _) => failure.into(),
                     (true, false) => interrupted().into(),
-                    (true, true) => {
-                        failure.kind = ErrorKind::Unknown;
-                        failure.into()
-                    }
+                    (true, true) => failure.into_unknown().into(),
                 });
             }
             sleep(pause).await;

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::{Slots, Store};
+use dynamokv_api::{Slots, Store, adapt_store};
 use dynamokv_security::Guard;
 use dynamokv_serve::{Codec, Connection, Limit, PauseDetector, Running, Session};
 use tokio::net::TcpListener;
@@ -37,7 +37,7 @@ impl FrontEnd {
     /// process and start.
     pub fn new(store: Arc<dyn Store>, config: Config, random: u64) -> Self {
         Self {
-            store,
+            store: adapt_store(store),
             scripts: Scripts::default(),
             config,
             slots: Slots::new(random),

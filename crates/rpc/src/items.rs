@@ -1,30 +1,7 @@
 //! Requests and responses for the items of a partition key.
 
 use bytes::Bytes;
-use dynamokv_coordinator::Options;
 use dynamokv_storage::{ItemRange, ObjectKey, State, StateHash};
-
-/// A client's request for items.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ItemsRequest {
-    /// The partition key.
-    pub key: ObjectKey,
-    /// Which items.
-    pub range: ItemRange,
-    /// The greatest number of items.
-    pub limit: usize,
-    /// R, the mode and the longest wait.
-    pub options: Options,
-}
-
-/// Items that have a value, in the order of the requested range.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ItemPage {
-    /// The items.
-    pub items: Vec<(ObjectKey, State)>,
-    /// The rest of the range; `None` at the end.
-    pub rest: Option<ItemRange>,
-}
 
 /// An owner's request to another one for the items of a partition key.
 #[derive(Debug, Clone, PartialEq, Eq)]

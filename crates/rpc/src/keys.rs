@@ -3,26 +3,6 @@
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::{Keyspace, ObjectKey, StateHash};
 
-/// A client's request for the keys of a keyspace.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeysRequest {
-    /// The keyspace.
-    pub keyspace: Keyspace,
-    /// Return keys after this one, in token order.
-    pub after: Option<ObjectKey>,
-    /// About how many keys to return.
-    pub limit: usize,
-}
-
-/// Existing keys, in token order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KeyPage {
-    /// The keys.
-    pub keys: Vec<ObjectKey>,
-    /// Continue after this key; `None` at the end.
-    pub next: Option<ObjectKey>,
-}
-
 /// An owner's request to another one for the keys of a partition, and of further partitions if they
 /// fit into the page.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod clock;
-mod condition;
 mod connection;
 mod convert;
 mod deadline;
@@ -10,8 +9,6 @@ mod envelope;
 mod items;
 mod keys;
 mod monitor_service;
-#[doc(hidden)]
-pub mod objects;
 #[doc(hidden)]
 pub mod operator;
 pub mod pb;
@@ -23,14 +20,13 @@ mod status;
 mod visible;
 
 pub use clock::machine_clock;
-pub use condition::{Condition, version_dot};
 pub use connection::{Connector, channel_over};
 pub use convert::{decode_facts, encode_facts};
 pub use deadline::less_response_time;
 pub use deprecated::*;
 pub use envelope::{Envelope, WrongNode};
-pub use items::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
-pub use keys::{KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
+pub use items::{ItemScan, ItemState, ItemStates};
+pub use keys::{KeyScan, KeyState, KeyStates};
 pub use monitor_service::MonitorService;
 pub use peers::{AddressBook, Peers, PeersConfig};
 pub use record_service::{RESTORE_HEADER, RecordService};
@@ -39,6 +35,7 @@ pub use service::{AdminError, AdminService, PeerService};
 pub use visible::{local_copy, values};
 
 pub use dynamokv_coordinator::{PauseDetector, RequestId, present_version};
+pub use dynamokv_objects::{ItemPage, ItemsRequest, KeyPage, KeysRequest, version_dot};
 pub use dynamokv_proto::{
     AddressError, Error, REQUEST_ID_HEADER, RequestIds, Result, Topology, attach_request_id,
     endpoint, failure_in, host_port, request_id, status_of, topology_version,

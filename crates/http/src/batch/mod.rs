@@ -20,7 +20,7 @@ use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use self::operation::{Op, Operation};
+use self::operation::{Operation, Shown};
 use self::outcome::{Outcome, Outcomes};
 use crate::backend::Backend;
 use crate::key::{Mode, query};
@@ -113,8 +113,7 @@ fn check_unused(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// What the store has answered to an operation.
 struct Finished {
-    op: Op,
-    is_page: bool,
+    shown: Shown,
     reply: Result<Values, Failed>,
 }
 
@@ -146,8 +145,7 @@ impl Run {
         let mut finished = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
             let one = Finished {
-                op: operation.op,
-                is_page: operation.is_page(),
+                shown: operation.shown(),
                 reply: self.send(operation).await,
             };
             finished.push((index, one));
@@ -166,10 +164,12 @@ impl Run {
             return Err(repeat::unsent(&request, Failure::new(kind, reason, message)).into());
         }
         repeat::charge(&mut request, waited)?;
-        if let dynamokv_api::Operation::Write(write) = &mut request.operation {
-            write.deadline_ms = self.deadline_ms;
+
+        if let dynamokv_api::Operation::Mutation(mutation) = &mut request.operation {
+            mutation.attempt.deadline_ms = self.deadline_ms;
             return operation.conditions.write(&self.backend, request).await;
         }
+
         let affordable = self.backend.response_bytes_max() / body::ENCODING_COPIES;
         let bytes_max = READ_BYTES_MAX.min(affordable);
         check_room(self.bytes_read.load(Relaxed), bytes_max)?;

@@ -7,7 +7,9 @@ use axum::Json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use dynamokv_api::{self as api, Failure, Get, Increment, Reason, Request, Write};
+use dynamokv_api::{
+    self as api, Action, Delete, Failure, Get, Increment, Mutation, Put, Reason, Request,
+};
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -18,14 +20,36 @@ use crate::{context, repeat};
 
 /// A well-formed operation.
 pub(super) struct Operation {
-    pub(super) op: Op,
+    op: Op,
     pub(super) request: Request,
     pub(super) conditions: Conditions,
 }
 
+/// What the response tells of an operation that has succeeded.
+pub(super) enum Shown {
+    /// The values of a key, or a later page of them.
+    Values { is_page: bool },
+    /// The context for the next write.
+    Context,
+    /// The number in the key.
+    Number,
+    /// Whether an earlier write was applied.
+    Settlement,
+}
+
 impl Operation {
-    /// Returns whether it reads a later page of a key.
-    pub(super) fn is_page(&self) -> bool {
+    pub(super) fn shown(&self) -> Shown {
+        match self.op {
+            Op::Get => Shown::Values {
+                is_page: self.is_page(),
+            },
+            Op::Put | Op::Delete | Op::Touch => Shown::Context,
+            Op::Increment => Shown::Number,
+            Op::Settle => Shown::Settlement,
+        }
+    }
+
+    fn is_page(&self) -> bool {
         matches!(&self.request.operation, api::Operation::Get(get) if !get.after.is_empty())
     }
 }
@@ -93,7 +117,7 @@ impl<'de> Visitor<'de> for Listed {
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Op {
+enum Op {
     Get,
     Put,
     Delete,
@@ -144,14 +168,10 @@ impl Fields {
         };
         let conditions =
             Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?;
+
         let op = self.op;
-        let mut request = if op == Op::Get {
-            let mut get = Get::default();
-            get.after = context::parse("after", self.after.unwrap_or_default().as_bytes())?;
-            path.request(get, options.r, options.timeout_ms)
-        } else {
-            path.request(self.into_write()?, options.w, options.timeout_ms)
-        };
+        let quorum = if op == Op::Get { options.r } else { options.w };
+        let mut request = path.request(self.into_typed()?, quorum, options.timeout_ms);
         request.mode = options.mode.into();
         Ok(Operation {
             op,
@@ -199,36 +219,55 @@ impl Fields {
         }
     }
 
-    fn into_write(self) -> Result<Write, Failure> {
-        let mut write = match (self.op, bytes(self.text, ("base64", self.base64))?) {
-            (Op::Put, Some(value)) => Write::put(value),
-            (Op::Put, None) => {
-                let message = "text: missing; a put needs its value as `text` or as `base64`";
-                return Err(Failure::malformed(message));
+    fn into_typed(self) -> Result<api::Operation, Failure> {
+        let ttl = self.ttl_ms.map(Duration::from_millis);
+        let context = context::parse("context", self.context.unwrap_or_default().as_bytes())?;
+
+        let mut mutation = Mutation::new(match self.op {
+            Op::Get => {
+                let mut get = Get::default();
+                get.after = context::parse("after", self.after.unwrap_or_default().as_bytes())?;
+                return Ok(get.into());
             }
-            (Op::Touch, _) => Write::touch(),
-            (Op::Increment, _) => {
+            Op::Put => {
+                let Some(value) = bytes(self.text, ("base64", self.base64))? else {
+                    let message = "text: missing; a put needs its value as `text` or as `base64`";
+                    return Err(Failure::malformed(message));
+                };
+
+                let mut put = Put::new(value);
+                put.content_type = self.content_type;
+                put.ttl = ttl;
+                put.context = context;
+                put.replace = self.replace.unwrap_or_default();
+                put.keep_ttl = self.keep_ttl.unwrap_or_default();
+                Action::Put(put)
+            }
+            Op::Delete => {
+                let mut delete = Delete::default();
+                delete.context = context;
+                delete.replace = self.replace.unwrap_or_default();
+                Action::Delete(delete)
+            }
+            Op::Touch => Action::Touch { ttl },
+            Op::Increment => {
                 let mut increment = Increment::by(self.by.unwrap_or(1));
                 increment.min = self.min;
                 increment.max = self.max;
-                Write::increment(increment)
+                Action::Increment { increment, ttl }
             }
-            (Op::Settle, _) => Write::settle(""),
-            _ => Write::default(),
-        };
+            Op::Settle => Action::Settle,
+        });
+
         if self.idempotency_key.as_deref() == Some("") {
             return Err(Failure::malformed("idempotency_key: empty"));
         }
-        write.content_type = self.content_type;
-        write.ttl = self.ttl_ms.map(Duration::from_millis);
-        write.context = context::parse("context", self.context.unwrap_or_default().as_bytes())?;
-        write.idempotency_key = self.idempotency_key.unwrap_or_default().into();
-        write.repeated = self.repeated.unwrap_or_default();
-        write.replace = self.replace.unwrap_or_default();
-        write.keep_ttl = self.keep_ttl.unwrap_or_default();
-        write.age = self.age_ms.map(Duration::from_millis);
-        repeat::check_key("idempotency_key", &write)?;
-        Ok(write)
+        mutation.attempt.idempotency_key = self.idempotency_key.unwrap_or_default().into();
+        mutation.attempt.repeated = self.repeated.unwrap_or_default();
+        mutation.attempt.age = self.age_ms.map(Duration::from_millis);
+        repeat::check_key("idempotency_key", &mutation)?;
+
+        Ok(mutation.into())
     }
 }
 

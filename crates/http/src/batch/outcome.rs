@@ -7,7 +7,7 @@ use dynamokv_api::{Failure, Value, Values};
 use serde::Serialize;
 
 use super::Finished;
-use super::operation::Op;
+use super::operation::Shown;
 use crate::notes::Notes;
 use crate::post::{Settled, number};
 use crate::problem::Problem;
@@ -53,13 +53,12 @@ pub(super) struct Outcome {
 
 impl From<Finished> for Outcome {
     fn from(finished: Finished) -> Self {
-        let outcome = match finished.op {
-            Op::Get => finished
-                .reply
-                .map(|reply| Self::read(reply, finished.is_page)),
-            Op::Put | Op::Delete | Op::Touch => finished.reply.map(|reply| Self::written(&reply)),
-            Op::Increment => finished.reply.and_then(|reply| Self::incremented(&reply)),
-            Op::Settle => Settled::of(finished.reply).map(Self::settled),
+        let reply = finished.reply;
+        let outcome = match finished.shown {
+            Shown::Values { is_page } => reply.map(|reply| Self::read(reply, is_page)),
+            Shown::Context => reply.map(|reply| Self::written(&reply)),
+            Shown::Number => reply.and_then(|reply| Self::number(&reply)),
+            Shown::Settlement => Settled::of(reply).map(Self::settled),
         };
         outcome.unwrap_or_else(Self::failed)
     }
@@ -98,7 +97,7 @@ impl Outcome {
         }
     }
 
-    fn incremented(reply: &Values) -> Result<Self, Failed> {
+    fn number(reply: &Values) -> Result<Self, Failed> {
         Ok(Self {
             value: Some(number(reply).ok_or_else(Failure::mismatch)?),
             ..Self::new(StatusCode::OK, reply.version)

@@ -1,13 +1,11 @@
 //! Keys of which no replica has a readable copy. Reading one fails, and a write or a delete that
 //! needs no read ends that.
 
-use dynamokv_coordinator::{AnswerKind, Error, ErrorKind, View};
+use dynamokv_coordinator::{Error, ErrorKind, View};
+use dynamokv_proto::older_peers;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::StateHash;
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch};
-
-/// How the answer of a replica ends whose record is damaged.
-const DAMAGED: &str = ": repair it from another replica";
 
 /// Returns whether no other node has copies of the keys of this one.
 pub(crate) fn has_only_copies(view: &View) -> bool {
@@ -21,7 +19,7 @@ fn owners(view: &View) -> usize {
 
 /// Returns the error for a lost key. `damage` is the error of the store.
 pub(crate) fn error(node: NodeId, damage: &str) -> Error {
-    let damage = damage.strip_suffix(DAMAGED).unwrap_or(damage);
+    let damage = older_peers::damage_in(damage).unwrap_or(damage);
     Error::Relayed {
         node,
         kind: ErrorKind::Damaged,
@@ -35,10 +33,8 @@ pub(crate) fn error(node: NodeId, damage: &str) -> Error {
 /// Turns the failure of a read into [`error`] if the records of all owners are damaged.
 pub(crate) fn explain(view: &View, failure: Error) -> Error {
     let answers = failure.answers().iter();
-    let damaged = answers.filter_map(|answer| match &answer.kind {
-        AnswerKind::Failed(reason) if reason.ends_with(DAMAGED) => Some((answer.node, reason)),
-        _ => None,
-    });
+    let damaged = answers.filter_map(|answer| Some((answer.node, older_peers::damage(answer)?)));
+
     match damaged.collect::<Vec<_>>().as_slice() {
         all @ [(node, reason), ..] if all.len() >= owners(view) => error(*node, reason),
         _ => failure,
@@ -78,6 +74,6 @@ mod tests {
         let key = ObjectKey::new("default", "k").unwrap();
         let reason = Damage::Disk;
         let text = Error::Damaged { key, reason }.to_string();
-        assert!(text.ends_with(super::DAMAGED), "{text}");
+        assert!(super::older_peers::damage_in(&text).is_some(), "{text}");
     }
 }

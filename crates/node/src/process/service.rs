@@ -46,6 +46,10 @@ impl<T: Transport> Store for Service<T> {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         self.services.gate.call(caller, requests)
     }
+
+    fn takes_mutations(&self) -> bool {
+        true
+    }
 }
 
 /// Passes asynchronous methods on to [`Services`]. The inner function is not generic, so the body

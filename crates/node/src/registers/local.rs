@@ -6,7 +6,7 @@ use dynamokv_rpc::{KeyScan, KeyState, KeyStates};
 use dynamokv_storage::{Error, Keyspace, ObjectKey, State, StateHash};
 
 use super::Registers;
-use super::requests::state_of;
+use super::requests::content_of;
 use crate::repair::expiry;
 
 /// Returns the value that this node has accepted last, which a majority may not have.
@@ -14,7 +14,7 @@ pub(crate) fn own_copy(registers: &Registers, key: &ObjectKey) -> Result<Replica
     let partition = registers.cluster.view().current.partition_of(key.token());
     let state = match registers.acceptor.read(partition, key)?.register {
         register if register.version == 0 => State::new(),
-        register => state_of(register),
+        register => content_of(register).into_state(),
     };
     let marked = false;
     Ok(ReplicaState { state, marked })

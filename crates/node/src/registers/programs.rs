@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Failure, NodeId, Reason};
+use dynamokv_api::{Attempt, ErrorKind, Failure, NodeId, Reason};
 use dynamokv_coordinator::{Error, Options};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_objects::Ran;
 use dynamokv_redis::heavy;
 use dynamokv_redis_core::{
     Allowance, Change, Context, Entry, Exceeded, Expiry, Key, Outline, Program, Stamp,
 };
 use dynamokv_register::functions::{Call, Effect, Ttl};
 use dynamokv_register::{Now, Register, Verdict};
-use dynamokv_rpc::objects::{Attempt, Ran};
 use dynamokv_rpc::pb;
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage};
@@ -181,9 +181,7 @@ pub(crate) async fn write(
     call.argument = program.clone();
     let command = command(call, attempt.repeated, attempt.age, &registers.now());
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
-    let slot = attempt
-        .idempotency_key
-        .filter(|_| !planted::is(Bug::ProgramRepeated));
+    let slot = attempt.key().filter(|_| !planted::is(Bug::ProgramRepeated));
     let decided = decide(registers, key, command, (slot, id), deadline).await;
     let decided = match attempt.repeated {
         true => decided?,

@@ -1,22 +1,23 @@
 //! Reads and writes of clients in linearizable keyspaces.
+//!
+//! A read first asks a majority of the owners, and needs a round only if they differ. A write
+//! becomes a function of the register, which the proposer of the key runs in a round. Each write has
+//! a slot and an id, by which the register answers a repeat instead of applying it again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{ErrorKind, Ticket};
-use dynamokv_coordinator::{
-    Answer, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest,
-};
+use dynamokv_api::{Action, ErrorKind, Ticket};
+use dynamokv_coordinator::{Answer, Error, GetRequest, Membership, Options};
+use dynamokv_objects::{RegisterReply, Reply, Versioned, WriteCall, WriteKind};
 use dynamokv_register::functions::{
     Call, Function, IfVersion, Increment, Put, Read, Settle, Touch,
 };
 use dynamokv_register::{Command, Now, Outcome, Register, Verdict};
 use dynamokv_ring::NodeId;
-use dynamokv_rpc::objects::Amendment;
-use dynamokv_rpc::{Condition, version_dot};
-use dynamokv_storage::{ObjectKey, State, Value};
-use dynamokv_vclock::{CausalContext, HybridTime};
+use dynamokv_storage::{ObjectKey, Value};
+use dynamokv_vclock::HybridTime;
 use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -28,12 +29,12 @@ use crate::base::lost;
 pub(crate) async fn get(
     registers: &Arc<Registers>,
     request: GetRequest,
-) -> Result<GetReply, Error> {
-    let (register, answers, coordinator) = read(registers, &request.key, &request.options).await?;
-    Ok(GetReply {
-        state: state_of(register),
+) -> Result<RegisterReply, Error> {
+    let (register, answers, proposer) = read(registers, &request.key, &request.options).await?;
+    Ok(RegisterReply {
+        content: content_of(register),
         answers,
-        coordinator,
+        proposer,
     })
 }
 
@@ -46,7 +47,8 @@ pub(super) async fn read(
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     let mut proposer = Proposer::new(registers, key, deadline);
     let chosen = proposer.read_chosen().await;
-    // An expiry must be decided by a round, or a node with a slower clock would return the value again.
+
+    // A round must decide an expiry, or a node with a slower clock would return the value again.
     if let Some(register) = chosen.filter(|found| !found.may_have_expired(|| registers.now())) {
         return Ok((register, proposer.answers, registers.me));
     }
@@ -54,6 +56,7 @@ pub(super) async fn read(
         let answers = proposer.answers;
         return Err(Error::NoMajority { answers });
     }
+
     // The owners usually differ because of a write, which should not be interrupted.
     let read = Command::new(Read::default().call());
     let decided = Box::pin(forward::submit(registers, key, read, deadline)).await?;
@@ -63,14 +66,11 @@ pub(super) async fn read(
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.
-pub(crate) async fn put(
-    registers: &Arc<Registers>,
-    request: PutRequest,
-    (condition, age): (Condition, Option<Duration>),
-    amendment: Option<Amendment>,
-) -> Result<PutReply, Error> {
+pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<Reply, Error> {
+    let request = &write.request;
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
     check_copies(registers)?;
+
     let now = registers.now();
     let mut value = Value {
         time: HybridTime::new(now.ms, 0),
@@ -80,30 +80,32 @@ pub(crate) async fn put(
     };
     registers.store.check_value(&value)?;
 
-    let call = call(&request, condition, amendment);
-    let command = command(call, condition.repeated, age, &now);
-    let id = |key: &Bytes| write_id(key, &request, condition, amendment);
-    let write = (request.idempotency_key.clone(), id);
-    let decided = decide(registers, &request.key, command, write, deadline).await;
-    let decided = match amendment {
-        // A lost register has lost its receipts too.
-        Some(Amendment::Settle) => decided?,
-        _ if condition.repeated => decided?,
-        _ => decided.map_err(lost::refusal)?,
+    let command = command(call(&write)?, write.repeated, write.age, &now);
+    let id = |key: &Bytes| write_id(key, &write);
+    let slot = request.idempotency_key.clone();
+    let decided = decide(registers, &request.key, command, (slot, id), deadline).await;
+    let decided = match write.repeated {
+        // A lost register has lost its receipts too, so it cannot refuse the earlier attempts.
+        true => decided?,
+        false => decided.map_err(lost::refusal)?,
     };
-    let outcome = applied(decided.outcome, amendment)?;
+    let outcome = applied(decided.outcome, increment_of(&write))?;
+
+    // The answer of a function, such as the new number, is returned as the value.
     value.expires_ms = outcome.expires_ms;
     let has_answer = !outcome.answer.is_empty();
     if has_answer {
         value.body = Some(outcome.answer);
     }
-    let has_own_value = !matches!(amendment, Some(Amendment::Touch | Amendment::Settle));
-    let state = state(outcome.version, value);
-    Ok(PutReply {
-        context: state.context().clone(),
-        state: (has_answer || request.return_values && has_own_value).then_some(state),
-        answers: decided.answers,
-        coordinator: decided.proposer,
+
+    let version = outcome.version;
+    Ok(Reply::RegisterPut {
+        reply: RegisterReply {
+            content: Versioned { version, value },
+            answers: decided.answers,
+            proposer: decided.proposer,
+        },
+        shows_value: has_answer || request.return_values && !write.kind.keeps_value(),
     })
 }
 
@@ -136,12 +138,15 @@ pub(super) async fn decide(
             (ticket.key(), Some(ticket))
         }
     };
+
     let (name, number) = Ticket::parse(&slot).unwrap_or((&slot, 0));
     command.slot = Some(xxh3_64_with_seed(name, (name.len() == slot.len()).into()));
     command.number = number;
     command.id = id(&slot);
     command.is_repeatable = ticket.is_none();
     let decided = forward::submit(registers, key, command, deadline).await;
+
+    // A write with an unknown outcome may still arrive, so it keeps its slot.
     let is_unknown = decided
         .as_ref()
         .is_err_and(|error| error.kind() == ErrorKind::Unknown);
@@ -152,34 +157,54 @@ pub(super) async fn decide(
 }
 
 /// Returns the function that a request stands for.
-fn call(request: &PutRequest, condition: Condition, amendment: Option<Amendment>) -> Call {
+fn call(write: &WriteCall) -> Result<Call, Error> {
+    let request = &write.request;
     let ttl_ms = request.options.ttl.map_or(0, |ttl| ttl.as_millis() as u64);
-    let call = match amendment {
-        Some(Amendment::Settle) => return Settle::default().call(),
-        Some(Amendment::Touch) => Touch::new(ttl_ms).call(),
-        Some(Amendment::Increment(sum)) => {
-            let bounds = sum.min.unwrap_or(i64::MIN)..=sum.max.unwrap_or(i64::MAX);
-            Increment::new(sum.by, bounds, ttl_ms).call()
-        }
-        None | Some(Amendment::Replace | Amendment::KeepTtl { .. }) => {
+
+    let call = match &write.kind {
+        WriteKind::Settle => return Ok(Settle::default().call()),
+        WriteKind::Touch => Touch::new(ttl_ms).call(),
+        WriteKind::Function(action) => match **action {
+            Action::Increment { increment, .. } => {
+                let bounds = increment.min.unwrap_or(i64::MIN)..=increment.max.unwrap_or(i64::MAX);
+                Increment::new(increment.by, bounds, ttl_ms).call()
+            }
+            _ => return Err(Error::FunctionUnknown),
+        },
+        WriteKind::Plain | WriteKind::Replace | WriteKind::KeepTtl { .. } => {
             let mut put = Put::default();
             put.body = request.value.clone();
             put.ttl_ms = ttl_ms;
             put.content_type = request.content_type.as_deref().map(str::to_owned);
-            if let Some(Amendment::KeepTtl { creates, .. }) = amendment {
+            if let WriteKind::KeepTtl { creates, .. } = write.kind {
                 put.keeps_ttl = true;
                 put.needs_value = !creates;
             }
             put.call()
         }
     };
-    match condition.if_version {
+
+    Ok(match write.if_version {
         Some(version) => IfVersion::new(version, call).call(),
         None => call,
-    }
+    })
 }
 
-pub(super) fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<Outcome, Error> {
+fn increment_of(write: &WriteCall) -> Option<dynamokv_api::Increment> {
+    if let WriteKind::Function(action) = &write.kind
+        && let Action::Increment { increment, .. } = **action
+    {
+        return Some(increment);
+    }
+    None
+}
+
+/// Returns the outcome of a command that was applied, or else the error for its client, which
+/// names the bound of an `increment`.
+pub(super) fn applied(
+    outcome: Outcome,
+    increment: Option<dynamokv_api::Increment>,
+) -> Result<Outcome, Error> {
     Err(match outcome.verdict() {
         Verdict::Applied => return Ok(outcome),
         Verdict::VersionDiffers => Error::VersionDiffers {
@@ -188,10 +213,7 @@ pub(super) fn applied(outcome: Outcome, amendment: Option<Amendment>) -> Result<
         Verdict::NoValue => Error::NoValue,
         Verdict::NotANumber => Error::NotANumber,
         Verdict::OutOfBounds => {
-            let sum = match amendment {
-                Some(Amendment::Increment(sum)) => sum,
-                _ => Default::default(),
-            };
+            let sum = increment.unwrap_or_default();
             let min = sum.min.unwrap_or(i64::MIN);
             let max = sum.max.unwrap_or(i64::MAX);
             Error::OutOfBounds {
@@ -227,31 +249,25 @@ pub(super) fn check_copies(registers: &Registers) -> Result<(), Error> {
 
 /// Covers value, amount and condition, so that another write with the same idempotency key is not
 /// taken for applied. Earlier releases compute the same for a put.
-fn write_id(
-    key: &Bytes,
-    request: &PutRequest,
-    condition: Condition,
-    amendment: Option<Amendment>,
-) -> u64 {
-    let mut seed = condition.if_version.unwrap_or(u64::MAX);
-    if let Some(Amendment::Increment(increment)) = amendment {
+fn write_id(key: &Bytes, write: &WriteCall) -> u64 {
+    let mut seed = write.if_version.unwrap_or(u64::MAX);
+    if let Some(increment) = increment_of(write) {
         seed ^= xxh3_64(&increment.by.to_le_bytes());
     }
-    let parts = [Some(key), request.value.as_ref()].into_iter().flatten();
+
+    let parts = std::iter::once(key).chain(&write.request.value);
     parts.fold(seed, |id, part| xxh3_64_with_seed(part, id))
 }
 
-/// Returns a register in the form in which replies have an ordinary key.
-pub(super) fn state_of(register: Register) -> State {
-    let value = Value {
-        time: HybridTime::new(register.time_ms, 0),
-        body: register.value(),
-        content_type: register.content_type.map(Into::into),
-        expires_ms: register.expires_ms,
-    };
-    state(register.version, value)
-}
-
-fn state(version: u64, value: Value) -> State {
-    State::delta(version_dot(version), value, &CausalContext::new())
+/// Returns what a client may know of a register.
+pub(super) fn content_of(register: Register) -> Versioned {
+    Versioned {
+        version: register.version,
+        value: Value {
+            time: HybridTime::new(register.time_ms, 0),
+            body: register.value(),
+            content_type: register.content_type.map(Into::into),
+            expires_ms: register.expires_ms,
+        },
+    }
 }

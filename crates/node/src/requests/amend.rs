@@ -10,7 +10,7 @@ use dynamokv_coordinator::{
     Terms,
 };
 use dynamokv_gossip::KeyspaceSettings;
-use dynamokv_rpc::objects::Amendment;
+use dynamokv_objects::WriteKind;
 use dynamokv_storage::{State, Value, visible_values};
 use dynamokv_vclock::{CausalContext, HybridTime};
 use futures_util::stream::{self, StreamExt};
@@ -39,11 +39,11 @@ pub(super) async fn object(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut request: PutRequest,
-    amendment: Amendment,
+    kind: WriteKind,
     mut terms: Terms,
     r: Option<usize>,
 ) -> Result<Amended, Error> {
-    if amendment == Amendment::Replace && terms.last_writer {
+    if kind == WriteKind::Replace && terms.last_writer {
         return core.coordinator.write(request, terms).await.map(in_full);
     }
 
@@ -56,26 +56,26 @@ pub(super) async fn object(
             ..Options::default()
         })?,
     };
-    if amendment == Amendment::Replace {
+    if kind == WriteKind::Replace {
         return replace(core, keyspace, read, request, terms, &time).await;
     }
 
     // After a degraded read, these writes could bring back an old value or an old ttl.
     let found = gate::read_visible(core, keyspace, read, Degrade::Never).await;
     let found = found.map_err(lost::refusal)?;
-    if amendment.replaces() || terms.last_writer {
+    if kind.replaces_all() || terms.last_writer {
         request.context.merge(found.state.context());
     }
 
-    let reply = match amendment {
-        Amendment::KeepTtl { creates, .. } => {
+    let reply = match kind {
+        WriteKind::KeepTtl { creates, .. } => {
             keep_ttl(&found, creates, &mut request, &mut terms)?;
             request.options = time.limit(request.options)?;
             core.coordinator.write(request, terms).await
         }
-        Amendment::Touch => touch(core, found, request, terms, &time).await,
+        WriteKind::Touch => touch(core, found, request, terms, &time).await,
         _ => Err(Error::NeedsLinearizable {
-            field: amendment.field(),
+            field: kind.field(),
         }),
     };
     reply.map(in_full)

@@ -9,9 +9,9 @@ use dynamokv_coordinator::{
     Terms, View,
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_objects::{Call, Reply, WriteCall, WriteKind};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
-use dynamokv_rpc::objects::{Amendment, Call, Reply};
 use dynamokv_storage::Error as StorageError;
 use dynamokv_vclock::CausalContext;
 
@@ -29,7 +29,7 @@ pub(super) struct Admitted<'a> {
     core: &'a DataPath,
     keyspace: KeyspaceSettings,
     call: Call,
-    /// R or W of the request itself. It holds for the read of an [`Amendment`] too.
+    /// R or W of the request itself. It holds for the read before a write too.
     asked_quorum: Option<usize>,
 }
 
@@ -44,9 +44,10 @@ impl Gate {
         if !view.has_member(core.me) {
             return Err(Error::NotMember);
         }
+
         let (keyspace, later) = core.keyspaces.admit(call.keyspace())?;
         if let Some(incarnation) = later {
-            call = call.moved_to(incarnation);
+            call.move_to(incarnation);
         }
         self.keyspace(&keyspace, &mut call)?;
         if matches!(&call, Call::Run(run) if run.write.is_some())
@@ -56,21 +57,24 @@ impl Gate {
         {
             self.refusals.note(call.keyspace(), FIRST_WRITE);
         }
+
         self.quorum(view, &keyspace, &mut call)?;
         call.options().timeout = call.method().timeout(call.options().timeout)?;
         if keyspace.last_writer {
             core.coordinator.check_deadline(call.deadline_ms())?;
         }
-        if let Call::Put(write, _, amendment, _) = &mut call
-            && *amendment != Some(Amendment::Settle)
+
+        if let Call::Write(WriteCall { request, kind, .. }) = &mut call
+            && !matches!(kind, WriteKind::Settle)
         {
-            keyspaces::complete_ttl(&keyspace, write)?;
-            if *amendment == Some(Amendment::Touch) && write.options.ttl.is_none() {
+            keyspaces::complete_ttl(&keyspace, request)?;
+            if matches!(kind, WriteKind::Touch) && request.options.ttl.is_none() {
                 let rule = "a touch needs one, since the keyspace has no default";
                 return Err(Error::Malformed { field: "ttl", rule });
             }
-            expiry::admit(&core.clock, &core.metadata, write)?;
+            expiry::admit(&core.clock, &core.metadata, request)?;
         }
+
         // Pages follow each other without a pause, so a long listing would never end.
         if !matches!(&call, Call::List(listing) if listing.after.is_some() && !listing.is_from_token)
         {
@@ -78,6 +82,7 @@ impl Gate {
                 .quotas
                 .admit(&keyspace, call.keyspace(), || charge(&call))?;
         }
+
         Ok(Admitted {
             core,
             keyspace,
@@ -103,7 +108,7 @@ impl Gate {
     fn keyspace(&self, keyspace: &KeyspaceSettings, call: &mut Call) -> Result<(), Error> {
         let metadata = &self.core.metadata;
         let of_items = match call {
-            Call::Range(_) | Call::DeleteRange(..) => Some("range"),
+            Call::Range(_) | Call::DeleteRange { .. } => Some("range"),
             Call::List(listing) if listing.partition_keys => Some("items"),
             _ => call.key().and_then(|key| key.sort()).map(|_| "item"),
         };
@@ -115,39 +120,45 @@ impl Gate {
         {
             return Err(Error::WriteOrderOff { field: "items" });
         }
+
         let quorum = if call.method().is_write() { "w" } else { "r" };
         let unsupported = of_items.or(call.options().quorum.map(|_| quorum));
         if let Some(field) = unsupported.filter(|_| keyspace.linearizable) {
             return Err(Error::Linearizable { field });
         }
-        if let Call::Run(run) = call {
-            programs::admit(&self.core, keyspace, run.key.keyspace())?;
+
+        match call {
+            Call::Run(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
+            Call::Write(write) => self.check_write(keyspace, write),
+            _ => Ok(()),
         }
-        if let Call::Put(write, condition, amendment, _) = call {
-            if let Some(function @ (Amendment::Increment(_) | Amendment::Settle)) = amendment {
-                let field = function.field();
-                if !keyspace.linearizable {
-                    return Err(Error::NeedsLinearizable { field });
-                } else if !metadata.is_on(Feature::Receipts) {
-                    return Err(Error::ReceiptsOff { field });
-                }
+    }
+
+    /// Checks that keyspace and cluster support the kind of a write, its condition and its size.
+    fn check_write(&self, keyspace: &KeyspaceSettings, write: &WriteCall) -> Result<(), Error> {
+        if !matches!(write.kind, WriteKind::Plain | WriteKind::Replace) {
+            let field = write.kind.field();
+            let needs_register = matches!(write.kind, WriteKind::Function(_) | WriteKind::Settle);
+            if needs_register && !keyspace.linearizable {
+                return Err(Error::NeedsLinearizable { field });
             }
-            if let Some(keeping) = amendment.filter(|amendment| *amendment != Amendment::Replace)
-                && !metadata.is_on(Feature::WriteOrder)
-            {
-                let field = keeping.field();
+            if needs_register && !self.core.metadata.is_on(Feature::Receipts) {
+                return Err(Error::ReceiptsOff { field });
+            }
+            if !self.core.metadata.is_on(Feature::WriteOrder) {
                 return Err(Error::WriteOrderOff { field });
             }
-            if condition.if_version.is_some() && !keyspace.linearizable {
-                return Err(Error::NotLinearizable);
-            }
-            let bytes = write.value.as_ref().map_or(0, Bytes::len);
-            let limit = keyspace.value_bytes_max.map(|limit| limit as usize);
-            if let Some(limit) = limit.filter(|limit| bytes > *limit) {
-                return Err(StorageError::ValueLength { bytes, limit }.into());
-            }
         }
-        Ok(())
+
+        if write.if_version.is_some() && !keyspace.linearizable {
+            return Err(Error::NotLinearizable);
+        }
+
+        let bytes = write.request.value.as_ref().map_or(0, Bytes::len);
+        match keyspace.value_bytes_max.map(|limit| limit as usize) {
+            Some(limit) if bytes > limit => Err(StorageError::ValueLength { bytes, limit }.into()),
+            _ => Ok(()),
+        }
     }
 
     fn quorum(
@@ -156,7 +167,7 @@ impl Gate {
         keyspace: &KeyspaceSettings,
         call: &mut Call,
     ) -> Result<(), Error> {
-        if let Call::DeleteRange(read, _) = call {
+        if let Call::DeleteRange { read, .. } = call {
             complete(&mut read.options, keyspace.read_quorum, keyspace.strict);
         }
         let is_write = call.method().is_write();
@@ -180,7 +191,7 @@ impl Gate {
 fn charge(call: &Call) -> Charge {
     let run = match call {
         Call::Run(run) => run,
-        Call::Put(_, _, Some(Amendment::Settle), _) => return Charge::Retry(1),
+        Call::Write(write) if write.kind == WriteKind::Settle => return Charge::Retry(1),
         _ => return Charge::Whole(1),
     };
 
@@ -218,12 +229,11 @@ impl<'a> Admitted<'a> {
             Call::Get(request) if !core.blocking.would_prefetch(&core.store, &request.key) => {
                 Way::Get(request, keyspace)
             }
-            Call::Put(request, condition, None, timing) if !room::is_limited(&keyspace) => {
-                Way::Put(
-                    request,
-                    terms(core, &keyspace, condition.repeated, timing.deadline_ms),
-                    keyspace,
-                )
+            Call::Write(write)
+                if matches!(write.kind, WriteKind::Plain) && !room::is_limited(&keyspace) =>
+            {
+                let terms = terms(core, &keyspace, write.repeated, write.deadline_ms);
+                Way::Put(write.request, terms, keyspace)
             }
             _ => Way::Alone(self),
         }
@@ -240,9 +250,13 @@ impl<'a> Admitted<'a> {
     ) -> Result<(PutRequest, Terms), Error> {
         let core = self.core;
         let keyspace = &self.keyspace;
-        let Call::Put(mut write, ..) = self.call else {
+        let Call::Write(WriteCall {
+            request: mut write, ..
+        }) = self.call
+        else {
             unreachable!("only a put is a write");
         };
+
         write.context = context;
         if room::is_limited(keyspace) {
             let read = |read| self::read(core, keyspace, read, Degrade::Never);
@@ -253,50 +267,24 @@ impl<'a> Admitted<'a> {
 
     /// Reads or writes in the way of the keyspace. Each way begins with a permit of the
     /// coordinator. `degrade` holds for a get or a range.
-    pub(super) async fn run(mut self, degrade: Degrade) -> Result<Reply, Error> {
+    pub(super) async fn run(self, degrade: Degrade) -> Result<Reply, Error> {
         let core = self.core;
         let keyspace = &self.keyspace;
-        if let Call::Put(write, _, amendment, _) = &mut self.call
-            && !matches!(amendment, Some(Amendment::Touch | Amendment::Settle))
-            && room::is_limited(keyspace)
-        {
-            let read = |read| self::read(core, keyspace, read, Degrade::Never);
-            let replaces_all = amendment.is_some_and(Amendment::replaces);
-            // Rare work is boxed, so that the future of an ordinary request stays small.
-            Box::pin(room::check(core, keyspace, write, replaces_all, read)).await?;
-        }
+
+        // Rare work is boxed, so that the future of an ordinary request stays small.
         Ok(match self.call {
-            Call::Get(request) => Reply::Get(read_visible(core, keyspace, request, degrade).await?),
-            Call::Put(mut request, condition, amendment, timing) => {
-                let terms = terms(core, keyspace, condition.repeated, timing.deadline_ms);
-                let reply = if keyspace.linearizable {
-                    request.options =
-                        TimeLeft::of(core, &request.options).limit(request.options)?;
-                    let repeat = (condition, timing.age);
-                    Box::pin(registers::requests::put(
-                        &core.registers,
-                        request,
-                        repeat,
-                        amendment,
-                    ))
-                    .await?
-                } else if let Some(amendment) = amendment {
-                    let r = self.asked_quorum;
-                    let amended = amend::object(core, keyspace, request, amendment, terms, r);
-                    let amended = Box::pin(amended).await?;
-                    let reply = visible_after_write(core, keyspace, amended.reply);
-                    return Ok(Reply::Put(reply).degraded_if(amended.is_degraded));
-                } else {
-                    core.coordinator.write(request, terms).await?
-                };
-                Reply::Put(visible_after_write(core, keyspace, reply))
+            Call::Get(request) if keyspace.linearizable => {
+                let read = registers::requests::get(&core.registers, request);
+                Reply::RegisterGet(Box::pin(read).await?)
             }
+            Call::Get(request) => Reply::Get(read_visible(core, keyspace, request, degrade).await?),
+            Call::Write(call) => write(core, keyspace, call, self.asked_quorum).await?,
             Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
             Call::Range(request) => {
                 let read = Box::pin(items::range(core, request, keyspace, degrade)).await?;
                 Reply::Range(read.page).degraded_if(read.is_degraded)
             }
-            Call::DeleteRange(read, options) => {
+            Call::DeleteRange { read, options } => {
                 let deleted = delete_range::run(core, keyspace, read, options);
                 Reply::DeleteRange(Box::pin(deleted).await?)
             }
@@ -307,6 +295,36 @@ impl<'a> Admitted<'a> {
             }
         })
     }
+}
+
+/// Writes a key in the way of its keyspace. `r` is the quorum of a read before the write.
+async fn write(
+    core: &DataPath,
+    keyspace: &KeyspaceSettings,
+    mut call: WriteCall,
+    r: Option<usize>,
+) -> Result<Reply, Error> {
+    let request = &mut call.request;
+    if room::is_limited(keyspace) && !call.kind.keeps_value() {
+        let read = |read| self::read(core, keyspace, read, Degrade::Never);
+        let replaces_all = call.kind.replaces_all();
+        Box::pin(room::check(core, keyspace, request, replaces_all, read)).await?;
+    }
+
+    if keyspace.linearizable {
+        request.options = TimeLeft::of(core, &request.options).limit(request.options)?;
+        return Box::pin(registers::requests::put(&core.registers, call)).await;
+    }
+
+    let terms = terms(core, keyspace, call.repeated, call.deadline_ms);
+    let visible = |reply| Reply::Put(visible_after_write(core, keyspace, reply));
+    if call.kind == WriteKind::Plain {
+        return Ok(visible(core.coordinator.write(call.request, terms).await?));
+    }
+
+    let amended = amend::object(core, keyspace, call.request, call.kind, terms, r);
+    let amended = Box::pin(amended).await?;
+    Ok(visible(amended.reply).degraded_if(amended.is_degraded))
 }
 
 /// Returns the terms of a client's write in a keyspace that is not linearizable.
@@ -326,7 +344,7 @@ pub(super) fn terms(
     terms
 }
 
-/// Returns the state as a client gets it.
+/// Returns the state of an ordinary key as a client gets it.
 pub(super) async fn read_visible(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
@@ -343,11 +361,9 @@ pub(super) fn visible_after_read(
     keyspace: &KeyspaceSettings,
     mut reply: GetReply,
 ) -> Result<GetReply, Error> {
-    if !keyspace.linearizable {
-        // The last value may have expired: an older one does not come back.
-        let state = keyspaces::resolve(keyspace, reply.state);
-        reply.state = expiry::visible(&core.clock, state)?;
-    }
+    // The last value may have expired: an older one does not come back.
+    let state = keyspaces::resolve(keyspace, reply.state);
+    reply.state = expiry::visible(&core.clock, state)?;
     Ok(reply)
 }
 
@@ -357,14 +373,12 @@ pub(super) fn visible_after_write(
     keyspace: &KeyspaceSettings,
     mut reply: PutReply,
 ) -> PutReply {
-    if !keyspace.linearizable {
-        let resolved = reply.state.map(|state| keyspaces::resolve(keyspace, state));
-        reply.state = resolved.map(|state| expiry::visible_after_write(&core.clock, state));
-    }
+    let resolved = reply.state.map(|state| keyspaces::resolve(keyspace, state));
+    reply.state = resolved.map(|state| expiry::visible_after_write(&core.clock, state));
     reply
 }
 
-/// Returns the stored state, with values that have expired or that a resolver hides.
+/// Returns the state of an ordinary key, with values that have expired or that a resolver hides.
 pub(super) async fn read(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
@@ -372,13 +386,10 @@ pub(super) async fn read(
     degrade: Degrade,
 ) -> Result<GetReply, Error> {
     complete(&mut request.options, keyspace.read_quorum, keyspace.strict);
-    if keyspace.linearizable {
-        Box::pin(registers::requests::get(&core.registers, request)).await
-    } else {
-        core.prefetch([&request.key]).await;
-        let read = core.coordinator.read(request, degrade).await;
-        read.map_err(|error| lost::explain(&core.cluster.view(), error))
-    }
+    core.prefetch([&request.key]).await;
+
+    let read = core.coordinator.read(request, degrade).await;
+    read.map_err(|error| lost::explain(&core.cluster.view(), error))
 }
 
 /// Fills in what a request leaves to its keyspace.

@@ -3,8 +3,8 @@
 use dynamokv_api::{Caller, Outcome, Request};
 use dynamokv_coordinator::{Error, Membership};
 use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_objects::Ran;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
-use dynamokv_rpc::objects::Ran;
 use dynamokv_storage::Keyspace;
 use prost::Message;
 use tokio::time::Instant;

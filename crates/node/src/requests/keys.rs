@@ -15,7 +15,7 @@ use dynamokv_coordinator::{
 };
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
-use dynamokv_rpc::{ItemsRequest, KeyPage, KeyScan, KeyState, KeyStates, KeysRequest, objects};
+use dynamokv_rpc::{ItemsRequest, KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
 use dynamokv_storage::{
     ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
 };
@@ -40,7 +40,7 @@ pub(super) async fn list(
     core: &DataPath,
     request: KeysRequest,
     settings: &KeyspaceSettings,
-    asked: &objects::Listing,
+    asked: &dynamokv_objects::Listing,
 ) -> Result<KeyPage, Error> {
     let mut options = asked.options;
     let view = core.cluster.view();
@@ -394,12 +394,15 @@ impl Listing<'_> {
             key: key.clone(),
             options: self.options,
         };
-        let reply = if self.settings.linearizable {
-            registers::requests::get(&self.core.registers, request).await?
+
+        let has_value = if self.settings.linearizable {
+            let reply = registers::requests::get(&self.core.registers, request).await?;
+            expiry::is_visible(&self.core.clock, &reply.content.value)?
         } else {
-            self.core.coordinator.get(request).await?
+            let reply = self.core.coordinator.get(request).await?;
+            is_live(self.core, self.settings, reply.state)?
         };
-        Ok((key, is_live(self.core, self.settings, reply.state)?))
+        Ok((key, has_value))
     }
 
     async fn has_items(&self, key: ObjectKey) -> Result<bool, Error> {

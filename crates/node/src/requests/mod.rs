@@ -20,7 +20,7 @@
 //! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
 //! and quota once their result is known. An [`inquiry`] has no key, and passes those up to the quota.
 //!
-//! [`parse`]: dynamokv_rpc::objects::parse
+//! [`parse`]: dynamokv_objects::parse
 
 mod amend;
 mod batch;
@@ -40,11 +40,9 @@ mod time_left;
 
 use std::sync::Arc;
 
-use dynamokv_api::{
-    Caller, ErrorKind, Failure, Method, Operation, Outcome, Outcomes, Request, Store,
-};
+use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Store};
 use dynamokv_coordinator::{Degrade, Error, Membership};
-use dynamokv_rpc::objects::{Call, Reply};
+use dynamokv_objects::{Call, Reply};
 use tokio::time::Instant;
 
 use crate::local::metrics::{Label, Requests};
@@ -79,21 +77,16 @@ impl Gate {
             }
             self.name_nodes(failure);
         }
+
         self.requests.note(
             arrival.label,
             arrival.method,
             &outcome,
             arrival.at.elapsed(),
         );
-        if let Err(failure) = &mut outcome
-            && arrival.is_repeat
-            && matches!(failure.kind, ErrorKind::NotApplied | ErrorKind::Overloaded)
-        {
-            // The reason stays: it tells a client to try another node.
-            let cause = failure.message.replace("not applied: ", "");
-            failure.message =
-                format!("unknown: an earlier attempt may be applied; this one failed: {cause}");
-            failure.kind = ErrorKind::Unknown;
+
+        if arrival.asks_for_outcome {
+            return outcome.map_err(Failure::of_retry);
         }
         outcome
     }
@@ -114,6 +107,10 @@ impl Store for Gate {
     fn call<'a>(&'a self, caller: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
         batch::serve(self, caller, requests)
     }
+
+    fn takes_mutations(&self) -> bool {
+        true
+    }
 }
 
 /// What metrics and failures tell of a request.
@@ -122,17 +119,16 @@ struct Arrival {
     method: Method,
     label: Label,
     at: Instant,
-    is_repeat: bool,
+    asks_for_outcome: bool,
 }
 
 impl Arrival {
     fn of(request: &Request, label: Label, at: Instant) -> Self {
-        let is_repeat = matches!(&request.operation, Operation::Write(write) if write.age.is_some() || write.settle);
         Self {
             method: request.method(),
             label,
             at,
-            is_repeat,
+            asks_for_outcome: request.asks_for_outcome(),
         }
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, PutRequest};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
+use dynamokv_objects::{Ran, Run, WriteKind};
 use dynamokv_redis_core::{Change, Command, Entry, Expiry, Outline, Program};
 use dynamokv_register::functions::Ttl;
-use dynamokv_rpc::objects::{Amendment, Ran, Run};
 use dynamokv_storage::{Keyspace, visible_values};
 use dynamokv_vclock::CausalContext;
 
@@ -124,6 +124,8 @@ async fn by_last_writer(
             found => found?,
         },
     };
+
+    // Run the commands on what the read has found.
     let runner = Runner::new(&core.registers, *keyspace);
     let by = core.me;
     let end_ms = found.as_ref().and_then(|found| found.expires_ms);
@@ -136,20 +138,24 @@ async fn by_last_writer(
         )
     };
     let (answer, change) = run_on(found).await?;
-    let (amendment, value, content_type, expiry) = match change {
+
+    // Turn their change into one write.
+    let (kind, value, content_type, expiry) = match change {
         Change::Write {
             body,
             media_type,
             expiry,
-        } => (Amendment::Replace, Some(body), media_type, Some(expiry)),
-        Change::Expire(expiry) => (Amendment::Touch, None, None, Some(expiry)),
-        _ if deletes || change == Change::Delete => (Amendment::Replace, None, None, None),
+        } => (WriteKind::Replace, Some(body), media_type, Some(expiry)),
+        Change::Expire(expiry) => (WriteKind::Touch, None, None, Some(expiry)),
+        _ if deletes || change == Change::Delete => (WriteKind::Replace, None, None, None),
         _ => return Ok(Ran { answer, by }),
     };
+
     let attempt = run.write.as_ref();
     let repeated = attempt.is_some_and(|it| it.repeated);
     let deadline_ms = attempt.and_then(|it| it.deadline_ms);
     let mut terms = gate::terms(core, keyspace, repeated, deadline_ms);
+
     let expiry = expiry.map(|expiry| match expiry {
         Expiry::Keep => end_ms.map_or(Expiry::Never, Expiry::At),
         stated => stated,
@@ -162,24 +168,28 @@ async fn by_last_writer(
         }
         other => other.map(|_| 0),
     };
+
     let mut write = PutRequest {
         key: run.key.clone(),
         value,
         content_type: content_type.map(Into::into),
         context: CausalContext::new(),
         return_values: false,
-        idempotency_key: attempt.and_then(|it| it.idempotency_key.clone()),
+        idempotency_key: attempt.and_then(Attempt::key),
         options: Options {
             ttl: ttl_ms.map(Duration::from_millis),
             ..time.limit(run.options)?
         },
     };
+
+    // The gate could not apply these rules, since only the result tells ttl and size.
     expiry::admit(&core.clock, &core.metadata, &mut write)?;
     if write.value.is_some() && room::is_limited(keyspace) {
         let read = |read| gate::read(core, keyspace, read, Degrade::Never);
         room::check(core, keyspace, &mut write, true, read).await?;
     }
-    let answer = match amend::object(core, keyspace, write, amendment, terms, None).await {
+
+    let answer = match amend::object(core, keyspace, write, kind, terms, None).await {
         // The value has gone since the read.
         Err(Error::NotFound) => run_on(None).await?.0,
         written => written.map(|_| answer)?,

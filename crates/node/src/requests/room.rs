@@ -5,6 +5,7 @@ use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_storage::{Usage, Value};
 
 use super::time_left::TimeLeft;
+use crate::registers;
 use crate::requests::data_path::DataPath;
 
 /// Returns whether a keyspace has a quota of keys or bytes.
@@ -12,7 +13,8 @@ pub(super) fn is_limited(keyspace: &KeyspaceSettings) -> bool {
     keyspace.keys_max.or(keyspace.bytes_max).is_some()
 }
 
-/// Only if the write would not fit as a new key, the key is `read` to see what the write replaces.
+/// Only if the write would not fit as a new key, the key is read to see what the write replaces:
+/// by `read`, unless it is linearizable.
 ///
 /// # Errors
 /// [`Error::QuotaReached`], those of the read, or [`Error::TooLate`] if it took the write's time.
@@ -38,13 +40,20 @@ where
         key: key.clone(),
         options: time.limit(Options::default())?,
     };
+
+    if keyspace.linearizable {
+        let found = Box::pin(registers::requests::get(&core.registers, request)).await?;
+        write.options = time.limit(write.options)?;
+        let replaced = Usage::of_values(&key, &found.content.value.body);
+        return fits(Usage::of_values(&key, &write.value) - replaced);
+    }
+
     let state = read(request).await?.state;
     write.options = time.limit(write.options)?;
 
     // The first attempt of a repeated write takes no further room.
     let is_replaced = |dot, value: &Value| {
         replaces_all
-            || keyspace.linearizable
             || write.context.covers(dot)
             || (write.idempotency_key.is_some() && value.body == write.value)
     };

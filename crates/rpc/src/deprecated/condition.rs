@@ -1,7 +1,6 @@
-//! Conditions of writes, and the versions of keys in linearizable keyspaces.
+//! Conditions and versions of linearizable keys, as a [`KvService`](crate::KvService) has them.
 
-use dynamokv_storage::State;
-use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch};
+use dynamokv_objects::{Reply, version_dot};
 
 /// When a write to a linearizable keyspace is applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -12,22 +11,19 @@ pub struct Condition {
     pub repeated: bool,
 }
 
-/// No node writes under this name.
-const REGISTER: ActorId = ActorId::new(0, Epoch(0));
-
-/// Returns the dot that stands for a version in replies for a linearizable keyspace.
-pub fn version_dot(version: u64) -> Dot {
-    // Counters begin at 1. A key without a version has no value either.
-    Dot::new(REGISTER, version.max(1))
-}
-
-/// Returns the version that a write has made; `None` in an ordinary keyspace.
-pub(crate) fn written_version(context: &CausalContext) -> Option<u64> {
-    Some(context.highest(&REGISTER)).filter(|version| *version > 0 && context.len() == 1)
-}
-
-/// Returns the version that a read has found; `None` in an ordinary keyspace.
-pub(crate) fn read_version(state: &State) -> Option<u64> {
-    let (dot, value) = state.values().next()?;
-    (dot.actor == REGISTER).then(|| value.body.as_ref().map_or(0, |_| dot.counter))
+/// Returns the version for which a service has put a [`version_dot`] into its reply; `None` in an
+/// ordinary keyspace.
+pub(super) fn version_in(reply: &Reply) -> Option<u64> {
+    let register = version_dot(0).actor;
+    match reply {
+        Reply::Get(read) => {
+            let (dot, value) = read.state.values().next()?;
+            (dot.actor == register).then(|| value.body.as_ref().map_or(0, |_| dot.counter))
+        }
+        Reply::Put(written) => {
+            let version = written.context.highest(&register);
+            (version > 0 && written.context.len() == 1).then_some(version)
+        }
+        _ => None,
+    }
 }

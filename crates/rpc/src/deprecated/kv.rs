@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use dynamokv_api::{Caller, Failure, Outcomes, Store, concurrently};
 use dynamokv_coordinator::{Error, GetReply, GetRequest, PutReply, PutRequest};
+use dynamokv_objects::{Call, Reply, WriteKind, parse};
 use dynamokv_proto::{KeyValue, KeyValueStore, Proxy, key_value_by_store};
 use dynamokv_security::Access;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::objects::{Call, Reply, translate};
+use super::condition::version_in;
 use crate::pb::kv_server::Kv;
 use crate::{
     Condition, ItemPage, ItemsRequest, KeyPage, KeysRequest, KvFrontEnd, ServerBuilder,
@@ -70,37 +71,54 @@ impl<S: KvService> Store for ServiceStore<S> {
         caller: &'a dyn Caller,
         requests: Vec<dynamokv_api::Request>,
     ) -> Outcomes<'a> {
-        let service = self.service.as_ref();
-        let run = move |call| async move {
-            Ok(match call {
-                Call::Get(get) => Reply::Get(service.get(get).await?),
-                Call::Put(put, condition, None, _) => {
-                    Reply::Put(service.put_if(put, condition).await?)
-                }
-                Call::Put(_, _, Some(amendment), _) => {
-                    let field = amendment.field();
-                    let rule = "not supported here; leave it out";
-                    return Err(Error::Malformed { field, rule });
-                }
-                Call::Run(_) => {
-                    let field = "program";
-                    let rule = "not supported here";
-                    return Err(Error::Malformed { field, rule });
-                }
-                Call::Range(mut range) => {
-                    // The page of a service cannot say that it is degraded.
-                    range.options.mode = dynamokv_api::QuorumMode::Strict;
-                    Reply::Range(service.range(range).await?)
-                }
-                Call::DeleteRange(..) => return Err(Error::ItemsOff),
-                Call::List(list) if list.partition_keys => return Err(Error::ItemsOff),
-                Call::List(list) => Reply::List(list.page(|scan| service.list_keys(scan)).await?),
-            })
-        };
         concurrently(requests, |request| async move {
             caller.authorize(&request)?;
-            translate(request, self.value_bytes_max, run).await
+            let (call, responder) = parse(request, self.value_bytes_max)?;
+            let reply = run(self.service.as_ref(), call).await?;
+
+            let version = version_in(&reply);
+            let mut response = responder.respond(reply);
+            if let dynamokv_api::Response::Values(values) = &mut response {
+                values.version = version;
+            }
+            Ok(response)
         })
+    }
+
+    fn takes_mutations(&self) -> bool {
+        true
+    }
+}
+
+async fn run(service: &impl KvService, call: Call) -> Result<Reply, Error> {
+    match call {
+        Call::Get(get) => service.get(get).await.map(Reply::Get),
+        Call::Write(write) if write.kind == WriteKind::Plain => {
+            let condition = Condition {
+                if_version: write.if_version,
+                repeated: write.repeated,
+            };
+            let written = service.put_if(write.request, condition).await;
+            written.map(Reply::Put)
+        }
+        Call::Write(write) => Err(Error::Malformed {
+            field: write.kind.field(),
+            rule: "not supported here; leave it out",
+        }),
+        Call::Run(_) => Err(Error::Malformed {
+            field: "program",
+            rule: "not supported here",
+        }),
+        Call::Range(mut range) => {
+            // The page of a service cannot say that it is degraded.
+            range.options.mode = dynamokv_api::QuorumMode::Strict;
+            service.range(range).await.map(Reply::Range)
+        }
+        Call::List(list) if !list.partition_keys => {
+            let page = list.page(|scan| service.list_keys(scan)).await;
+            page.map(Reply::List)
+        }
+        Call::List(_) | Call::DeleteRange { .. } => Err(Error::ItemsOff),
     }
 }
 

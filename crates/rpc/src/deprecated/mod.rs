@@ -1,6 +1,7 @@
 //! Former names and traits, for programs that use them.
 #![allow(deprecated)]
 
+mod condition;
 mod kv;
 
 use std::time::Duration;
@@ -9,6 +10,7 @@ use dynamokv_coordinator::Error;
 pub use dynamokv_proto::{KeyValue, Proxy, Proxy as Front};
 use tonic::metadata::MetadataMap;
 
+pub use self::condition::Condition;
 pub use self::kv::{KvHandler, KvService};
 use crate::pb;
 

@@ -394,7 +394,7 @@ impl Peers {
         match tokio::time::timeout(timeout, call(channel, request)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(replica_error(&status)),
-            Err(_) => Err(lost(format!("no answer within {timeout:?}"))),
+            Err(_) => Err(lost(format!("timed out after {timeout:?}"))),
         }
     }
 }

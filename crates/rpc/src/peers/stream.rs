@@ -186,7 +186,7 @@ impl Limit {
     /// The error of a request that timed out: whether it was sent decides what is known.
     fn error(self, was_sent: bool) -> ReplicaError {
         if was_sent {
-            lost(format!("no answer within {:?}", self.timeout))
+            lost(format!("timed out after {:?}", self.timeout))
         } else {
             unreachable(format!("not sent within {:?}", self.timeout))
         }

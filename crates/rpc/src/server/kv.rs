@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::{
     Caller, Deleted, ErrorKind, Failure, Items, Keys, Method, Operation, Reason, Store, Values,
+    adapt_caller, adapt_store,
 };
 use dynamokv_proto::too_degraded_for_kv;
 use dynamokv_security::Access;
@@ -46,7 +47,7 @@ impl KvFrontEnd {
         topology: impl Fn() -> Result<Arc<Topology>, Failure> + Send + Sync + 'static,
     ) -> Self {
         Self {
-            store,
+            store: adapt_store(store),
             topology: Arc::new(topology),
             local: None,
             timeout_max: Method::TIMEOUT_MAX,
@@ -80,7 +81,7 @@ impl KvFrontEnd {
     /// it. By default they are refused.
     #[must_use]
     pub fn local_caller(self, caller: Arc<dyn Caller>) -> Self {
-        let local = Some(caller);
+        let local = Some(adapt_caller(caller));
         Self { local, ..self }
     }
 
@@ -135,8 +136,11 @@ impl KvFrontEnd {
         let sent = async move {
             let caller = self.caller(&mut call)?;
             let store = self.store(&call);
+
             let mut request = call.into_inner().try_into().map_err(Into::into)?;
+            request.operation = request.operation.into_typed();
             within(&mut request, carried);
+
             let is_read = !request.method().is_write();
             let response = store.send(caller.as_ref(), request).await?;
             Ok((check_degraded(&response, is_read)?, P::try_from(response)?))

@@ -7,6 +7,7 @@
 mod admin;
 mod conformance;
 mod fakes;
+mod flags;
 mod in_memory;
 mod kv;
 mod orders;

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
-use dynamokv_api::{Operation, Request};
+use dynamokv_api::{Action, Mutation, Operation, Put, Request};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Purpose;
@@ -78,31 +78,40 @@ impl Forecast {
     /// Returns what a request must reserve, and notes a large value that it writes.
     pub(super) fn estimate(&self, request: &Request) -> Estimate {
         let key = self.hash(request.keyspace(), &request.key, request.sort.as_deref());
-        let write = match &request.operation {
-            // No value has that key.
-            Operation::Get(_) | Operation::Write(_) if request.key.is_empty() => {
-                return self.of_value(Some(0), None);
-            }
-            Operation::Write(write) => write,
-            Operation::Get(get) if !get.program.is_empty() => {
-                return self.of_program(key, &get.program);
-            }
-            Operation::Get(get) if get.after.is_empty() => {
-                return self.of_value(self.size(key), Some(key));
-            }
-            _ => return self.of_page(key),
-        };
+        let nothing = || self.of_value(Some(0), None);
 
-        let mut estimate = match &write.value {
-            Some(program) if write.is_program => self.of_program(key, program),
-            _ if write.return_values => self.of_value(self.size(key), None),
+        match &request.operation {
+            // No value has that key.
+            Operation::Get(_) | Operation::Mutation(_) | Operation::Write(_)
+                if request.key.is_empty() =>
+            {
+                nothing()
+            }
+            Operation::Get(get) if !get.program.is_empty() => self.of_program(key, &get.program),
+            Operation::Get(get) if get.after.is_empty() => self.of_value(self.size(key), Some(key)),
+            Operation::Mutation(mutation) => self.of_mutation(key, mutation),
+            Operation::Write(write) => match write.clone().try_into() {
+                Ok(mutation) => self.of_mutation(key, &mutation),
+                Err(_) => nothing(),
+            },
+            _ => self.of_page(key),
+        }
+    }
+
+    fn of_mutation(&self, key: u64, mutation: &Mutation) -> Estimate {
+        let mut estimate = match &mutation.action {
+            Action::Program(program) => self.of_program(key, program),
+            _ if mutation.return_values => self.of_value(self.size(key), None),
             // The old value is loaded, although it is not returned.
             _ => self.of_value(self.size(key).or(Some(0)), None),
         };
         // The reply to a write cannot be dropped and read again.
         estimate.purpose = Purpose::Reply;
 
-        let written = write.value.as_ref().map_or(0, Bytes::len);
+        let written = match &mutation.action {
+            Action::Put(Put { value, .. }) | Action::Program(value) => value.len(),
+            _ => 0,
+        };
         if written > SMALL_BYTES {
             // The new record has the old values too, and is copied to the log and to each replica.
             estimate.bytes = 2 * (estimate.bytes + written);

@@ -6,9 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{
-    Caller, ErrorKind, Failure, Operation, Outcome, Outcomes, Request, Response, Store, Value,
-};
+use dynamokv_api::{Caller, Failure, Outcome, Outcomes, Request, Response, Store, Value};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::time::Instant;
@@ -49,6 +47,10 @@ impl Store for Metered {
         }
         call.start_admitted();
         call.boxed()
+    }
+
+    fn takes_mutations(&self) -> bool {
+        self.store.takes_mutations()
     }
 
     fn confirm<'a>(&'a self, caller: &'a dyn Caller) -> BoxFuture<'a, Result<(), Failure>> {
@@ -263,16 +265,12 @@ async fn wait(
 }
 
 /// That a repeated write did not start says nothing of its earlier attempts.
-fn unsent(request: &Request, mut failure: Failure) -> Failure {
-    if let Operation::Write(write) = &request.operation
-        && (write.settle || write.age.is_some())
-    {
-        let cause = &failure.message;
-        failure.message =
-            format!("unknown: an earlier attempt may be applied; this one failed: {cause}");
-        failure.kind = ErrorKind::Unknown;
+fn unsent(request: &Request, failure: Failure) -> Failure {
+    if request.asks_for_outcome() {
+        failure.into_unknown()
+    } else {
+        failure
     }
-    failure
 }
 
 fn size(response: &Response) -> usize {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv::api::{Failure, Get, Operation, Request, Store, Values, Write};
+use dynamokv::api::{Action, Failure, Get, Operation, Put, Request, Store, Values};
 use dynamokv_client::Client;
 use dynamokv_security::Access;
 use futures_util::StreamExt;
@@ -31,11 +31,11 @@ async fn send(
     Store::send(client, &Access::default(), request).await
 }
 
-fn replacing(value: String, content_type: &str) -> Write {
-    let mut write = Write::put(value);
-    write.replace = true;
-    write.content_type = Some(content_type.to_owned());
-    write
+fn replacing(value: String, content_type: &str) -> Action {
+    let mut put = Put::new(value);
+    put.replace = true;
+    put.content_type = Some(content_type.to_owned());
+    Action::Put(put)
 }
 
 /// Writes what there is to look at from the start.
@@ -125,10 +125,10 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
         // The sides never choose the same product, whatever they have read.
         let product = PRODUCTS[(2 * items.len() + side) % PRODUCTS.len()];
         items.push(product.to_owned());
-        let mut write = Write::put(serde_json::json!(items).to_string());
-        write.context = context;
-        write.content_type = Some(JSON.to_owned());
-        let request = Request::new("default", "cart", write);
+        let mut put = Put::new(serde_json::json!(items).to_string());
+        put.context = context;
+        put.content_type = Some(JSON.to_owned());
+        let request = Request::new("default", "cart", Action::Put(put));
         let written: Result<Values, _> = node.send(&Access::default(), request).await;
         written.map_err(|failure| failed(format!("{}: {failure}", shown.name)))?;
         said.push(format!("{product} through {}", shown.name));

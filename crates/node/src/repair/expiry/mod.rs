@@ -8,7 +8,7 @@ pub(crate) mod deletion;
 use dynamokv_coordinator::{Error, PutRequest};
 use dynamokv_gossip::Feature;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{State, hide_expired, next_expiry};
+use dynamokv_storage::{State, Value, hide_expired, next_expiry};
 
 use crate::cluster::settings::Metadata;
 use crate::local::clock::{Basis, Clock};
@@ -55,6 +55,18 @@ pub(crate) fn visible(clock: &Clock, state: State) -> Result<State, Error> {
         return Ok(state);
     }
     Ok(hide_expired(state, hidden_until_ms(clock)?))
+}
+
+/// Returns whether a client gets this value: it is no tombstone, and has not expired.
+///
+/// # Errors
+/// As for [`visible`].
+pub(crate) fn is_visible(clock: &Clock, value: &Value) -> Result<bool, Error> {
+    match value.expires_ms {
+        _ if value.is_tombstone() => Ok(false),
+        Some(expires_ms) => Ok(expires_ms > hidden_until_ms(clock)?),
+        None => Ok(true),
+    }
 }
 
 /// Returns the latest time of expiry whose values are hidden now.

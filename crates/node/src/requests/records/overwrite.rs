@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dynamokv_api::{Failure, Request, Write};
+use dynamokv_api::{Action, Failure, Put, Request};
 use dynamokv_coordinator::{Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, Terms};
-use dynamokv_rpc::objects::{TTL_MS_MAX, parse};
+use dynamokv_objects::{TTL_MS_MAX, parse};
 use dynamokv_rpc::pb;
 use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{CausalContext, HybridTime};
@@ -108,9 +108,9 @@ impl Gate {
     ) -> Result<(PutRequest, Terms), Failure> {
         let core = self.core.as_ref();
         let key = &record.key;
-        let mut write = Write::put(value.value.clone());
-        write.content_type.clone_from(&value.content_type);
-        write.ttl = match value.expires_ms {
+        let mut put = Put::new(value.value.clone());
+        put.content_type.clone_from(&value.content_type);
+        put.ttl = match value.expires_ms {
             None => ttl,
             Some(0) => Some(Duration::ZERO),
             Some(end_ms) => {
@@ -123,7 +123,8 @@ impl Gate {
                 Some(Duration::from_millis(left_ms))
             }
         };
-        let mut request = Request::new(key.keyspace().as_str(), key.key().clone(), write);
+        let mut request =
+            Request::new(key.keyspace().as_str(), key.key().clone(), Action::Put(put));
         request.sort = key.sort().cloned();
         request.timeout = Some(TIMEOUT);
         let (call, _) = parse(request, core.config.value_bytes_max)?;

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use dynamokv_api::{Caller, Failure, ListKeys, Request};
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, GetRequest, Options};
 use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_objects::resume_after;
 use dynamokv_ring::{NodeId, Token, TokenRange};
-use dynamokv_rpc::objects::resume_after;
 use dynamokv_rpc::pb;
 use dynamokv_storage::{
-    Keyspace, ObjectKey, State, decode_state, encode_state, join_states, visible_values,
+    Keyspace, ObjectKey, State, Value, decode_state, encode_state, join_states, visible_values,
 };
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
@@ -325,9 +325,9 @@ impl Reading<'_> {
             match reply {
                 Err(error) if error.kind() == ErrorKind::Damaged => self.page.lost.push(record),
                 reply => {
-                    let state = reply?.state;
-                    record.version = state.values().next().map_or(0, |(dot, _)| dot.counter);
-                    record.values = values(&state);
+                    let content = reply?.content;
+                    record.version = content.version;
+                    record.values.extend(record_value(&content.value));
                     self.page.version_floor = self.page.version_floor.max(record.version);
                     if let [value] = record.values.as_slice() {
                         bytes += value.value.len() as u64;
@@ -357,11 +357,15 @@ fn named(key: &ObjectKey) -> pb::Record {
 /// Returns the values of a state that are no tombstones.
 pub(super) fn values(state: &State) -> Vec<pb::RecordValue> {
     let values = visible_values(state).into_iter();
-    let values = values.map(|value| pb::RecordValue {
-        value: value.body.clone().unwrap_or_default(),
+    values.filter_map(record_value).collect()
+}
+
+/// Returns `None` for a tombstone.
+fn record_value(value: &Value) -> Option<pb::RecordValue> {
+    Some(pb::RecordValue {
+        value: value.body.clone()?,
         content_type: value.content_type.as_deref().map(str::to_owned),
         expires_ms: Some(value.expires_ms.unwrap_or(0)),
         time_ms: value.time.millis(),
-    });
-    values.collect()
+    })
 }

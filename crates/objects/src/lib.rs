@@ -1,0 +1,27 @@
+#![doc = include_str!("../README.md")]
+
+mod call;
+mod cursor;
+mod listing;
+mod pages;
+mod parse;
+mod register;
+mod reply;
+mod run;
+mod visible;
+mod write;
+
+pub use pages::{ItemPage, ItemsRequest, KeyPage, KeysRequest};
+pub use register::version_dot;
+#[doc(hidden)]
+pub use {
+    call::Call,
+    cursor::resume_after,
+    listing::Listing,
+    parse::{TTL_MS_MAX, parse},
+    register::{RegisterReply, Versioned},
+    reply::{Reply, Responder},
+    run::{Ran, Run},
+    visible::{seal, shown_values},
+    write::{WriteCall, WriteKind},
+};
