@@ -31,6 +31,7 @@ pub struct Coordinator<M, T, H> {
 }
 
 pub(crate) struct Shared<M, T, H> {
+    /// Does all that is the same for any kind of value: quorums, hedges, hints and repairs.
     pub(crate) general: replication::Coordinator<Objects<H>, M, ObjectTransport<T>>,
     pub(crate) membership: Arc<M>,
     pub(crate) replica: Arc<Replica<M, H>>,
@@ -83,6 +84,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             ObjectTransport(transport),
             Arc::clone(&replica.general),
         );
+
         Self {
             shared: Arc::new(Shared {
                 general,

@@ -2,8 +2,10 @@
 //! making a second one.
 //!
 //! The node that coordinated a write remembers it, and so does each replica that got a copy. A
-//! retry through any of them finds the first attempt. Attempts that miss each other are made
-//! one by their [marks](dynamokv_vclock::Attempt).
+//! retry through any of them finds the first attempt, and sends its dot again.
+//!
+//! The cache is in memory and bounded, so a retry may miss the first attempt and get a second dot.
+//! Replicas then merge the two values into one by their [marks](dynamokv_vclock::Attempt).
 
 #[cfg(test)]
 mod tests;
@@ -70,7 +72,7 @@ fn content_hash(body: Option<&Bytes>, content_type: Option<&str>) -> u64 {
     body.map_or(0, |body| xxh3_64_with_seed(body, seed))
 }
 
-/// The body of its one value is the end of a delta.
+/// Hashes an encoded delta without the body of its one value, which is its last part.
 fn rest_hash(delta: &Delta, value: &Value) -> u64 {
     let body_bytes = value.body.as_ref().map_or(0, Bytes::len);
     xxh3_64(&delta.bytes()[..delta.bytes().len() - body_bytes])
@@ -126,33 +128,32 @@ impl IdempotencyCache {
     }
 }
 
-/// A ring buffer of records with an index. The oldest record is overwritten.
+/// A ring buffer of writes with a hash index. The oldest write is overwritten.
 ///
-/// Each put looks up the cache on all of its nodes, among hundreds of thousands of records, so
-/// cache misses dominate. An index row fits into one cache line, and records are written one after
-/// the other. Nothing is removed: an index entry is valid as long as its record is in the ring
-/// buffer.
+/// Each put looks up the cache on all of its nodes, among hundreds of thousands of writes, so
+/// misses of the CPU cache dominate. An index row fits into one cache line, and the ring buffer is
+/// written in sequence. Nothing is removed: an index entry is valid until its write is overwritten.
 #[derive(Debug)]
 struct RecentWrites {
     window: Duration,
     records_max: usize,
-    records: Vec<Record>,
+    records: Vec<CachedWrite>,
     /// Number of records ever written.
     count: u64,
     /// Rows by a hash of the id. Usually four of sixteen entries of a row are in use. In a full
     /// row, the oldest entry is overwritten early.
-    index: Vec<[Slot; ROW]>,
+    index: Vec<[IndexEntry; ROW]>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Record {
+struct CachedWrite {
     id: WriteId,
     first: FirstAttempt,
     since: Instant,
 }
 
 /// An index entry: some bits of the id, and below them the number of the record, starting at 1.
-type Slot = u32;
+type IndexEntry = u32;
 
 impl RecentWrites {
     fn new(config: &Config) -> Self {
@@ -171,9 +172,9 @@ impl RecentWrites {
 
     /// O(1).
     fn find(&self, id: WriteId, now: Instant) -> Option<FirstAttempt> {
-        let slots = self.index[self.row(id)].iter();
-        let alike = slots.filter(|slot| **slot & !NUMBER_MASK == id.tag());
-        let mut records = alike.filter_map(|slot| self.record_at(*slot));
+        let entries = self.index[self.row(id)].iter();
+        let alike = entries.filter(|entry| **entry & !NUMBER_MASK == id.tag());
+        let mut records = alike.filter_map(|entry| self.record_at(*entry));
         let is_new = |since| now.saturating_duration_since(since) < self.window;
         let found = records.find(|record| record.id == id && is_new(record.since));
         found.map(|record| record.first)
@@ -184,7 +185,9 @@ impl RecentWrites {
         if self.find(id, now).is_some() {
             return;
         }
-        let record = Record {
+
+        // Append to the ring buffer.
+        let record = CachedWrite {
             id,
             first,
             since: now,
@@ -201,9 +204,10 @@ impl RecentWrites {
                 self.records.push(record);
             }
         }
+
+        // Replace the oldest entry of its index row.
         let row = self.row(id);
-        let slots = 0..ROW;
-        let oldest = slots.max_by_key(|at| self.age(self.index[row][*at]));
+        let oldest = (0..ROW).max_by_key(|at| self.age(self.index[row][*at]));
         self.count += 1;
         self.index[row][oldest.unwrap_or(0)] = id.tag() | self.count as u32 & NUMBER_MASK;
     }
@@ -213,13 +217,13 @@ impl RecentWrites {
     }
 
     /// Number of records written since the one of this entry.
-    fn age(&self, slot: Slot) -> u32 {
-        (self.count as u32).wrapping_sub(slot) & NUMBER_MASK
+    fn age(&self, entry: IndexEntry) -> u32 {
+        (self.count as u32).wrapping_sub(entry) & NUMBER_MASK
     }
 
     /// Returns `None` if the record was overwritten.
-    fn record_at(&self, slot: Slot) -> Option<&Record> {
-        let age = self.age(slot);
+    fn record_at(&self, entry: IndexEntry) -> Option<&CachedWrite> {
+        let age = self.age(entry);
         if age as usize >= self.records.len() {
             return None;
         }
@@ -229,8 +233,8 @@ impl RecentWrites {
 }
 
 impl WriteId {
-    /// The id of the request in marks. A request that uses the idempotency key for another value has
-    /// another one, so that neither is lost.
+    /// Returns the id by which marks recognize the attempts of a request. It covers the value: if
+    /// an idempotency key is reused for another value, merging the two would lose one.
     pub(crate) fn of_attempts(self, request: &PutRequest) -> u64 {
         self.0 as u64 ^ content_hash(request.value.as_ref(), request.content_type.as_deref())
     }
@@ -258,6 +262,6 @@ fn hash(parts: &[&[u8]]) -> u128 {
 
 /// Index entries in a cache line.
 const ROW: usize = 16;
-/// Bits of the record number in a [`Slot`]: far more than there are records.
+/// Bits of the record number in an [`IndexEntry`]: far more than there are records.
 const NUMBER_MASK: u32 = (1 << 24) - 1;
 const LOCKS: usize = 64;

@@ -130,7 +130,7 @@ impl<T: ReplicaTransport> Transport<ObjectKey, Object> for ObjectTransport<T> {
 
 fn object_write(request: Write<ObjectKey, Object>) -> ReplicaWrite {
     let hint_for = request.hint_for;
-    // Only repairs send a state. The replica must know them for its planted bug.
+    // Only repairs send a state. The planted bug marks them by a hint for the receiver itself.
     #[cfg(feature = "planted-bugs")]
     let hint_for = match request.value {
         Object::State(_) if planted::is(Bug::RepairOverwrites) => request.to,

@@ -1,4 +1,7 @@
 //! An [`ObjectStore`] with its hint markers, as the [`Store`] of a replica.
+//!
+//! Invariant: a hint's marker is written in one batch with its value. Without the marker the value
+//! would never be delivered.
 
 use std::sync::Arc;
 
@@ -71,7 +74,7 @@ impl<H: HintSink> Objects<H> {
             if planted::is(Bug::FallbackNotDurable) && role != LocalRole::Owner {
                 return Ok(());
             }
-            // Other tasks write first, so that they share the flush.
+            // Yielding lets other tasks write first, so that they share this sync.
             if wait.lets_others_write() {
                 tokio::task::yield_now().await;
             }
@@ -94,11 +97,13 @@ impl<H: HintSink> Objects<H> {
         self.store.may_lack_writes(TokenRange { first, last })
     }
 
+    /// Returns the copy, or only that it has the `known` hash.
     fn find(&self, key: &ObjectKey, known: Option<StateHash>) -> Result<Found<Object>, Error> {
         if known.is_some() && known == self.store.warm_hash(key) {
             let held = self.hints.is_marked(key)?;
             return Ok(Found::Same { held });
         }
+
         let (ReplicaState { state, marked }, hash) = self.copy(key)?;
         if hash.is_some() && hash == known {
             return Ok(Found::Same { held: marked });
@@ -110,19 +115,23 @@ impl<H: HintSink> Objects<H> {
         })
     }
 
+    /// Refuses to read a key whose damaged record was replaced, and so may lack writes.
     fn check_complete(&self, read: &Read<&ObjectKey>) -> Result<(), StoreError> {
-        // Owners that complete their copies read them from each other, as fallbacks.
+        // Owners complete such a key by asking each other as stand-ins. If those reads were refused
+        // too, two incomplete owners would wait for each other.
         if !read.as_fallback && self.may_lack_writes(read.key.token()) {
             return Err(RECOVERING.into());
         }
         Ok(())
     }
 
-    /// Returns the last write; `None` if there are no changes.
+    /// Joins the changes into the store. Returns the last write; `None` if there are no changes.
     fn join_all(&self, changes: &[(ObjectKey, Object)]) -> Result<Option<WriteSeq>, Error> {
-        // The cache comes first: a retry that finds the write there joins it as well.
+        // The cache comes first, or a retry in between would issue a second dot. A retry that finds
+        // the write only there stores it itself.
         let deltas = changes.iter().filter_map(|(_, object)| object.delta());
         self.idempotency.remember(deltas, Instant::now);
+
         #[cfg(feature = "planted-bugs")]
         for (key, object) in changes {
             if planted::is(Bug::RepairOverwrites) && object.delta().is_none() {
@@ -130,6 +139,7 @@ impl<H: HintSink> Objects<H> {
                     .update_locked(key, |_, update| update.drop_record())?;
             }
         }
+
         match changes {
             [(key, object)] => self.join(key, object.into(), LocalRole::Owner).map(Some),
             _ => self

@@ -61,9 +61,9 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     /// Reads this node's own copy.
     ///
     /// # Errors
-    /// A [`Refusal`](crate::Refusal) if this node owns no complete copy, since "not found" would be wrong for
-    /// another node's partition. A failure if the record is damaged, or if this node has not
-    /// recovered the partition yet.
+    /// A [`Refusal`](crate::Refusal) if this node owns no complete copy, since "not found" would be
+    /// wrong for another node's partition. A failure if the record is damaged, or if this node has
+    /// not recovered the partition yet.
     pub fn read(&self, request: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
         let (answer, _) = self.find(request, request.known)?;
         Ok(answer)
@@ -78,6 +78,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         let mut read = Read::new(request.fence, &request.key);
         read.as_fallback = request.as_fallback;
         read.known = known.map(|hash| hash.0);
+
         Ok(match self.general.read(read)? {
             Found::Same { held } => (ReplicaAnswer::Same { marked: held }, None),
             Found::Copy { value, held, hash } => {
@@ -142,7 +143,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     }
 
     /// Applies a client's write on this node, which issues its dot. The write is visible at once,
-    /// and durable after the sync of its sequence number. A fallback adds the hint marker in the
+    /// and durable after the sync of its sequence number. A stand-in adds the hint marker in the
     /// same batch.
     ///
     /// # Errors

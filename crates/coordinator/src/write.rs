@@ -1,4 +1,13 @@
-//! Writes: forwards them to an owner, or issues their dot here.
+//! Writes of clients. One node *coordinates* each: it issues the write's *dot*, the unique name of
+//! the new value, stores the value, and sends it to the other replicas.
+//!
+//! An owner of the key coordinates the write itself ([`own`], [`apply`]). Any other node, or an
+//! owner that is full, [forwards](forward) it: each node that issues a dot enlarges the key's
+//! clock.
+//!
+//! Invariant: a write gets no dot after its deadline, or after a pause of this process. Its sender
+//! may have repeated it elsewhere by then, and the late attempt could bring back a value that was
+//! since replaced or deleted.
 
 mod apply;
 mod forward;
@@ -28,12 +37,13 @@ struct AdmittedWrite {
 
 #[derive(Clone, Copy)]
 struct TimeLimits {
-    /// When it must be answered.
+    /// When the write must be answered.
     deadline: Instant,
     /// The write must begin before this time, after which the client may have given up. Earlier
     /// than `deadline` by the time for which the request may have waited unread while the process
     /// was paused.
     begin_before: Instant,
+    /// The period in which the write arrived. It must not begin in a later one, after a pause.
     period: Option<RunPeriod>,
 }
 
@@ -64,6 +74,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin {
         let mut own = OwnWrites::begin(self, writes.len());
         let mut others = Vec::new();
+
         for (index, (request, terms)) in writes.enumerate() {
             match own.apply_if_owner(index, &request, terms) {
                 Ok(None) => {}
@@ -74,6 +85,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
                 Err(error) => others.push(Progress::Done((index, Err(error)))),
             }
         }
+
         batch::complete(others, own.run().map(Progress::Done))
     }
 
@@ -108,13 +120,15 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         request: Forwarded,
         terms: Terms,
     ) -> Result<PutReply, Error> {
-        // This check comes first: a node with a stale view cannot judge a request.
+        // The fence is checked before the request: if the views differ, this node could reject for
+        // good what is valid, such as W after N has changed.
         let own = OwnWrites::begin(self, 1);
         let view = own.view();
         view.fence.admit(&request.fence, view.required)?;
         if !view.takes_writes(view.me, request.put.key.token()) {
             return Err(Refusal::NotOwner.into());
         }
+
         let admitted = own.admit(&request.put, terms)?;
         own.run_one(&request.put, admitted).await
     }

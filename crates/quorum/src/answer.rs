@@ -7,7 +7,7 @@ use dynamokv_ring::NodeId;
 /// Whose copies and answers count towards the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum QuorumMode {
-    /// A copy on a fallback counts for a replica that is not reachable (Dynamo, section 4.6).
+    /// A copy on a stand-in counts for a replica that is not reachable (Dynamo, section 4.6).
     #[default]
     Sloppy,
     /// Only replicas of the preference list count.

@@ -1,4 +1,11 @@
 //! Circuit breakers: which peers a sender avoids, and when it probes them.
+//!
+//! A peer that fails a request is avoided at once: its breaker *opens*. A peer that is only slow is
+//! *suspected*, and stays in use unless it fails a probe. An avoided peer is probed until it passes
+//! a probe after its *penalty*, the least time for which the breaker stays open.
+//!
+//! Invariant: each avoided peer has exactly one probe scheduled or running, so no peer stays
+//! avoided once it has recovered.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -52,6 +59,7 @@ struct Breaker {
     penalty_end: Option<Instant>,
     /// How often it has opened in a row: once, and once for each relapse.
     openings: u32,
+    /// When the last probe ended.
     probed: Option<Instant>,
     is_probing: bool,
 }
@@ -119,7 +127,8 @@ impl Breakers {
 
 impl Breaker {
     fn open(&mut self, health: PeerHealth, now: Instant) {
-        // Requests that fail together count once.
+        // An open breaker keeps its penalty, or each of the requests that fail together would
+        // double it.
         if std::mem::replace(&mut self.health, health) != PeerHealth::Healthy {
             return;
         }

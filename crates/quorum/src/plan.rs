@@ -1,4 +1,12 @@
 //! Plans of single operations: which nodes take part. Pure functions of a view and the request.
+//!
+//! The *owners* of a key are the N nodes that the ring names for it. All other live members are its
+//! *stand-ins* ([`Fallbacks`]), in an order that the ring fixes, so that reads look for hints where
+//! writes have left them. While a membership change sends writes to two rings, a write has two sets
+//! of owners, and needs W copies in each. A read always has one set.
+//!
+//! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
+//! without a plan has stored nothing, and fails as "not applied" instead of "unknown".
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +21,7 @@ use crate::{Answer, AnswerKind, QuorumError, QuorumMode, View};
 pub enum LocalRole {
     /// The node holds no hint: it is a replica of the key, or stores nothing.
     Owner,
-    /// The node is a fallback, and its copy is a hint for this replica.
+    /// The node is a stand-in, and its copy is a hint for this replica.
     HoldsFor(NodeId),
 }
 
@@ -24,26 +32,38 @@ pub enum LocalRole {
 #[derive(Clone)]
 pub struct Fallbacks {
     /// `None` if the ranking was given.
-    of: Option<(Arc<View>, Token, OwnersOf)>,
+    source: Option<RankingSource>,
     with_coordinator: bool,
     ranked: OnceLock<Vec<NodeId>>,
 }
 
-/// The nodes that are no fallbacks.
+/// What a ranking of stand-ins is computed from.
+#[derive(Clone)]
+struct RankingSource {
+    view: Arc<View>,
+    token: Token,
+    owners: OwnersOf,
+}
+
+/// Returns the owners of a token, which the ranking leaves out.
 type OwnersOf = fn(&View, Token) -> Vec<NodeId>;
 
 impl Fallbacks {
     fn of(view: &Arc<View>, token: Token, owners: OwnersOf) -> Self {
         Self {
-            of: Some((Arc::clone(view), token, owners)),
+            source: Some(RankingSource {
+                view: Arc::clone(view),
+                token,
+                owners,
+            }),
             with_coordinator: false,
             ranked: OnceLock::new(),
         }
     }
 
-    /// Gives the coordinating node its place among the fallbacks, unless the ranking was given.
+    /// Gives the coordinating node its place among the stand-ins, unless the ranking was given.
     pub fn include_coordinator(&mut self) {
-        if self.of.is_some() {
+        if self.source.is_some() {
             self.with_coordinator = true;
             self.ranked.take();
         }
@@ -52,9 +72,15 @@ impl Fallbacks {
     /// Returns the ranking, computed at the first call. O(members x log members) then.
     pub fn ranked(&self) -> &[NodeId] {
         self.ranked.get_or_init(|| {
-            let Some((view, token, owners)) = &self.of else {
+            let Some(RankingSource {
+                view,
+                token,
+                owners,
+            }) = &self.source
+            else {
                 return Vec::new();
             };
+
             let mut ranked = view.fallbacks(*token, &[&owners(view, *token)]);
             ranked.retain(|node| match *node == view.me {
                 true => self.with_coordinator,
@@ -68,7 +94,7 @@ impl Fallbacks {
 impl From<Vec<NodeId>> for Fallbacks {
     fn from(ranked: Vec<NodeId>) -> Self {
         Self {
-            of: None,
+            source: None,
             with_coordinator: false,
             ranked: ranked.into(),
         }
@@ -117,17 +143,18 @@ impl WritePlan {
         let sets = view.write_sets(token);
         let fallbacks = Fallbacks::of(view, token, |view, token| view.write_sets(token).concat());
         let sets: Vec<Vec<NodeId>> = sets.iter().map(|set| set.to_vec()).collect();
+
+        // A coordinator that is no owner holds its copy as a hint: for an owner that is down, or
+        // else for the first one.
         let owners = || sets.iter().flatten();
         let local = if owners().any(|owner| *owner == view.me) {
             LocalRole::Owner
         } else {
-            let dead = owners().find(|owner| !view.live.contains(owner));
-            LocalRole::HoldsFor(
-                *dead
-                    .or_else(|| owners().next())
-                    .ok_or(QuorumError::NotMember)?,
-            )
+            let down = owners().find(|owner| !view.live.contains(owner));
+            let target = down.or_else(|| owners().next());
+            LocalRole::HoldsFor(*target.ok_or(QuorumError::NotMember)?)
         };
+
         let needed = needed(quorums, sets.len());
         let plan = Self {
             me: view.me,
@@ -142,7 +169,7 @@ impl WritePlan {
         Ok(plan)
     }
 
-    /// Makes a coordinating node that is no owner a fallback like any other, which gets a copy only
+    /// Makes a coordinating node that is no owner a stand-in like any other, which gets a copy only
     /// if an owner does not. For changes that need not be applied here first.
     #[must_use]
     pub fn without_own_hint(mut self) -> Self {
@@ -158,18 +185,22 @@ impl WritePlan {
         self.local != LocalRole::Owner || self.sets.iter().any(|set| set.contains(&self.me))
     }
 
+    /// Checks that the live owners and stand-ins could make up W in each set.
     fn check_reachable(&self, needed: [usize; 2]) -> Result<(), QuorumError> {
-        let holds = usize::from(matches!(self.local, LocalRole::HoldsFor(_)));
+        let own_hint = usize::from(matches!(self.local, LocalRole::HoldsFor(_)));
         for (set, needed) in self.sets.iter().zip(needed) {
             let live = set.iter().filter(|owner| self.live.contains(owner)).count();
             if live >= needed {
                 continue;
             }
-            let holders = match self.mode {
+
+            // Each stand-in can replace one owner that is down.
+            let stand_ins = match self.mode {
                 QuorumMode::Strict => 0,
-                QuorumMode::Sloppy => self.fallbacks.ranked().len() + holds,
+                QuorumMode::Sloppy => self.fallbacks.ranked().len() + own_hint,
             };
-            let reachable = live + holders.min(set.len() - live);
+
+            let reachable = live + stand_ins.min(set.len() - live);
             if reachable < needed {
                 let answers = set
                     .iter()
@@ -186,6 +217,7 @@ impl WritePlan {
                 });
             }
         }
+
         Ok(())
     }
 }
@@ -216,7 +248,7 @@ pub struct ReadPlan {
     pub owners: Vec<NodeId>,
     /// R.
     pub quorum: usize,
-    /// Whether the answer of a fallback that holds the key for an owner counts.
+    /// Whether the answer of a stand-in that holds the key for an owner counts.
     pub mode: QuorumMode,
 }
 
@@ -228,12 +260,14 @@ impl ReadPlan {
         let is_down = |owner: &mut NodeId| !view.live.contains(owner);
         let last = first.extract_if(.., is_down).collect();
         first.sort_by_key(|owner| *owner != view.me);
+
         let fallbacks = match mode {
             QuorumMode::Sloppy => Fallbacks::of(view, token, |view, token| {
                 view.read_ring().owners(token).to_vec()
             }),
             QuorumMode::Strict => Vec::new().into(),
         };
+
         Self {
             me: view.me,
             first,

@@ -1,9 +1,18 @@
 //! A quorum write as a pure state machine: events in, actions out.
 //!
 //! Each owner of the key has a *slot*; during a membership change, these are the owners of both
-//! rings. One durable copy fills a slot: the owner's own or, in a sloppy quorum, that of a fallback
-//! that holds it as a hint. A slot counts once, however many copies it has, and a node is asked for
-//! one slot only. So no node counts twice towards W (Dynamo, section 4.6).
+//! rings. One durable copy fills a slot: the owner's own, or that of a stand-in, which holds it as
+//! a hint. A stand-in's copy counts towards W only in a sloppy quorum (Dynamo, section 4.6).
+//!
+//! 1. The write goes to every live owner, and to a stand-in for each owner that is down.
+//! 2. A slot whose node fails or is slow gets the next stand-in.
+//! 3. The client is answered once W slots of each ring count, or that has become impossible, or its
+//!    time is over. Nothing is undone, so a write that has failed may still have copies.
+//! 4. The write goes on for the empty slots. If a slot runs out of nodes or time, this node keeps a
+//!    hint for its owner (a *marker*), which does not count.
+//!
+//! Invariant: no node counts twice towards W. A slot counts once, however many copies it has, and a
+//! node is asked for one slot only.
 
 use std::collections::VecDeque;
 
@@ -44,27 +53,35 @@ pub struct PutVerdict {
     pub answers: Vec<Answer>,
 }
 
+/// The state of the request to one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Ask {
+enum CopyState {
     Pending,
     Copied,
     Failed(String),
 }
 
+/// The copy that one owner should have.
 #[derive(Debug, Clone)]
 struct Slot {
     owner: NodeId,
-    asked: SmallVec<[(NodeId, Ask); 1]>,
+    /// The state of each node that was asked for this copy: the owner, its stand-ins, or both.
+    asked: SmallVec<[(NodeId, CopyState); 1]>,
+    /// Whether this node keeps a hint for the owner, as a last resort.
     marker_kept: bool,
 }
 
 impl Slot {
     fn pending(&self) -> bool {
-        self.asked.iter().any(|(_, ask)| *ask == Ask::Pending)
+        self.asked
+            .iter()
+            .any(|(_, state)| *state == CopyState::Pending)
     }
 
     fn copied(&self) -> bool {
-        self.asked.iter().any(|(_, ask)| *ask == Ask::Copied)
+        self.asked
+            .iter()
+            .any(|(_, state)| *state == CopyState::Copied)
     }
 
     #[cfg(feature = "planted-bugs")]
@@ -75,15 +92,14 @@ impl Slot {
     fn counts(&self, mode: QuorumMode) -> bool {
         self.asked
             .iter()
-            .any(|(node, ask)| *ask == Ask::Copied && may_count(mode, *node, self.owner))
+            .any(|(node, state)| *state == CopyState::Copied && may_count(mode, *node, self.owner))
     }
 
     fn may_still_count(&self, mode: QuorumMode) -> bool {
         self.counts(mode)
-            || self
-                .asked
-                .iter()
-                .any(|(node, ask)| *ask == Ask::Pending && may_count(mode, *node, self.owner))
+            || self.asked.iter().any(|(node, state)| {
+                *state == CopyState::Pending && may_count(mode, *node, self.owner)
+            })
     }
 }
 
@@ -109,10 +125,11 @@ pub struct PutOp {
     /// Indices into `slots`, one list for each owner set.
     sets: SmallVec<[SmallVec<[usize; INLINE_CAPACITY]>; 1]>,
     live: std::sync::Arc<std::collections::BTreeSet<NodeId>>,
-    fallbacks: Fallbacks,
-    /// Number of fallbacks that were asked.
-    fallbacks_used: usize,
+    stand_ins: Fallbacks,
+    /// Number of stand-ins that were asked.
+    stand_ins_used: usize,
     responded: bool,
+    /// Whether the deadline has passed.
     ended: bool,
     actions: VecDeque<PutAction>,
 }
@@ -120,6 +137,7 @@ pub struct PutOp {
 impl PutOp {
     /// Creates a write for `plan`. It was applied here, but may not be durable yet.
     pub fn new(plan: WritePlan) -> Self {
+        // An owner in both rings has one slot, which counts in both sets.
         let mut slots: SmallVec<[Slot; INLINE_CAPACITY]> = SmallVec::new();
         let mut place_of = |owner: NodeId| {
             let known = slots.iter().position(|slot| slot.owner == owner);
@@ -134,6 +152,7 @@ impl PutOp {
         };
         let places = |set: &Vec<NodeId>| set.iter().map(|owner| place_of(*owner)).collect();
         let sets = plan.sets.iter().map(places).collect();
+
         Self {
             me: plan.me,
             local: plan.local,
@@ -142,8 +161,8 @@ impl PutOp {
             slots,
             sets,
             live: plan.live,
-            fallbacks: plan.fallbacks,
-            fallbacks_used: 0,
+            stand_ins: plan.fallbacks,
+            stand_ins_used: 0,
             responded: false,
             ended: false,
             actions: VecDeque::new(),
@@ -158,26 +177,30 @@ impl PutOp {
         self
     }
 
-    /// Asks every live owner, and a fallback for each one that counts as down.
+    /// Asks every live owner, and a stand-in for each one that counts as down.
     pub fn start(&mut self) {
-        let mut stranded = Vec::new();
+        let mut of_down_owners = Vec::new();
         for at in 0..self.slots.len() {
             let owner = self.slots[at].owner;
+            // The caller stores this node's copy, so that needs no action.
             if self.local == LocalRole::HoldsFor(owner) || owner == self.me {
-                self.slots[at].asked.push((self.me, Ask::Pending));
+                self.slots[at].asked.push((self.me, CopyState::Pending));
             }
             if owner == self.me {
                 continue;
             }
+
             if self.live.contains(&owner) {
                 self.ask(at, owner);
             } else if self.slots[at].asked.is_empty() {
-                stranded.push(at);
+                of_down_owners.push(at);
             }
         }
-        // Fallbacks come after all live owners, and go to the first missing owners in ring order.
-        for at in stranded {
-            self.ask_fallback(at);
+
+        // Stand-ins are asked after all live owners. If they are too few, the first owners in ring
+        // order get them.
+        for at in of_down_owners {
+            self.ask_stand_in(at);
         }
         self.decide();
     }
@@ -190,40 +213,46 @@ impl PutOp {
     /// Reports that `from` has a durable copy, or failed.
     pub fn on_reply(&mut self, from: NodeId, result: Result<(), String>) {
         for at in 0..self.slots.len() {
-            let Some((_, ask)) = self.slots[at]
+            let Some((_, state)) = self.slots[at]
                 .asked
                 .iter_mut()
                 .find(|(node, _)| *node == from)
             else {
                 continue;
             };
-            if *ask != Ask::Pending {
+            if *state != CopyState::Pending {
                 return;
             }
+
             match &result {
-                Ok(()) => *ask = Ask::Copied,
+                Ok(()) => *state = CopyState::Copied,
                 Err(reason) => {
-                    *ask = Ask::Failed(reason.clone());
+                    *state = CopyState::Failed(reason.clone());
                     if !self.slots[at].pending() && !self.slots[at].copied() {
-                        self.ask_fallback(at);
+                        self.ask_stand_in(at);
                     }
                 }
             }
+
             self.decide();
             return;
         }
     }
 
-    /// Reports that replicas are slow. Each slot that still waits gets a fallback as well.
+    /// Reports that replicas are slow. Each slot that still waits gets a stand-in as well.
     pub fn on_slow(&mut self) {
-        // The slot for which this node holds a copy comes last: the others need the fallbacks more.
+        // Stand-ins may run out, so the slot for which this node already holds a hint comes last.
         let mut order: SmallVec<[usize; INLINE_CAPACITY]> = (0..self.slots.len()).collect();
         order.sort_by_key(|at| self.local == LocalRole::HoldsFor(self.slots[*at].owner));
 
         for at in order {
             let slot = &self.slots[at];
-            if slot.pending() && !slot.copied() && slot.owner != self.me && self.spare().is_some() {
-                self.ask_fallback(at);
+            if slot.pending()
+                && !slot.copied()
+                && slot.owner != self.me
+                && self.next_stand_in().is_some()
+            {
+                self.ask_stand_in(at);
             }
         }
         self.decide();
@@ -268,24 +297,25 @@ impl PutOp {
 
     fn ask(&mut self, at: usize, to: NodeId) {
         let owner = self.slots[at].owner;
-        self.slots[at].asked.push((to, Ask::Pending));
+        self.slots[at].asked.push((to, CopyState::Pending));
         let hint_for = (to != owner).then_some(owner);
         self.actions.push_back(PutAction::Send { to, hint_for });
     }
 
-    fn ask_fallback(&mut self, at: usize) {
-        match self.spare() {
+    /// Asks the next stand-in for a slot. If none is left, this node keeps the hint.
+    fn ask_stand_in(&mut self, at: usize) {
+        match self.next_stand_in() {
             Some(node) => {
-                self.fallbacks_used += 1;
+                self.stand_ins_used += 1;
                 self.ask(at, node);
             }
             None => self.keep_marker(at),
         }
     }
 
-    /// The next fallback that was not asked yet.
-    fn spare(&self) -> Option<NodeId> {
-        self.fallbacks.ranked().get(self.fallbacks_used).copied()
+    /// The next stand-in that was not asked yet.
+    fn next_stand_in(&self) -> Option<NodeId> {
+        self.stand_ins.ranked().get(self.stand_ins_used).copied()
     }
 
     fn keep_marker(&mut self, at: usize) {
@@ -294,15 +324,18 @@ impl PutOp {
         if slot.owner == self.me || slot.marker_kept || local_marker {
             return;
         }
+
         slot.marker_kept = true;
         self.actions
             .push_back(PutAction::KeepMarker { target: slot.owner });
     }
 
+    /// Answers the client if W is reached, or cannot be reached any more.
     fn decide(&mut self) {
         if self.responded {
             return;
         }
+
         let hopeless = !self.enough(|slot| slot.may_still_count(self.mode));
         if self.reached() || hopeless {
             self.respond();
@@ -313,6 +346,7 @@ impl PutOp {
         if self.responded {
             return;
         }
+
         self.responded = true;
         let applied = self.reached();
         let answers = self.answers();
@@ -352,18 +386,20 @@ impl PutOp {
                     kind: AnswerKind::Down,
                 });
             }
-            for (node, ask) in &slot.asked {
-                let kind = match ask {
-                    Ask::Copied if *node == slot.owner => AnswerKind::Replica,
-                    Ask::Copied => AnswerKind::Holder {
+
+            for (node, state) in &slot.asked {
+                let kind = match state {
+                    CopyState::Copied if *node == slot.owner => AnswerKind::Replica,
+                    CopyState::Copied => AnswerKind::Holder {
                         stands_for: slot.owner,
                     },
-                    Ask::Failed(reason) => AnswerKind::Failed(reason.clone()),
-                    Ask::Pending => AnswerKind::Silent,
+                    CopyState::Failed(reason) => AnswerKind::Failed(reason.clone()),
+                    CopyState::Pending => AnswerKind::Silent,
                 };
                 answers.push(Answer { node: *node, kind });
             }
         }
+
         answers
     }
 }

@@ -1,11 +1,19 @@
 //! A quorum read as a pure state machine: events in, actions out.
 //!
-//! It asks the first R candidates, and one more whenever a node fails or is slow (a hedge). It
-//! merges the answers, replies once R have come, and then repairs the replicas that lack a part of
-//! the result.
+//! 1. It asks the first R *candidates*: the live owners, then the stand-ins if the read is sloppy,
+//!    then the owners that count as down. It asks one more whenever a node fails, has an answer
+//!    that does not count, or is slow (a hedge).
+//! 2. It answers the client with the merge of all values once R answers count. That of an owner
+//!    always counts; that of a stand-in only if it holds a hint for the key.
+//! 3. When the last node has answered, or at the deadline, it repairs the owners whose answers lack
+//!    a part of the merge.
 //!
-//! A read that may [degrade](Degrade) counts stand-ins only when no more owners can answer: each has
-//! failed, counts as down, or was silent until the caller has stopped waiting.
+//! A read that may [degrade](Degrade) also counts stand-ins without a hint. It counts stand-ins
+//! only when no more owners can answer: each has failed, counts as down, or was silent until the
+//! caller has stopped waiting.
+//!
+//! Invariant: a successful read has merged the answers of at least R different nodes. A strict read
+//! with R + W > N therefore sees every acknowledged strict write.
 
 use std::collections::VecDeque;
 
@@ -54,9 +62,9 @@ impl<V> From<Option<V>> for Found<V> {
 pub enum ReadAction<V> {
     /// Read the node's own copy.
     Ask {
-        /// The node to ask.
+        /// The node to state.
         node: NodeId,
-        /// Whether it is asked as a fallback, for a copy that it may hold for another node.
+        /// Whether it is asked as a stand-in, for a copy that it may hold for another node.
         as_fallback: bool,
     },
     /// Answer the client.
@@ -82,14 +90,15 @@ pub struct ReadVerdict<V> {
     pub answers: Vec<Answer>,
 }
 
+/// The state of the request to one node.
 #[derive(Debug, Clone)]
-enum Ask<V> {
+enum AnswerState<V> {
     Pending,
     Answered(Found<V>),
     Failed(String),
 }
 
-impl<V> Ask<V> {
+impl<V> AnswerState<V> {
     /// The value that the node has sent.
     fn value(&self) -> Option<&V> {
         match self {
@@ -97,6 +106,14 @@ impl<V> Ask<V> {
             _ => None,
         }
     }
+}
+
+/// What a node has answered, with [`Found::Same`] resolved to this node's value.
+struct NodeCopy<'a, V> {
+    node: NodeId,
+    value: Option<&'a V>,
+    /// Whether the node holds a hint for the key.
+    held: bool,
 }
 
 /// One read, from the first request to the last repair. O(R) for each event, plus the merges.
@@ -107,12 +124,13 @@ pub struct ReadOp<V> {
     quorum: usize,
     mode: QuorumMode,
     degrade: Degrade,
-    /// Whether an owner runs, but cannot tell what it has.
+    /// Whether an owner has reported that its copy is incomplete or damaged.
     owner_refused: bool,
-    first: Vec<NodeId>,
-    fallbacks: Fallbacks,
-    last: Vec<NodeId>,
-    asked: SmallVec<[(NodeId, Ask<V>); 2]>,
+    live_owners: Vec<NodeId>,
+    stand_ins: Fallbacks,
+    down_owners: Vec<NodeId>,
+    /// The candidates that were asked, in the order of the three lists above.
+    asked: SmallVec<[(NodeId, AnswerState<V>); 2]>,
     /// The merge of all values so far; `None` while they are all the same.
     merged: Option<V>,
     responded: bool,
@@ -130,9 +148,9 @@ impl<V: Merge> ReadOp<V> {
             mode: plan.mode,
             degrade: Degrade::Never,
             owner_refused: false,
-            first: plan.first,
-            fallbacks: plan.fallbacks,
-            last: plan.last,
+            live_owners: plan.first,
+            stand_ins: plan.fallbacks,
+            down_owners: plan.last,
             asked: SmallVec::new(),
             merged: None,
             responded: false,
@@ -156,21 +174,25 @@ impl<V: Merge> ReadOp<V> {
     /// Reports the answer or failure of `from`. `Same` refers to this node's own copy, which must
     /// have been reported before and must not be empty.
     pub fn on_reply(&mut self, from: NodeId, result: Result<Found<V>, String>) {
-        let is_due = |(node, ask): &(NodeId, Ask<V>)| *node == from && matches!(ask, Ask::Pending);
+        let is_due = |(node, state): &(NodeId, AnswerState<V>)| {
+            *node == from && matches!(state, AnswerState::Pending)
+        };
         let Some(at) = self.asked.iter().position(is_due) else {
             return;
         };
-        let ask = match result {
+
+        let state = match result {
             Ok(Found::Same { .. }) if self.own().is_none() => {
-                Ask::Failed("the answer refers to a copy that was not sent".to_owned())
+                AnswerState::Failed("the answer refers to a copy that was not sent".to_owned())
             }
-            Ok(found) => Ask::Answered(found),
-            Err(reason) => Ask::Failed(reason),
+            Ok(found) => AnswerState::Answered(found),
+            Err(reason) => AnswerState::Failed(reason),
         };
-        if let Some(value) = ask.value() {
+
+        if let Some(value) = state.value() {
             self.merge(value);
         }
-        self.asked[at].1 = ask;
+        self.asked[at].1 = state;
         self.proceed();
     }
 
@@ -188,20 +210,21 @@ impl<V: Merge> ReadOp<V> {
         }
     }
 
-    /// As [`on_slow`](Self::on_slow), but a read that may be degraded prepares for a partition: it
-    /// asks all live owners, and N more stand-ins. If R nodes have answered in vain, and the silent
-    /// ones all count as down, it fails.
+    /// As [`on_slow`](Self::on_slow), but a read that may be degraded prepares for a network
+    /// partition: it asks all live owners, and N more stand-ins. If R nodes have answered without
+    /// making a quorum, and the silent ones all count as down, it fails.
     pub fn on_silence(&mut self) {
         if self.responded || self.degrade == Degrade::Never {
             return self.on_slow();
         }
 
-        let awaits_live_node = self.awaits(&self.first) || self.awaits(self.fallbacks.ranked());
+        let awaits_live_node =
+            self.awaits(&self.live_owners) || self.awaits(self.stand_ins.ranked());
         if !awaits_live_node && self.answered().count() >= self.quorum {
             return self.respond();
         }
 
-        let wanted = self.asked.len().max(self.first.len()) + self.owners.len();
+        let wanted = self.asked.len().max(self.live_owners.len()) + self.owners.len();
         let wanted = wanted.min(self.live_candidates());
         while self.ask_next() && self.asked.len() < wanted {}
     }
@@ -241,7 +264,8 @@ impl<V: Merge> ReadOp<V> {
         self.ended
     }
 
-    /// Nothing is cloned while the replicas agree, as they nearly always do.
+    /// Adds a value to the merge. Nothing is cloned while the replicas agree, as they nearly always
+    /// do.
     fn merge(&mut self, value: &V) {
         if self.merged.is_none() {
             self.merged = self.value().filter(|first| !first.is_same(value)).cloned();
@@ -253,10 +277,11 @@ impl<V: Merge> ReadOp<V> {
 
     /// The merge of all values so far.
     fn value(&self) -> Option<&V> {
-        let first = || self.asked.iter().find_map(|(_, ask)| ask.value());
+        let first = || self.asked.iter().find_map(|(_, state)| state.value());
         self.merged.as_ref().or_else(first)
     }
 
+    /// Takes the next step after an event: asks further nodes, answers the client, or repairs.
     fn proceed(&mut self) {
         if !self.responded {
             let counted = self.counted();
@@ -265,11 +290,14 @@ impl<V: Merge> ReadOp<V> {
                 false => counted >= self.quorum,
             };
 
+            // Keep enough requests open to reach R. If none is open after that, no candidate is
+            // left.
             while !is_decided && counted + self.pending() < self.quorum && self.ask_next() {}
             if is_decided || self.pending() == 0 {
                 self.respond();
             }
         }
+
         if self.responded && self.pending() == 0 {
             self.end();
         }
@@ -277,23 +305,27 @@ impl<V: Merge> ReadOp<V> {
 
     /// Returns whether the read may be degraded, and has asked beyond the live owners.
     fn may_use_stand_ins(&self) -> bool {
-        self.asked.len() > self.first.len() && self.degrade != Degrade::Never
+        self.asked.len() > self.live_owners.len() && self.degrade != Degrade::Never
     }
 
     /// Returns whether there is a quorum, and no live node is likely to improve it.
     fn has_best_answer(&self) -> bool {
-        if self.awaits(&self.first) {
+        // A live owner may have writes that no stand-in has, so only R owners end the wait for it.
+        if self.awaits(&self.live_owners) {
             return self.owners_answered() >= self.quorum;
         }
 
-        // A write has gone to the first N nodes that it could reach.
+        // A write has gone to the first N nodes that it could reach. A degraded read that has heard
+        // fewer could miss a hint that is within reach.
         let has_heard_stand_ins = self.answered().count() >= self.owners.len()
             || self.asked.len() >= self.live_candidates();
-        let is_complete = has_heard_stand_ins && !self.awaits(self.fallbacks.ranked());
+        let is_complete = has_heard_stand_ins && !self.awaits(self.stand_ins.ranked());
 
         self.counted() >= self.quorum || is_complete && self.has_degraded_quorum()
     }
 
+    /// Returns whether R nodes have answered, stand-ins without a hint included, and [`Degrade`]
+    /// allows their result.
     fn has_degraded_quorum(&self) -> bool {
         #[cfg(feature = "planted-bugs")]
         if planted::is(Bug::EmptyStandInIgnored) {
@@ -312,20 +344,22 @@ impl<V: Merge> ReadOp<V> {
     }
 
     fn live_candidates(&self) -> usize {
-        self.first.len() + self.fallbacks.ranked().len()
+        self.live_owners.len() + self.stand_ins.ranked().len()
     }
 
     /// Returns whether one of these nodes was asked, and is silent so far.
     fn awaits(&self, nodes: &[NodeId]) -> bool {
         let mut asked = self.asked.iter();
-        asked.any(|(node, ask)| matches!(ask, Ask::Pending) && nodes.contains(node))
+        asked.any(|(node, state)| matches!(state, AnswerState::Pending) && nodes.contains(node))
     }
 
+    /// Asks the next candidate. Returns `false` if none is left.
     fn ask_next(&mut self) -> bool {
         let Some(node) = self.next_candidate() else {
             return false;
         };
-        self.asked.push((node, Ask::Pending));
+
+        self.asked.push((node, AnswerState::Pending));
         self.actions.push_back(ReadAction::Ask {
             node,
             as_fallback: !self.owners.contains(&node),
@@ -337,38 +371,40 @@ impl<V: Merge> ReadOp<V> {
     /// next one.
     fn next_candidate(&self) -> Option<NodeId> {
         let asked = self.asked.len();
-        if let Some(node) = self.first.get(asked) {
+        if let Some(node) = self.live_owners.get(asked) {
             return Some(*node);
         }
-        let beyond = asked - self.first.len();
-        let fallbacks = self.fallbacks.ranked();
-        let last = || self.last.get(beyond - fallbacks.len());
-        fallbacks.get(beyond).or_else(last).copied()
+
+        let beyond = asked - self.live_owners.len();
+        let stand_ins = self.stand_ins.ranked();
+        let last = || self.down_owners.get(beyond - stand_ins.len());
+        stand_ins.get(beyond).or_else(last).copied()
     }
 
     fn pending(&self) -> usize {
         self.asked
             .iter()
-            .filter(|(_, ask)| matches!(ask, Ask::Pending))
+            .filter(|(_, state)| matches!(state, AnswerState::Pending))
             .count()
     }
 
     fn owners_answered(&self) -> usize {
         self.answered()
-            .filter(|(node, ..)| self.owners.contains(node))
+            .filter(|copy| self.owners.contains(&copy.node))
             .count()
     }
 
     /// Returns the number of answers that count without degrading the read.
     fn counted(&self) -> usize {
         let owners = self.owners_answered();
-        // A fallback stands in for one missing owner. If more of them counted than owners are
+
+        // A stand-in replaces one missing owner. If more of them counted than owners are
         // missing, the copy of one owner could count twice.
         let holders = match self.mode {
             QuorumMode::Strict => 0,
             QuorumMode::Sloppy => self
                 .answered()
-                .filter(|(node, _, held)| !self.owners.contains(node) && *held)
+                .filter(|copy| !self.owners.contains(&copy.node) && copy.held)
                 .count(),
         };
         owners + holders.min(self.owners.len().saturating_sub(owners))
@@ -376,16 +412,24 @@ impl<V: Merge> ReadOp<V> {
 
     /// This node's value, if it has answered with one.
     fn own(&self) -> Option<&V> {
-        let (_, ask) = self.asked.iter().find(|(node, _)| *node == self.me)?;
-        ask.value()
+        let (_, state) = self.asked.iter().find(|(node, _)| *node == self.me)?;
+        state.value()
     }
 
-    /// Nodes that have answered, each with its value and whether it holds the key for another node.
-    fn answered(&self) -> impl Iterator<Item = (NodeId, Option<&V>, bool)> {
-        self.asked.iter().filter_map(|(node, ask)| match ask {
-            Ask::Answered(Found::Copy { value, held, .. }) => Some((*node, value.as_ref(), *held)),
-            Ask::Answered(Found::Same { held }) => Some((*node, self.own(), *held)),
-            Ask::Pending | Ask::Failed(_) => None,
+    /// The answers so far, without failures.
+    fn answered(&self) -> impl Iterator<Item = NodeCopy<'_, V>> {
+        self.asked.iter().filter_map(|(node, state)| match state {
+            AnswerState::Answered(Found::Copy { value, held, .. }) => Some(NodeCopy {
+                node: *node,
+                value: value.as_ref(),
+                held: *held,
+            }),
+            AnswerState::Answered(Found::Same { held }) => Some(NodeCopy {
+                node: *node,
+                value: self.own(),
+                held: *held,
+            }),
+            AnswerState::Pending | AnswerState::Failed(_) => None,
         })
     }
 
@@ -410,17 +454,20 @@ impl<V: Merge> ReadOp<V> {
 
     /// Returns the merge. It is cloned only if a repair may still need it.
     fn value_for_client(&mut self) -> Option<V> {
-        let agree = self.merged.is_none() && self.answered().all(|(_, value, _)| value.is_some());
+        let agree = self.merged.is_none() && self.answered().all(|copy| copy.value.is_some());
         if !agree || self.pending() > 0 {
             return self.value().cloned();
         }
+
+        // No replica needs a repair, so the read ends here, and its value can be moved out.
         self.ended = true;
-        self.asked.iter_mut().find_map(|(_, ask)| match ask {
-            Ask::Answered(Found::Copy { value, .. }) => value.take(),
+        self.asked.iter_mut().find_map(|(_, state)| match state {
+            AnswerState::Answered(Found::Copy { value, .. }) => value.take(),
             _ => None,
         })
     }
 
+    /// Ends the read, and repairs the owners that have answered with less than the merge.
     fn end(&mut self) {
         if std::mem::replace(&mut self.ended, true) {
             return;
@@ -428,18 +475,23 @@ impl<V: Merge> ReadOp<V> {
         let Some(merged) = self.value() else {
             return;
         };
+
         let differ = self.merged.is_some();
         let owners = self
             .answered()
-            .filter(|(node, ..)| self.owners.contains(node));
-        let repairs = owners.filter_map(|(to, value, _)| {
-            let delta = match value {
+            .filter(|copy| self.owners.contains(&copy.node));
+        let repairs = owners.filter_map(|copy| {
+            let delta = match copy.value {
                 Some(value) if !differ || merged.is_same(value) => return None,
                 Some(value) => merged.missing_in(value),
                 None => merged.clone(),
             };
-            Some(ReadAction::Repair { to, delta })
+            Some(ReadAction::Repair {
+                to: copy.node,
+                delta,
+            })
         });
+
         let repairs: Vec<_> = repairs.collect();
         self.actions.extend(repairs);
     }
@@ -448,24 +500,27 @@ impl<V: Merge> ReadOp<V> {
         let mut answers: Vec<Answer> = self
             .asked
             .iter()
-            .map(|(node, ask)| {
-                let kind = match ask {
-                    Ask::Answered(_) if self.owners.contains(node) => AnswerKind::Replica,
-                    Ask::Answered(Found::Copy { held: true, .. } | Found::Same { held: true }) => {
-                        AnswerKind::Fallback
+            .map(|(node, state)| {
+                let kind = match state {
+                    AnswerState::Answered(_) if self.owners.contains(node) => AnswerKind::Replica,
+                    AnswerState::Answered(
+                        Found::Copy { held: true, .. } | Found::Same { held: true },
+                    ) => AnswerKind::Fallback,
+                    AnswerState::Answered(_) if is_degraded => AnswerKind::Empty,
+                    AnswerState::Answered(_) => {
+                        AnswerKind::Failed("holds nothing for the key".to_owned())
                     }
-                    Ask::Answered(_) if is_degraded => AnswerKind::Empty,
-                    Ask::Answered(_) => AnswerKind::Failed("holds nothing for the key".to_owned()),
-                    Ask::Failed(reason) => AnswerKind::Failed(reason.clone()),
-                    Ask::Pending => AnswerKind::Silent,
+                    AnswerState::Failed(reason) => AnswerKind::Failed(reason.clone()),
+                    AnswerState::Pending => AnswerKind::Silent,
                 };
                 Answer { node: *node, kind }
             })
             .collect();
 
+        // A degraded read also names the owners that it has not asked.
         if is_degraded {
-            let asked_of_last = self.asked.len().saturating_sub(self.live_candidates());
-            answers.extend(self.last.iter().skip(asked_of_last).map(|node| Answer {
+            let down_asked = self.asked.len().saturating_sub(self.live_candidates());
+            answers.extend(self.down_owners.iter().skip(down_asked).map(|node| Answer {
                 node: *node,
                 kind: AnswerKind::Down,
             }));

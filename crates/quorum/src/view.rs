@@ -1,4 +1,12 @@
 //! The cluster as one operation sees it: an immutable snapshot of rings, phases and liveness.
+//!
+//! A membership change moves from the *current* ring to the *next* one in stages: writes go to both
+//! rings, the data is copied, reads move to the next ring, and then writes go only there. Nodes
+//! learn of each stage at different times, so each request carries a [`Fence`]: what its sender
+//! knows.
+//!
+//! Invariant: once writes go to both rings, a replica refuses senders that do not know of the
+//! change. Their writes would miss the new owners.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;

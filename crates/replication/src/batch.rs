@@ -72,7 +72,8 @@ pub async fn only<R>(mut results: impl Stream<Item = (usize, R)> + Unpin) -> R {
 struct Completion<'a, B, R> {
     /// `None` after its end.
     batch: Option<B>,
-    /// A set of futures costs three allocations, which a single request need not pay.
+    /// A request that goes on alone. It is kept outside of `further`, whose three allocations a
+    /// batch of one request need not pay.
     first: Option<BoxFuture<'a, R>>,
     further: Option<FuturesUnordered<BoxFuture<'a, R>>>,
 }
@@ -81,6 +82,7 @@ impl<'a, B: Stream<Item = Progress<'a, R>> + Unpin, R> Stream for Completion<'a,
     type Item = R;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<R>> {
+        // Take the results of the batch, and set aside the requests that leave it.
         while let Some(batch) = &mut self.batch {
             match batch.poll_next_unpin(context) {
                 Poll::Ready(Some(Progress::Done(result))) => return Poll::Ready(Some(result)),
@@ -92,6 +94,8 @@ impl<'a, B: Stream<Item = Progress<'a, R>> + Unpin, R> Stream for Completion<'a,
                 Poll::Pending => break,
             }
         }
+
+        // Poll those that go on alone. The stream ends only when they and the batch have ended.
         if let Some(first) = &mut self.first
             && let Poll::Ready(result) = first.poll_unpin(context)
         {

@@ -1,5 +1,13 @@
 //! Runs the operations on tokio: connects the state machines with the transport, the store and the
 //! clock.
+//!
+//! - [`mod@read`] and [`mod@write`] admit requests, and repeat the [`attempts`] that find no
+//!   quorum. [`asking`] and [`writing`] time one attempt; [`quorums`] finds its R or W.
+//! - [`driver`] runs a batch of attempts, and [`verdicts`] brings their results to the caller.
+//! - [`scan`] and [`range`] read many keys, each with a loop of its own over [`calls`].
+//! - [`repairs`] and [`delivery`] bring replicas what they have missed.
+//!
+//! Invariant: each attempt runs under one view, and holds a [`DrainGuard`] for it.
 
 mod asking;
 mod attempts;
@@ -74,7 +82,9 @@ struct Shared<S, M, T> {
     drain: Arc<Drain>,
     repairs: Repairs,
     latencies: Latencies,
+    /// Limits the work that goes on after its caller was answered.
     background: Arc<Semaphore>,
+    /// Limits the requests whose callers wait.
     foreground: Arc<Semaphore>,
 }
 
@@ -105,6 +115,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         if to == self.membership.view().me {
             return self.replica.write(request).await;
         }
+
         // A transport that ignores its timeout must not hold up repairs and hints for ever.
         let limit = self.config.timeout;
         let sent = tokio::time::timeout(limit, self.transport.write(to, request, limit)).await;
@@ -144,7 +155,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
     ) {
         let may_be_timeout = match result {
             Err(ReplicaError::Lost(_)) => true,
-            // Its time may have ended in a queue, or while a connection was made.
+            // The deadline may have passed in a queue of this node, or while it was connecting.
             Err(ReplicaError::Unreachable(_)) => Instant::now() >= deadline,
             _ => false,
         };
@@ -263,6 +274,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         if let Some(value) = timeout.filter(|value| value.is_zero() || *value > limit) {
             return Err(QuorumError::Timeout { value, limit });
         }
+
         let permit = Arc::clone(&self.shared.foreground).try_acquire_owned();
         let permit = permit.map_err(|_| QuorumError::Overloaded {
             limit: config.in_flight_max.get(),

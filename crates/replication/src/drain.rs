@@ -38,6 +38,7 @@ impl Drain {
                 phase,
                 operations: 1,
             };
+
             let (now, value) = view();
             if now == phase {
                 return (guard, value);

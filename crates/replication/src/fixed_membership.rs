@@ -35,10 +35,13 @@ impl FixedMembership {
         if members.iter().all(|member| member.name != me) {
             return Err(SetupError::NotListed(me.to_owned()));
         }
+
         let ring = NamedRing::new(PARTITIONS, copies.min(members.len()), members)?;
         let mut view = View::fixed(NodeId::from_name(me), Arc::new(ring.placement().clone()));
-        // Nothing settles a difference between two lists, so they are two clusters.
+        // No gossip would ever reconcile two different lists, so they count as two clusters, whose
+        // nodes refuse each other.
         view.fence.cluster = view.fence.fingerprint;
+
         Ok(Self {
             ring: Arc::new(ring),
             view: Arc::new(view),

@@ -1,4 +1,10 @@
 //! Hints for any store, in an outbox beside it.
+//!
+//! The outbox keeps each hint durably until it is delivered. An index in memory has the merge of
+//! the hints for each key and node: reads use it, and a hint that adds nothing to it is not stored.
+//!
+//! Invariant: the index has only values that have been durable. Otherwise a write could be
+//! acknowledged because of an earlier hint that a crash then loses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +29,7 @@ pub struct Hinted<S: Store> {
     pub(crate) hints: Arc<HintQueue<S::Key, S::Value>>,
 }
 
-/// The hints that wait for other nodes. All its methods may wait for the disk, but `value`.
+/// The hints that wait for other nodes. `push` and `settle` may wait for the disk.
 pub(crate) struct HintQueue<K, V> {
     pub(crate) outbox: Outbox<(K, V), AnyStore<K, V>>,
     pub(crate) added: Notify,
@@ -34,9 +40,9 @@ type AnyStore<K, V> = Box<dyn outbox::Store<(K, V)>>;
 
 /// The hints of one key for one node.
 struct Held<V> {
-    /// Those in the outbox, and those on their way into it.
+    /// Number of hints in the outbox, or on their way into it.
     count: usize,
-    /// The merge of those that became durable, some of which may be delivered.
+    /// The merge of the hints that became durable, some of which may be delivered.
     value: Option<V>,
 }
 
@@ -55,11 +61,14 @@ impl<S: Store> Hinted<S> {
         config.messages_max = usize::MAX;
         config.receiver_messages_max = hints_max;
         config.backoff.max = RETRY_WAIT_MAX;
+
         let hints = Arc::new(HintQueue {
             outbox: Outbox::open(Box::new(hints) as AnyStore<_, _>, config)?,
             added: Notify::new(),
             by_key: Mutex::default(),
         });
+
+        // Build the index from the hints of earlier runs.
         let mut foreign = None;
         hints
             .outbox
@@ -71,6 +80,7 @@ impl<S: Store> Hinted<S> {
                 }
                 Err(_) => foreign = Some(receiver.to_owned()),
             })?;
+
         match foreign {
             None => Ok(Self { store, hints }),
             Some(receiver) => Err(SetupError::ForeignMessages(receiver)),
@@ -93,7 +103,9 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
         if self.covers(target, &key, &value) {
             return Ok(());
         }
-        // Counted first, because its delivery may end before the push returns.
+
+        // The hint is counted first: its delivery, which lowers the count, may end before the push
+        // returns.
         self.count(target, &key);
         let hint = (key.clone(), value.clone());
         let pushed = self.outbox.push(&target.to_string(), hint);
@@ -101,6 +113,7 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
             Ok(_) => self.merge(target, &key, &value),
             Err(_) => self.uncount(target, &key),
         }
+
         self.added.notify_one();
         pushed.map(drop)
     }
@@ -174,6 +187,7 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
         let Some(all) = by_key.get_mut(key) else {
             return;
         };
+
         all.entry(target).and_modify(|held| held.count -= 1);
         all.retain(|_, held| held.count > 0);
         if all.is_empty() {
@@ -202,6 +216,7 @@ impl<S: Store> Store for Hinted<S> {
             let Some(mut value) = self.hints.value(read.key) else {
                 return Ok(found);
             };
+
             if let Found::Copy {
                 value: Some(own), ..
             } = found

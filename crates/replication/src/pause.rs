@@ -83,6 +83,7 @@ impl PauseDetector {
         let gap = now.saturating_sub(self.last_beat.load(Ordering::Relaxed));
         self.last_gap
             .store(if is_lag(gap) { gap } else { 0 }, Ordering::Relaxed);
+
         if gap > nanos(PAUSE) {
             self.last_pause.store(gap, Ordering::Relaxed);
             self.period.store(now + nanos(SETTLING), Ordering::Relaxed);
@@ -90,8 +91,10 @@ impl PauseDetector {
                 self.long_pause_end.store(now, Ordering::Relaxed);
             }
         }
+
         // This comes last: a thread that sees this heartbeat also sees the values above.
         self.last_beat.store(now, Ordering::Release);
+
         if gap > nanos(PAUSE) {
             let paused = Duration::from_nanos(gap);
             tracing::info!(?paused, "process was paused, refusing older requests");

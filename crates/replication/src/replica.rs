@@ -1,4 +1,10 @@
 //! The replica's side of reads and writes.
+//!
+//! A request is refused unless it is meant for this node and its [`Fence`] is recent enough. Any
+//! node may hold a hint, or be asked for one; all other requests need an owner.
+//!
+//! Invariant: a write is acknowledged only when it is durable, and no read is answered from a
+//! partition that this node is still recovering.
 
 use std::sync::Arc;
 
@@ -15,6 +21,14 @@ use crate::{
 pub struct Replica<S, M> {
     store: S,
     membership: Arc<M>,
+}
+
+/// A value that this node has agreed to store.
+pub(crate) struct AdmittedCopy<K, V> {
+    /// The owner for which it is held; `None` if it is this node's own.
+    pub(crate) hint_for: Option<NodeId>,
+    pub(crate) key: K,
+    pub(crate) value: V,
 }
 
 impl<S: Hints, M: Membership> Replica<S, M> {
@@ -63,33 +77,44 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         writes: impl IntoIterator<Item = Write<S::Key, S::Value>>,
     ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
         let view = self.view();
-        let check = move |write| Ok((check_write(&view, &write)?, write.key, write.value));
+        let check = move |write| {
+            Ok(AdmittedCopy {
+                hint_for: check_write(&view, &write)?,
+                key: write.key,
+                value: write.value,
+            })
+        };
         self.keep_all(writes.into_iter().map(check))
     }
 
     /// Carries out a [`keep`](Self::keep) for each copy that was not refused, with one merge.
     pub(crate) fn keep_all(
         &self,
-        copies: impl Iterator<Item = Result<(Option<NodeId>, S::Key, S::Value), ReplicaError>>,
+        copies: impl Iterator<Item = Result<AdmittedCopy<S::Key, S::Value>, ReplicaError>>,
     ) -> impl Future<Output = Vec<Result<(), ReplicaError>>> + Send {
         let (count, _) = copies.size_hint();
         let mut results = Vec::with_capacity(count);
         let mut own = Vec::with_capacity(count);
         let mut held = Vec::new();
         let mut held_at = Vec::new();
+
+        // Begin to store each hint by itself, and all own copies together.
         for (at, copy) in copies.enumerate() {
-            results.push(copy.map(|(target, key, value)| {
-                if target.is_some() {
-                    held.push(self.keep(target, key, value));
+            results.push(copy.map(|copy| {
+                if copy.hint_for.is_some() {
+                    held.push(self.keep(copy.hint_for, copy.key, copy.value));
                     held_at.push(at);
                 } else {
-                    own.push((key, value));
+                    own.push((copy.key, copy.value));
                 }
             }));
         }
         let merged = OptionFuture::from((!own.is_empty()).then(|| self.store.merge(own)));
+
         async move {
             let (merged, held) = tokio::join!(merged, join_all(held));
+
+            // A failed merge fails all admitted copies. The hints then get their own results back.
             if let Some(error) = merged.and_then(Result::err).map(failed) {
                 let admitted = results.iter_mut().filter(|result| result.is_ok());
                 admitted.for_each(|result| *result = Err(error.clone()));
@@ -122,6 +147,7 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         let mut admitted = Vec::with_capacity(requests.len());
         let check = |request| check_read(&view, &request).map(|()| admitted.push(request));
         let checks: Vec<_> = requests.iter().map(Read::as_ref).map(check).collect();
+
         let mut found = self.store.get(&admitted);
         let answer = |check: Result<(), _>| check.and_then(|()| next_found(&mut found));
         checks.into_iter().map(answer).collect()

@@ -59,6 +59,7 @@ pub async fn check_store<S: Store<Value: Debug>>(store: &S, keys: &[S::Key], val
         succeeds(store.merge(owned.collect()).await, "merge");
     };
     let get = |keys: &[&S::Key]| -> Vec<_> { found(store, keys).map(|(value, _)| value).collect() };
+
     merge(&[]).await;
     assert_eq!(
         get(&[one, two]),
@@ -107,6 +108,7 @@ async fn check_hash<S: Store<Value: Debug>>(store: &S, key: &S::Key, more: &S::V
     let Some(Ok(Found::Copy { value, hash, .. })) = store.get(&[read]).next() else {
         panic!("a read without a hash must get a copy");
     };
+
     succeeds(
         store.merge(vec![(key.clone(), more.clone())]).await,
         "merge",
@@ -130,12 +132,14 @@ pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], val
             .await,
         "merge",
     );
+
     for (target, key, value) in [(1, two, b), (1, three, a), (1, three, b), (2, three, c)] {
         succeeds(
             store.hold(NodeId(target), key.clone(), value.clone()).await,
             "hold",
         );
     }
+
     let expected = [
         (Some(a.clone()), false),
         (Some(merged([a, b])), true),
@@ -250,6 +254,7 @@ pub fn check_membership(membership: &impl Membership) {
     );
     let admitted = view.fence.admit(&view.fence, view.required);
     assert_eq!(admitted, Ok(()), "the node must admit its own requests");
+
     for copies in view.copies_kept() {
         let quorums = [
             membership.read_quorum(copies),
@@ -264,6 +269,7 @@ pub fn check_membership(membership: &impl Membership) {
             "R and W are {quorums:?}, but must be at most N = {copies}"
         );
     }
+
     for member in view
         .current
         .members()

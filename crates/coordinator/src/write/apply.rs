@@ -1,4 +1,11 @@
 //! The coordinator's own copy of a write: a new one, or that of an earlier attempt.
+//!
+//! A write gets a new dot unless the [idempotency cache](crate::idempotency) knows an earlier
+//! attempt. Then the delta of that attempt is rebuilt and replicated again, since it may have
+//! reached fewer than W nodes.
+//!
+//! Invariant: attempts of one write pass this node one at a time, so a later one finds the earlier
+//! one in the cache.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -17,8 +24,9 @@ use crate::{
 pub(super) struct Applied {
     /// What the other replicas get.
     pub(super) delta: Delta,
-    /// What the client has seen with it.
+    /// The context for the client: that of its request, and the dot of the write.
     pub(super) seen: CausalContext,
+    /// The write to the store, which is not synced yet.
     pub(super) seq: WriteSeq,
 }
 
@@ -37,17 +45,22 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let Some(id) = idempotency::id_of(request) else {
             return self.apply(request, terms, &order, role, time);
         };
+
         let window_s = self.shared.idempotency_window.as_secs();
         let mut attempt = Attempt::new(id.of_attempts(request), HybridTime(0), window_s);
         attempt.is_repeat = terms.repeated;
+
+        // Repeat the first attempt if this node knows it.
         let recent = &self.shared.replica.objects().idempotency;
         let _lock = recent.lock(id);
         if let Some(first) = recent.find(id, Instant::now()) {
-            if let Some(again) = self.apply_again(request, (id, &first), order, attempt, role)? {
+            if let Some(again) = self.apply_again(request, id, &first, order, attempt, role)? {
                 return Ok(again);
             }
             attempt.is_repeat = true;
         }
+
+        // Otherwise issue a dot, with a mark by which replicas recognize other attempts.
         order.attempt = Some(attempt);
         let mut applied = self.apply(request, terms, &order, role, time)?;
         applied.delta = applied.delta.of_write(id.0);
@@ -56,12 +69,13 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 
     /// Stores the delta of the first attempt again, which changes no value, so that it reaches the
-    /// replicas that lack it. If that attempt had seen more or less than this one, the record stands
-    /// for it. Returns `None` if neither is to be had.
+    /// replicas that lack it. Returns `None` if it cannot be rebuilt, and the record cannot replace
+    /// it.
     fn apply_again(
         &self,
         request: &PutRequest,
-        (id, first): (WriteId, &FirstAttempt),
+        id: WriteId,
+        first: &FirstAttempt,
         mut order: WriteOrder,
         mut attempt: Attempt,
         role: LocalRole,
@@ -69,6 +83,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let replica = &self.shared.replica;
         let key = &request.key;
         let value = first.value(request).ok_or(Error::IdempotencyKeyReused)?;
+
+        // Rebuild the delta. The cache has only its hash, and not whether it was marked as a
+        // repeat, so both forms are tried.
         let has_marks = replica.store().has_marks();
         let deltas = [false, true].map(|is_repeat| {
             attempt.is_repeat = is_repeat;
@@ -79,23 +96,29 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let mut deltas = deltas.into_iter().map(Delta::from);
         let same = deltas.find(|delta| first.has_made(delta));
         let is_same = same.is_some();
+
+        // If neither matches, as when that attempt had another context, send the whole record
+        // instead. It must cover the first dot, and fit into a message.
         let state = same.map(|delta| State::clone(&delta)).or_else(|| {
             let record = replica.store().get(key).ok().flatten()?;
-            let stands = record.context().covers(&first.dot);
-            (stands && Part::fits(&record, Part::BYTES_MAX)).then_some(record)
+            let covers_first = record.context().covers(&first.dot);
+            (covers_first && Part::fits(&record, Part::BYTES_MAX)).then_some(record)
         });
         let Some(mut state) = state else {
             return Ok(None);
         };
+
         state.note_repeat(attempt.id);
         let delta = Delta::from(state);
         let delta = if is_same { delta.of_write(id.0) } else { delta };
+
         // The first attempt was applied, so a failure here leaves the outcome unknown.
         let held = replica.hold(key, &delta, role);
         let seq = held.map_err(|error| self.unknown(request, replica.view().me, &error))?;
         Ok(Some(Applied { delta, seen, seq }))
     }
 
+    /// Issues a new dot and stores the value, if the write is still in time.
     fn apply(
         &self,
         request: &PutRequest,
@@ -114,24 +137,29 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             content_type: request.content_type.clone(),
             expires_ms: request.value.as_ref().and(terms.expires_ms.or(expires_ms)),
         };
+
+        // The store checks the time under the key's lock, since waiting for that may take long.
         let replica = &self.shared.replica;
         let in_time = || self.check_in_time(time, terms);
         let applied =
             replica.apply_ordered(&request.key, value, &request.context, order, role, in_time);
         let applied = applied.map_err(|error| match error {
-            // Nothing was written. For a write that waits for its sync, these errors mean that the
-            // outcome is unknown.
+            // The store has refused before writing. These errors otherwise come from a failed sync,
+            // and would tell the client that the outcome is unknown.
             Error::Storage(error @ (StorageError::Poisoned { .. } | StorageError::Closed)) => {
                 let reason = error.to_string().into();
                 StorageError::NotWritten { reason }.into()
             }
             error => error,
         })?;
+
         let mut seen = applied.delta.context().clone();
-        // The attempt of a request that was replaced leaves its context out of the delta.
+        // If a later write has already replaced an earlier attempt, the delta lacks the context of
+        // the request. The client must keep that, or its next write would leave siblings.
         if !seen.ge(&request.context) {
             seen.merge(&request.context);
         }
+
         Ok(Applied {
             delta: applied.delta,
             seen,
@@ -151,12 +179,13 @@ fn timestamp(last: &AtomicU64, now_ms: u64) -> HybridTime {
             false => now,
         }
     };
+
     let (Ok(before) | Err(before)) =
         last.fetch_update(Relaxed, Relaxed, |last| Some(after(last).0));
     after(before)
 }
 
-/// Times go on rising over a smaller step back of the wall clock.
+/// Greatest step back of the wall clock over which the times of writes go on rising.
 const SET_BACK_MAX_MS: u64 = 10_000;
 
 pub(super) fn milliseconds(duration: Duration) -> u64 {

@@ -1,10 +1,17 @@
 //! Forwards a write to the owners of its key, until one of them has coordinated it.
 //!
-//! If an owner fails or is silent, the next one gets the same write, and after the last one this
-//! node coordinates. Silent attempts stay open, and the first success is the answer.
+//! 1. The write goes to one live owner. If that fails or is silent, the next one gets the same
+//!    write, and after the last one this node coordinates it.
+//! 2. Silent attempts stay open, and the first success is the answer. An error that every node
+//!    would give, such as an invalid request, stops further attempts.
+//! 3. Without a success, the outcome is unknown if any attempt may have been applied.
 //!
-//! Where the last writer wins, an attempt that began after that answer would undo later writes. So
-//! each attempt has a deadline, and the answer waits until no other attempt can begin.
+//! Several attempts may thus be applied. They share an idempotency key, and replicas merge their
+//! values into one by *marks*, which name the request of a value. Until all nodes know marks, this
+//! node issues no such key, and a write without one is passed on only after a certain failure.
+//!
+//! Invariant: where the last writer wins, no attempt begins after the answer, since it would undo
+//! later writes. Each attempt has a deadline, and the answer waits for those of all open attempts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,10 +35,10 @@ use crate::{
     ReplicaError, ReplicaTransport, Retry, Terms, View,
 };
 
-/// An owner gets a further millisecond for so many bytes of a value.
+/// An owner may be silent one millisecond longer for each so many bytes of the value.
 const BYTES_PER_MS: usize = 8 << 10;
 
-/// Pause before a write tries again to get the right to a hedge.
+/// Pause before a write tries again to get a permit for a hedge.
 const HEDGE_PAUSE: Duration = Duration::from_millis(50);
 
 type Verdict = Result<PutReply, Error>;
@@ -64,7 +71,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         };
         let verdict = forwarding.run().await;
 
-        let last_deadline = forwarding.open.iter().map(|open| open.given_up).max();
+        // Wait until no open attempt can begin any more.
+        let last_deadline = forwarding.open.iter().map(|open| open.give_up_at).max();
         if let Some(deadline) = last_deadline.filter(|_| admitted.terms.last_writer) {
             sleep_until(deadline).await;
         }
@@ -79,6 +87,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         Bytes::copy_from_slice(parts.as_flattened())
     }
 
+    /// Sends one attempt. A lost answer makes its outcome unknown; after other failures of the
+    /// transport it is not applied.
     async fn ask_owner(
         &self,
         owner: NodeId,
@@ -119,12 +129,28 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
 /// An attempt that was sent to an owner.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Attempt {
+struct OwnerAttempt {
     owner: NodeId,
     /// When the next node is asked. Where the last writer wins, the attempt does not begin later.
-    given_up: Instant,
+    give_up_at: Instant,
     /// Whether its deadline is by the owner's clock, not by that of this node.
     is_by_owners_clock: bool,
+}
+
+/// The end of an attempt.
+struct Finished {
+    /// `None` for the attempt on this node, or one that was too late to be sent.
+    attempt: Option<OwnerAttempt>,
+    verdict: Verdict,
+}
+
+impl Finished {
+    fn here(verdict: Verdict) -> Self {
+        Self {
+            attempt: None,
+            verdict,
+        }
+    }
 }
 
 /// The attempts of one write.
@@ -137,12 +163,13 @@ struct Forwarding<'a, M, T, H> {
     has_marks: bool,
     /// The owners that were not asked yet.
     owners: VecDeque<NodeId>,
-    /// `None` once no further attempt may be made.
+    /// The admission of the write, which the attempt on this node uses up. `None` once no further
+    /// attempt may be made.
     permit: Option<OwnedSemaphorePermit>,
     /// The attempts whose outcome is not known.
-    open: Vec<Attempt>,
-    /// The verdicts to come. That of this node has no [`Attempt`].
-    answers: FuturesUnordered<BoxFuture<'a, (Option<Attempt>, Verdict)>>,
+    open: Vec<OwnerAttempt>,
+    answers: FuturesUnordered<BoxFuture<'a, Finished>>,
+    /// When the next node is asked, unless an answer comes first.
     next_at: Option<Instant>,
     /// The right to ask further nodes while one is silent.
     hedging: Option<SemaphorePermit<'a>>,
@@ -154,7 +181,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         let mut refusal = Error::TooLate;
 
         self.ask_next();
-        while let Some((attempt, verdict)) = self.next_answer().await {
+        while let Some(Finished { attempt, verdict }) = self.next_answer().await {
+            // An attempt with an unknown outcome stays open: it may yet be applied.
             let retry = verdict.as_ref().err().map(|error| error.kind().retry());
             if retry != Some(Retry::IfIdempotent) {
                 self.open.retain(|open| Some(*open) != attempt);
@@ -169,23 +197,26 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
                     self.permit = None;
                     refusal = error;
                 }
-                // Clocks that differ must not keep a write from its owners.
+                // The owner's clock may be ahead, so that it would refuse every deadline of this
+                // node. Ask it once more, with a deadline by the clock that it has reported.
                 (Error::DeadlinePassed { clock_ms }, Some(attempt))
                     if !attempt.is_by_owners_clock && self.permit.is_some() =>
                 {
                     self.ask(attempt.owner, Some(clock_ms));
                     continue;
                 }
+                // This owner has done nothing, and the next node may succeed.
                 (_, Some(_)) => {}
                 (error, None) => refusal = error,
             }
             self.ask_next();
         }
+
         Err(uncertain.unwrap_or(refusal))
     }
 
     /// Waits for the next verdict, and asks further nodes while there is none.
-    async fn next_answer(&mut self) -> Option<(Option<Attempt>, Verdict)> {
+    async fn next_answer(&mut self) -> Option<Finished> {
         while let Some(next_at) = self.next_at {
             match timeout_at(next_at, self.answers.next()).await {
                 Ok(answer) => return answer,
@@ -216,8 +247,11 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         }
     }
 
+    /// Makes the next attempt, if one is allowed.
     fn ask_next(&mut self) {
         self.next_at = None;
+
+        // Without an idempotency key, an attempt beside an open one could write the value twice.
         let is_second_write = !self.open.is_empty() && self.request.idempotency_key.is_none();
         if is_second_write || self.permit.is_none() {
             return;
@@ -229,7 +263,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         }
     }
 
-    /// Sends the write to an owner, which may have just told its clock.
+    /// Sends the write to an owner. Its deadline counts from `owners_clock_ms`, if the owner has
+    /// just reported its clock.
     fn ask(&mut self, owner: NodeId, owners_clock_ms: Option<u64>) {
         let Self {
             coordinator,
@@ -240,13 +275,15 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         } = *self;
         if let Err(error) = coordinator.check_in_time(&time, self.terms) {
             self.permit = None;
-            self.answers.push(ready((None, Err(error))).boxed());
+            self.answers.push(ready(Finished::here(Err(error))).boxed());
             return;
         }
 
         let patience = self.patience();
         let mut terms = self.next_terms();
-        // If the first attempt wins, its mark is that of no repeat, and the key soon forgets it.
+
+        // A hedge needs a deadline too. If the first attempt wins, its mark does not say that it
+        // was repeated, so the key soon forgets it, and a late hedge would count as a new write.
         let is_hedge = self.has_marks && !self.open.is_empty();
         if is_hedge || terms.last_writer || terms.deadline_ms.is_some() {
             let now_ms = (coordinator.shared.wall_clock)();
@@ -255,17 +292,20 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
             terms.deadline_ms = Some(owners_clock_ms.unwrap_or(now_ms).saturating_add(window_ms));
         }
 
-        let attempt = Attempt {
+        let attempt = OwnerAttempt {
             owner,
-            given_up: Instant::now() + patience,
+            give_up_at: Instant::now() + patience,
             is_by_owners_clock: owners_clock_ms.is_some(),
         };
         self.open.push(attempt);
-        self.next_at = Some(attempt.given_up);
+        self.next_at = Some(attempt.give_up_at);
 
         let verdict = coordinator.ask_owner(owner, fence, request, terms, time.deadline);
-        self.answers
-            .push(verdict.map(move |verdict| (Some(attempt), verdict)).boxed());
+        let finished = verdict.map(move |verdict| Finished {
+            attempt: Some(attempt),
+            verdict,
+        });
+        self.answers.push(finished.boxed());
     }
 
     /// Makes the last attempt, on this node.
@@ -280,8 +320,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         };
 
         let verdict = OwnWrites::begin(self.coordinator, 1).run_one(self.request, admitted);
-        self.answers
-            .push(verdict.map(|verdict| (None, verdict)).boxed());
+        self.answers.push(verdict.map(Finished::here).boxed());
     }
 
     fn next_terms(&self) -> Terms {
@@ -294,7 +333,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
     fn patience(&self) -> Duration {
         let left = self.time.deadline.saturating_duration_since(Instant::now());
         if !self.has_marks {
-            // Attempts that miss each other would stay two values, so they must be rare.
+            // Without marks, two attempts that are both applied may stay two values, so hedges must
+            // be rare.
             return left / 2;
         }
 

@@ -1,4 +1,9 @@
 //! A batch of writes that this node coordinates.
+//!
+//! Each write is admitted, gets its dot, and is stored here without a sync. [`OwnWrites::run`] then
+//! sends all of them to the other replicas while this node syncs once.
+//!
+//! Invariant: this node's copy counts towards W only after that sync.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +25,10 @@ pub(super) struct OwnWrites<'a, M, T, H: HintSink> {
     coordinator: &'a Coordinator<M, T, H>,
     writes: Writes<'a, Objects<H>, M, ObjectTransport<T>>,
     pending: Vec<Pending>,
-    /// The last write to the store, and the role of a copy that is a hint.
+    /// The last write to the store. Its sync covers all earlier ones.
     last: Option<WriteSeq>,
+    /// `Owner`, unless a copy of the batch is a hint, which needs an fsync in every durability
+    /// mode.
     role: LocalRole,
 }
 
@@ -57,6 +64,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         if request.value.is_none() && request.context.is_empty() && !terms.last_writer {
             return Err(Error::ContextRequired);
         }
+
         let (deadline, permit) = self.writes.reserve(&(&request.options).into())?;
         let pauses = self.coordinator.shared.pauses.as_ref();
         let waited = pauses.map_or(Duration::ZERO, |pauses| pauses.lag());
@@ -65,6 +73,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
             begin_before: deadline.checked_sub(waited).unwrap_or(deadline),
             period: pauses.map(|pauses| pauses.period()),
         };
+
         Ok(AdmittedWrite {
             permit,
             time,
@@ -84,9 +93,11 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         if !view.takes_writes(view.me, request.key.token()) {
             return Ok(Some(admitted));
         }
+
         let time = admitted.time;
         match self.apply(index, request, admitted) {
-            // Nothing was done, and the other owners may have room.
+            // This node is full and has stored nothing, but other owners may have room. The failed
+            // attempt has used up the permit, so the write is admitted again.
             Err(Error::Storage(
                 StorageError::DiskFull { .. } | StorageError::MemoryFull { .. },
             )) => {
@@ -107,22 +118,26 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         let time = admitted.time;
         let terms = admitted.terms;
         let at = self.pending.len();
+
         let apply = |role| {
             let applied = (self.coordinator).apply_idempotently(request, terms, role, &time)?;
             self.last = self.last.max(Some(applied.seq));
             if role != LocalRole::Owner {
                 self.role = role;
             }
+
             self.pending.push(Pending {
                 index,
                 seen: applied.seen,
                 returned: request.return_values.then(|| request.key.clone()),
             });
+
             let delta = applied.delta;
             #[cfg(feature = "planted-bugs")]
             let delta = dynamokv_storage::planted::sent(delta);
             Ok(Object::Delta(delta))
         };
+
         let key = request.key.clone();
         let options = (&request.options).into();
         let reserved = (time.deadline, admitted.permit);
@@ -135,6 +150,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
     ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin + 'a {
         let coordinator = self.coordinator;
         let mut pending = self.pending;
+
         let objects = coordinator.shared.replica.objects();
         let durable = self.last.map(|seq| objects.durable(Ok(seq), self.role));
         let durable = async move {
@@ -143,6 +159,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
             }
             Ok(())
         };
+
         self.writes.run(durable).map(move |(at, written)| {
             let pending = std::mem::take(&mut pending[at]);
             let index = pending.index;
@@ -167,8 +184,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let key = pending.returned.filter(|key| self.own_copy_counts(key));
         // The write is applied, even if reading all values fails.
         let state = key.and_then(|key| self.shared.replica.store().get(&key).ok().flatten());
-        // Larger states are read in parts.
+        // A state that exceeds one message is left out; the client can read it in parts.
         let state = state.filter(|state| Part::fits(state, Part::BYTES_MAX));
+
         let context = state.as_ref().map(|state| state.context().clone());
         PutReply {
             context: context.unwrap_or(pending.seen),
@@ -178,7 +196,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         }
     }
 
-    /// Returns whether this node's copy counts in reads. The copy of a fallback or of an incomplete
+    /// Returns whether this node's copy counts in reads. The copy of a stand-in or of an incomplete
     /// new owner may lack acknowledged writes.
     fn own_copy_counts(&self, key: &ObjectKey) -> bool {
         let view = self.shared.membership.view();

@@ -1,4 +1,10 @@
 //! The state machine of a read with its clock: how long silent owners are waited for.
+//!
+//! A read that may be degraded is *answerable* once stand-ins make up R. It still waits for its
+//! silent owners, whose answers are better, and checks after each `slow_after` whether to give up.
+//!
+//! Invariant: it gives up on them only when they are clearly slower than the nodes that have
+//! answered. So a cluster that is slow everywhere does not degrade its reads.
 
 use std::time::Duration;
 
@@ -14,13 +20,15 @@ use crate::{
 /// Silent owners get at least the timeout of the read, divided by this.
 const TIMEOUT_PARTS: u32 = 5;
 
-/// One attempt to read a key or a range.
+/// The requests of one attempt to read a key or a range.
 pub(super) struct Asking<V> {
     pub(super) op: ReadOp<V>,
+    /// R.
     needed: usize,
     began: Instant,
     /// Since when the read could be answered without its silent nodes.
     answerable_since: Option<Instant>,
+    /// A peer that has refused because its view differs from that of this node.
     refused_by: Option<NodeId>,
 }
 
@@ -48,7 +56,8 @@ impl<V: Merge> Asking<V> {
     ) {
         note_refusal(node, &answer, &mut self.refused_by);
         if self.refused_by.is_some() {
-            // A newer view may have owners that answer.
+            // The view of this node is stale. The read should fail and be repeated under a newer
+            // one, whose owners may answer, instead of being degraded.
             self.op.set_degrade(Degrade::Never);
         }
 
@@ -73,8 +82,8 @@ impl<V: Merge> Asking<V> {
         self.op.on_silence();
     }
 
-    /// Silent nodes get half as long again as the others have taken. So a cluster that is slow
-    /// everywhere waits for its owners, and so does a coordinator that has stood still.
+    /// Returns whether the silent nodes have had 1.5 times as long as the others took, and their
+    /// share of the timeout. A fixed time would degrade reads after each pause of this process.
     fn has_waited_enough(&self, slow_after: Duration, deadline: Instant) -> bool {
         self.answerable_since.is_some_and(|since| {
             let others_took = (since - self.began).max(slow_after);

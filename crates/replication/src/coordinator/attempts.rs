@@ -1,4 +1,8 @@
 //! Attempts that have found no quorum, and whether a read is repeated then.
+//!
+//! If a peer has refused the view of this node, the read is repeated once gossip has changed the
+//! view. If a live owner has failed, it is repeated a few times, after a pause. Otherwise it fails.
+//! All attempts share one deadline.
 
 use dynamokv_ring::{NodeId, Token};
 use tokio::time::Instant;
@@ -12,7 +16,7 @@ pub(super) struct Miss {
     pub(super) answers: Vec<Answer>,
     /// A peer with a newer view.
     pub(super) refused_by: Option<NodeId>,
-    /// Of the view under which it ran.
+    /// The fence of the view under which the attempt ran.
     pub(super) fence: Fence,
 }
 
@@ -22,7 +26,7 @@ pub(super) fn note_refusal<R>(
     result: &Result<R, ReplicaError>,
     refused_by: &mut Option<NodeId>,
 ) {
-    // No newer view helps with another cluster.
+    // A node of another cluster refuses every view, so waiting for a newer one would be in vain.
     if matches!(result, Err(ReplicaError::Refused(refusal)) if *refusal != Refusal::OtherCluster) {
         *refused_by = Some(node);
     }
@@ -59,11 +63,14 @@ impl Attempts {
         let needed = miss.needed;
         let answers = miss.answers;
         let deadline = self.deadline;
+
         if Instant::now() >= deadline {
-            // A repetition may have had too little time for the nodes that work.
+            // The deadline may have cut the last attempt short, so its answers would blame healthy
+            // nodes as silent.
             let answers = self.previous.take().unwrap_or(answers);
             return Err(QuorumError::Unreadable { needed, answers });
         }
+
         let may_succeed = match miss.refused_by {
             Some(peer) => coordinator.catch_up_with(peer, miss.fence, deadline).await,
             None => {
@@ -74,6 +81,7 @@ impl Attempts {
         if !may_succeed {
             return Err(QuorumError::Unreadable { needed, answers });
         }
+
         self.previous = Some(answers);
         Ok(())
     }

@@ -37,6 +37,7 @@ impl<'a, R> Calls<'a, R> {
         if self.is_empty() {
             return None;
         }
+
         poll_fn(|context| {
             for at in 0..self.0.len() {
                 if let Poll::Ready(brought) = self.0[at].1.as_mut().poll(context) {

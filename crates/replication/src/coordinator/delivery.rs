@@ -1,4 +1,11 @@
 //! Hinted handoff: sends the hints of a [`Hinted`] store to their nodes.
+//!
+//! One task takes the batches that are due from the outbox, and sends them. Hints for a node that
+//! no longer owns their key go to all present owners. The outbox decides when a node is tried
+//! again.
+//!
+//! Invariant: a hint is deleted only after each of its recipients has a durable copy. It may arrive
+//! twice, which merging makes harmless.
 
 use std::sync::Arc;
 
@@ -16,9 +23,15 @@ use crate::{
     View, Write,
 };
 
-/// A batch of hints, its node, and whether each hint was accepted.
-type Answered<S> = (NodeId, Hints<S>, Vec<bool>);
-type Hints<S> = Batch<(<S as Store>::Key, <S as Store>::Value)>;
+type HintBatch<S> = Batch<(<S as Store>::Key, <S as Store>::Value)>;
+
+/// A batch of hints that has reached a node.
+struct Answered<S: Store> {
+    target: NodeId,
+    batch: HintBatch<S>,
+    /// For each hint, whether it was stored.
+    accepted: Vec<bool>,
+}
 
 impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted<S>, M, T> {
     /// Starts a node with its values in `store`, and its hints for other nodes in `hints`. A task
@@ -39,6 +52,7 @@ impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted
         let membership = Arc::new(membership);
         let store = Hinted::open(store, hints, config.hints_max)?;
         let replica = Arc::new(Replica::new(store, Arc::clone(&membership)));
+
         let node = Self::new(config, membership, transport, replica);
         tokio::spawn(deliver(node.stop.subscribe(), Arc::clone(&node.shared)));
         Ok(node)
@@ -63,6 +77,8 @@ impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted
     }
 }
 
+/// Delivers hints until the node stops.
+///
 /// `stop` is dropped after `shared`, so that the stores are closed when its sender notices.
 async fn deliver<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     mut stop: watch::Receiver<()>,
@@ -71,16 +87,23 @@ async fn deliver<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     let queue = &shared.replica.store().hints;
     let mut under_way = FuturesUnordered::new();
     let mut answered: Option<Answered<S>> = None;
+
     loop {
+        // Delete the hints that were accepted, and take those that are due. Both wait for the disk.
         let hints = Arc::clone(queue);
         let answers = answered.take();
         let now = Instant::now().into_std();
         let turn = spawn_blocking(move || {
-            if let Some((target, batch, accepted)) = answers
+            if let Some(Answered {
+                target,
+                batch,
+                accepted,
+            }) = answers
                 && let Err(error) = hints.settle(target, batch, &accepted, now)
             {
                 tracing::error!(%target, %error, "deleting delivered hints failed");
             }
+
             let due = std::iter::from_fn(|| hints.outbox.poll(now).transpose());
             let failed = |error| tracing::error!(%error, "reading hints failed");
             let due: Vec<_> = due.filter_map(|batch| batch.map_err(failed).ok()).collect();
@@ -89,6 +112,8 @@ async fn deliver<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
         let Ok((due, wakeup)) = turn.await else {
             return;
         };
+
+        // Send them, and wait for an answer, a new hint, or the end of a back-off.
         under_way.extend(due.into_iter().map(|batch| send(&shared, batch)));
         tokio::select! {
             biased;
@@ -100,13 +125,14 @@ async fn deliver<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     }
 }
 
-/// Returns `None` if no node was reached. The batch is dropped then, which begins a back-off.
+/// Sends a batch. Returns `None` if no node was reached; dropping the batch then begins a back-off.
 async fn send<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     shared: &Shared<Hinted<S>, M, T>,
-    batch: Hints<S>,
+    batch: HintBatch<S>,
 ) -> Option<Answered<S>> {
     let target = batch.receiver().parse().ok()?;
     let (_guard, view) = shared.begin();
+
     let sends = batch.messages().iter().map(|hint| {
         let (key, value) = &hint.body;
         let write = Write::new(view.fence, key.clone(), value.clone());
@@ -114,9 +140,11 @@ async fn send<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
         try_join_all(recipients(&view, target, key).into_iter().map(send))
     });
     let results = join_all(sends).await;
+
     if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
         tracing::warn!(%target, error = shared.reason(target, error), "hint delivery failed");
     }
+
     let is_missed = |result: &Result<_, _>| {
         matches!(
             result,
@@ -126,7 +154,13 @@ async fn send<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     if results.iter().all(is_missed) {
         return None;
     }
-    Some((target, batch, results.iter().map(Result::is_ok).collect()))
+
+    let accepted = results.iter().map(Result::is_ok).collect();
+    Some(Answered {
+        target,
+        batch,
+        accepted,
+    })
 }
 
 /// Returns `target`, or all owners if it no longer is one.

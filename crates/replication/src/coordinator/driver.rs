@@ -1,5 +1,16 @@
-//! The event loop of a batch: its operations are slots that share a view, a timer, and one list of
-//! requests for each node.
+//! The event loop that runs a batch of reads, or of writes. Each operation has a *slot*, and all
+//! share one view and one timer. A *turn* of the loop has three steps:
+//!
+//! 1. Send each node one list with the requests that the operations have for it.
+//! 2. Pass the answers that have come to their operations, which may make further requests.
+//! 3. Tell the operations whose *alarm* is due that nodes are slow, or that their time is over.
+//!
+//! An operation gives its caller a *verdict* as soon as its quorum is decided. It may then go on in
+//! the background, for the remaining replicas: it exchanges its foreground permit for a background
+//! permit, or ends as at its deadline if there is none.
+//!
+//! Invariant: each operation gives exactly one verdict, by its deadline. The batch holds a
+//! [`DrainGuard`] until all its work has ended, so a membership change waits for it.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,13 +26,14 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Shared;
-use super::verdicts::{Outbox, Verdicts};
+use super::verdicts::{VerdictSender, Verdicts};
 use crate::{DrainGuard, Hints, Membership, NodeId, ReplicaError, Transport, View};
 
 /// The timers of tokio have this resolution.
 const TICK_MIN: Duration = Duration::from_millis(1);
 
-/// In a large cluster, a batch has many short lists.
+/// Greatest initial capacity of a list of requests. In a large cluster a batch has many short
+/// lists, and room for the whole batch in each would be wasted.
 const LIST_CAPACITY_MAX: usize = 32;
 
 /// The answers of a node to a list of requests, each with its index in the list.
@@ -34,7 +46,7 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
     type Answer;
     /// What its caller gets.
     type Verdict: Send;
-    /// Whether the times of its answers decide which nodes later ones ask.
+    /// Whether the latencies of its answers are recorded, by which later reads choose their nodes.
     const IS_TIMED: bool;
 
     /// Sends a list of requests with their timeouts to a node, which may be this one.
@@ -55,13 +67,13 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
         answer: Result<Self::Answer, ReplicaError>,
     );
 
-    /// Reports that it is not finished after `slow_after`, or at the time that it has asked for.
-    /// Returns whether it wants the next alarm after `slow_after` again, and not at its deadline.
+    /// Reports an alarm before the deadline. Returns whether the operation wants another alarm
+    /// after `slow_after`; otherwise the next one is at its deadline.
     fn on_slow(&mut self, slow_after: Duration) -> bool;
 
     fn on_deadline(&mut self);
 
-    /// It may move to a later time with the verdict.
+    /// When the operation must end. After its verdict this may be later, for background work.
     fn deadline(&self) -> Instant;
 
     fn is_finished(&self) -> bool;
@@ -74,14 +86,22 @@ pub(super) struct Batch<S, M, T, O> {
     pub(super) shared: Arc<Shared<S, M, T>>,
     /// `None` when the operation is finished.
     slots: Vec<Option<Slot<O>>>,
-    /// One for each operation that has not answered its caller, except for a repeated one.
+    /// A foreground permit for each operation without a verdict. A repeated attempt has none.
     permits: Option<OwnedSemaphorePermit>,
-    /// The last field, since membership changes and a stop wait for its drop.
+    /// Dropped last, so that a stop that waits for it finds the stores released.
     guard: DrainGuard,
+}
+
+/// Requests that this node's store has begun before the batch runs: writes that wait for their
+/// sync.
+pub(super) struct OwnCall<A> {
+    pub(super) slots: Slots,
+    pub(super) answers: Answers<'static, A>,
 }
 
 struct Slot<O> {
     operation: O,
+    /// When the operation is next told that it is slow, or that its time is over.
     alarm: Instant,
     /// Whether it goes on after its verdict, and has a permit for that.
     is_background: bool,
@@ -114,40 +134,34 @@ where
             operation,
             is_background: false,
         }));
-        merge(&mut self.permits, permit);
+        merge_permits(&mut self.permits, permit);
     }
 
     pub(super) fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Runs the operations. `own` has the answers of this node for these slots, if it was called
-    /// already.
-    pub(super) fn run(
-        self,
-        own: Option<(Slots, Answers<'static, O::Answer>)>,
-    ) -> Verdicts<O::Verdict> {
-        Verdicts::of(self.len(), |outbox| self.drive(own, outbox).boxed())
+    /// Returns the verdicts of the operations, which run while that stream is polled.
+    pub(super) fn run(self, own: Option<OwnCall<O::Answer>>) -> Verdicts<O::Verdict> {
+        Verdicts::of(self.len(), |verdicts| self.drive(own, verdicts).boxed())
     }
 
-    async fn drive(
-        mut self,
-        own: Option<(Slots, Answers<'static, O::Answer>)>,
-        outbox: Outbox<O::Verdict>,
-    ) {
-        // The time that the store of this node has taken makes no other node slow.
-        let slow = Instant::now() + self.shared.config.slow_after;
-        let mut first = slow;
-        let mut last = self.began;
+    async fn drive(mut self, own: Option<OwnCall<O::Answer>>, verdicts: VerdictSender<O::Verdict>) {
+        // Set the first alarms. They count from now: the time that this node's store has taken
+        // since the batch began must not make other nodes seem slow.
+        let slow_at = Instant::now() + self.shared.config.slow_after;
+        let mut first_alarm = slow_at;
+        let mut last_deadline = self.began;
         for slot in self.slots.iter_mut().flatten() {
-            last = last.max(slot.operation.deadline());
-            slot.alarm = slot.alarm.min(slow);
-            first = first.min(slot.alarm);
+            last_deadline = last_deadline.max(slot.operation.deadline());
+            slot.alarm = slot.alarm.min(slow_at);
+            first_alarm = first_alarm.min(slot.alarm);
         }
-        let mut timer = pin!(sleep_until(first));
+        let mut timer = pin!(sleep_until(first_alarm));
+
         let mut driver = Driver {
             unfinished: self.slots.len(),
-            slow,
+            slow_at,
             turn: Turn {
                 capacity: self.slots.len().min(LIST_CAPACITY_MAX),
                 shared: &self.shared,
@@ -156,47 +170,59 @@ where
                 chores: None,
             },
             slots: &mut self.slots,
-            outbox,
+            verdicts,
             foreground: Permits::of(self.permits.take()),
             background: Permits::of(None),
         };
+
+        // Collect the first requests of all operations.
         let mut calls = OpenCalls::new();
-        calls.extend(own.map(|(slots, answers)| Call {
+        calls.extend(own.map(|OwnCall { slots, answers }| Call {
             node: self.view.me,
             asked: self.began,
             slots,
             answers,
         }));
         (0..driver.slots.len()).for_each(|slot| driver.act(slot));
+
         poll_fn(|context| {
+            // Take turns until nothing is left to send and no alarm is due.
             loop {
                 driver.send(&mut calls);
-                // Answers come before the timer, since a transport may fail a call at its deadline.
+
+                // Answers come before the timer: a transport may fail a call at its deadline, and
+                // that failure would otherwise go unreported.
                 calls.retain(|call| driver.receive(call, context));
                 if !driver.turn.lists.is_empty() {
                     continue;
                 }
+
                 if driver.unfinished == 0 || timer.poll_unpin(context).is_pending() {
                     break;
                 }
-                let next = driver.ring(timer.deadline(), &calls);
+                let next = driver.fire_alarms(timer.deadline(), &calls);
                 timer.as_mut().reset(next);
             }
+
+            // Release what finished operations have held, and advance the chores.
             self.guard.count_as(driver.unfinished);
             driver.foreground.release();
             driver.background.release();
             if let Some(chores) = &mut driver.turn.chores {
                 while let Poll::Ready(Some(())) = chores.poll_next_unpin(context) {}
             }
+
             match driver.unfinished {
                 0 => Poll::Ready(()),
                 _ => Poll::Pending,
             }
         })
         .await;
-        // The store of this node may begin a merge only when that is polled.
+
+        // Finish the calls to this node, and the chores. A store may begin a merge only when it is
+        // polled, so dropping such a call could lose this node's copy.
         for call in calls.into_iter().filter(|call| call.node == self.view.me) {
-            let stored = timeout_at(last, call.answers.count());
+            let stored = timeout_at(last_deadline, call.answers.count());
             driver.turn.add_chore(stored.map(drop));
         }
         if let Some(chores) = driver.turn.chores.take() {
@@ -220,17 +246,17 @@ struct Call<'a, A> {
 type OpenCalls<'a, A> = SmallVec<[Call<'a, A>; 3]>;
 
 /// Requests for one node with their deadlines, which are not sent yet.
-struct List<R> {
+struct RequestList<R> {
     node: NodeId,
     slots: Slots,
     requests: Vec<(R, Instant)>,
 }
 
-/// Collects what operations want done.
+/// Collects the requests and chores of the operations, for the driver to carry out.
 pub(super) struct Turn<'a, S, M, T, O: Operation<S, M, T>> {
     pub(super) shared: &'a Shared<S, M, T>,
     pub(super) view: &'a View,
-    lists: SmallVec<[List<O::Request>; 2]>,
+    lists: SmallVec<[RequestList<O::Request>; 2]>,
     /// Initial capacity of a list.
     capacity: usize,
     chores: Option<FuturesUnordered<BoxFuture<'a, ()>>>,
@@ -241,7 +267,7 @@ impl<'a, S, M, T, O: Operation<S, M, T>> Turn<'a, S, M, T, O> {
     pub(super) fn ask(&mut self, slot: usize, node: NodeId, request: O::Request, by: Instant) {
         let known = self.lists.iter().position(|list| list.node == node);
         let at = known.unwrap_or_else(|| {
-            self.lists.push(List {
+            self.lists.push(RequestList {
                 node,
                 slots: Slots::with_capacity(self.capacity),
                 requests: Vec::with_capacity(self.capacity),
@@ -252,19 +278,21 @@ impl<'a, S, M, T, O: Operation<S, M, T>> Turn<'a, S, M, T, O> {
         self.lists[at].requests.push((request, by));
     }
 
-    /// Adds work whose result no operation needs. The batch waits for it, so it must end by itself.
+    /// Adds work whose result no operation needs, such as a read repair. The batch waits for it, so
+    /// it needs a timeout of its own.
     pub(super) fn add_chore(&mut self, chore: impl Future<Output = ()> + Send + 'a) {
         self.chores.get_or_insert_default().push(chore.boxed());
     }
 }
 
+/// The state of a running batch.
 struct Driver<'a, S, M, T, O: Operation<S, M, T>> {
     slots: &'a mut [Option<Slot<O>>],
     unfinished: usize,
     /// When the nodes that were asked first count as slow.
-    slow: Instant,
+    slow_at: Instant,
     turn: Turn<'a, S, M, T, O>,
-    outbox: Outbox<O::Verdict>,
+    verdicts: VerdictSender<O::Verdict>,
     foreground: Permits,
     background: Permits,
 }
@@ -282,22 +310,24 @@ where
             return;
         };
         while let Some(verdict) = slot.operation.act(at, &mut self.turn) {
-            self.outbox.push(verdict);
+            self.verdicts.push(verdict);
             self.foreground.ended += 1;
             if slot.operation.is_finished() {
                 continue;
             }
 
-            // The deadline of the caller no longer concerns the work that goes on.
-            slot.alarm = slot.alarm.max(self.slow.min(slot.operation.deadline()));
+            // The operation goes on in the background. An alarm that was set for a short deadline
+            // of the caller would now report healthy nodes as slow.
+            slot.alarm = slot.alarm.max(self.slow_at.min(slot.operation.deadline()));
 
             let permit = Arc::clone(&self.turn.shared.background).try_acquire_owned();
             slot.is_background = permit.is_ok();
             match permit {
-                Ok(permit) => merge(&mut self.background.held, Some(permit)),
+                Ok(permit) => merge_permits(&mut self.background.held, Some(permit)),
                 Err(_) => slot.operation.on_deadline(),
             }
         }
+
         if slot.operation.is_finished() {
             self.background.ended += usize::from(slot.is_background);
             self.unfinished -= 1;
@@ -314,6 +344,7 @@ where
             let timed =
                 move |(request, by): (_, Instant)| (request, by.saturating_duration_since(asked));
             let requests = list.requests.into_iter().map(timed);
+
             let answers = O::send(self.turn.shared, self.turn.view, node, requests);
             calls.push(Call {
                 node,
@@ -329,7 +360,8 @@ where
         let shared = self.turn.shared;
         let node = call.node;
         let is_peer = node != self.turn.view.me;
-        let mut is_noted = false;
+        let mut has_reported_success = false;
+
         loop {
             let (index, answer) = match call.answers.poll_next_unpin(context) {
                 Poll::Ready(Some(answer)) => answer,
@@ -341,21 +373,25 @@ where
             let Some(slot) = &mut self.slots[at] else {
                 continue;
             };
-            // Of the successes that come together, one says all about the node.
-            if is_peer && !(is_noted && answer.is_ok()) {
+
+            // Tell the failure detector. Successes that arrive together are reported once, since
+            // further reports would add nothing.
+            if is_peer && !(has_reported_success && answer.is_ok()) {
                 shared.report_timed(node, &answer, call.asked, slot.operation.deadline());
-                is_noted = answer.is_ok();
-                if is_noted && O::IS_TIMED {
+                has_reported_success = answer.is_ok();
+                if has_reported_success && O::IS_TIMED {
                     shared.latencies.note(node, call.asked.elapsed());
                 }
             }
+
             slot.operation.on_answer(shared, node, answer);
             self.act(at);
         }
     }
 
-    /// Tells the slots whose alarm has come. Returns the next alarm.
-    fn ring(&mut self, now: Instant, calls: &OpenCalls<'a, O::Answer>) -> Instant {
+    /// Suspects the nodes with open calls, and tells the operations whose alarm is due. Returns the
+    /// time of the next alarm.
+    fn fire_alarms(&mut self, now: Instant, calls: &OpenCalls<'a, O::Answer>) -> Instant {
         let slow_after = self.turn.shared.config.slow_after;
         let silent = calls.iter().map(|call| call.node);
         self.turn.shared.suspect(self.turn.view, silent.clone());
@@ -367,6 +403,7 @@ where
             let Some(slot) = self.slots[at].as_mut().filter(|slot| slot.alarm <= now) else {
                 continue;
             };
+
             let deadline = slot.operation.deadline();
             if now >= deadline {
                 slot.operation.on_deadline();
@@ -377,6 +414,7 @@ where
             }
             self.act(at);
         }
+
         let alarms = self.slots.iter().flatten().map(|slot| slot.alarm);
         alarms.min().unwrap_or(now)
     }
@@ -385,6 +423,7 @@ where
 /// Permits that are given back once a turn, since each release locks their semaphore.
 struct Permits {
     held: Option<OwnedSemaphorePermit>,
+    /// Number of permits to give back at the next release.
     ended: usize,
 }
 
@@ -401,7 +440,7 @@ impl Permits {
     }
 }
 
-fn merge(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePermit>) {
+fn merge_permits(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePermit>) {
     match (held.as_mut(), more) {
         (Some(held), Some(more)) => held.merge(more),
         (None, more) => *held = more,

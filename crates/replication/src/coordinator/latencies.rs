@@ -1,4 +1,8 @@
 //! How fast the other nodes have answered reads, and which of them a read asks first.
+//!
+//! Each node has an estimate of its round trip. Among equally near owners, a read asks the slow
+//! ones last. They would then never be measured again, so once a second a read asks such a node in
+//! addition to its R: a *probe*. The order changes only the speed of a read, never its quorum.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -10,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::{NodeId, View};
 
-/// A node is slow beyond twice the time of the fastest and this many microseconds.
+/// A node is slow if it takes more than twice the time of the fastest plus this many microseconds.
 const NOISE_US: u64 = 2_000;
 /// Interval in milliseconds at which a slow node is asked as well, to learn whether it still is.
 const PROBE_EVERY_MS: u64 = 1_000;
@@ -25,8 +29,23 @@ pub(super) struct Latencies {
 struct Latency {
     micros: AtomicU64,
     known_since: Instant,
-    /// Milliseconds after `known_since`.
+    /// The time of the last probe, in milliseconds after `known_since`.
     probed_ms: AtomicU64,
+}
+
+/// An owner that a read may ask.
+struct Candidate {
+    node: NodeId,
+    distance: Distance,
+    /// Its estimated round trip; 0 once it counts as fast.
+    micros: u64,
+}
+
+/// Sorts this node first, then its zone, then the others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Distance {
+    is_other_node: bool,
+    is_other_zone: bool,
 }
 
 impl Latencies {
@@ -39,6 +58,7 @@ impl Latencies {
             let risen = before + sample.saturating_sub(before) / 8;
             return micros.store(risen.min(sample), Relaxed);
         }
+
         let latency = Latency {
             micros: sample.into(),
             known_since: Instant::now(),
@@ -55,36 +75,49 @@ impl Latencies {
     /// Returns whether the read should ask one more than `quorum`: a slow node whose probe is due.
     pub(super) fn order(&self, view: &View, owners: &mut [NodeId], quorum: usize) -> bool {
         let nodes = self.nodes.read();
-        let rank = |node: &NodeId| {
-            let micros = nodes.get(node).map_or(0, |to| to.micros.load(Relaxed));
-            ((*node != view.me, !view.shares_zone(*node)), micros, *node)
+        let candidate = |&node: &NodeId| Candidate {
+            node,
+            micros: nodes.get(&node).map_or(0, |to| to.micros.load(Relaxed)),
+            distance: Distance {
+                is_other_node: node != view.me,
+                is_other_zone: !view.shares_zone(node),
+            },
         };
-        let mut ranked: SmallVec<[_; 5]> = owners.iter().map(rank).collect();
+        let mut ranked: SmallVec<[_; 5]> = owners.iter().map(candidate).collect();
+
+        // Group the owners by distance.
         let is_owner = owners.contains(&view.me);
-        let turn = |node: &NodeId| is_owner.then(|| node.0.wrapping_sub(view.me.0));
-        ranked.sort_by_key(|(group, _, node)| (*group, turn(node)));
-        for group in ranked.chunk_by_mut(|a, b| a.0 == b.0) {
-            let fastest = group.iter().map(|(_, micros, _)| *micros).min();
+        let turn = |node: NodeId| is_owner.then(|| node.0.wrapping_sub(view.me.0));
+        ranked.sort_by_key(|it| (it.distance, turn(it.node)));
+
+        // Move the slow ones to the end of their group. The fast ones tie, and so keep their order.
+        for group in ranked.chunk_by_mut(|a, b| a.distance == b.distance) {
+            let fastest = group.iter().map(|it| it.micros).min();
             let usual = fastest.unwrap_or(0).saturating_mul(2) + NOISE_US;
-            for (_, micros, _) in group.iter_mut().filter(|(_, micros, _)| *micros <= usual) {
-                *micros = 0;
+            for fast in group.iter_mut().filter(|it| it.micros <= usual) {
+                fast.micros = 0;
             }
-            group.sort_by_key(|(_, micros, _)| *micros);
+            group.sort_by_key(|it| it.micros);
         }
-        for (owner, (.., node)) in owners.iter_mut().zip(&ranked) {
-            *owner = *node;
+        for (owner, candidate) in owners.iter_mut().zip(&ranked) {
+            *owner = candidate.node;
         }
-        let Some([(last_asked, ..), spare @ ..]) = ranked.get(quorum.saturating_sub(1)..) else {
+
+        // Probe a node that is left out for being slow, by placing it right after the first R.
+        let Some([last_asked, spare @ ..]) = ranked.get(quorum.saturating_sub(1)..) else {
             return false;
         };
-        let due = spare.iter().position(|(group, micros, node)| {
-            group == last_asked && *micros > 0 && nodes.get(node).is_some_and(Latency::begin_probe)
+        let due = spare.iter().position(|it| {
+            it.distance == last_asked.distance
+                && it.micros > 0
+                && nodes.get(&it.node).is_some_and(Latency::begin_probe)
         });
         due.inspect(|at| owners.swap(quorum, quorum + at)).is_some()
     }
 }
 
 impl Latency {
+    /// Returns whether a probe is due, and if so counts it as made.
     fn begin_probe(&self) -> bool {
         let now = u64::try_from(self.known_since.elapsed().as_millis()).unwrap_or(u64::MAX);
         let begin = |probed| (now >= probed + PROBE_EVERY_MS).then_some(now);

@@ -1,4 +1,7 @@
 //! Ranges: scans within one token, whose nodes are asked and counted as those of a get.
+//!
+//! The state machine of a get decides which nodes to ask and when R is reached. It learns only
+//! whether each answer is empty; the answers themselves go to the caller. Nothing is repaired.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,6 +59,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     }
 
     fn start_range(&self, view: &Arc<View>, token: Token, options: &Options) -> Asking<NotEmpty> {
+        // A stand-in can only make a degraded range, so none is asked if that is not allowed.
         let mode = match options.degrade {
             Degrade::Never => QuorumMode::Strict,
             _ => options.mode,
@@ -81,6 +85,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let mut found = BTreeMap::new();
 
         loop {
+            // Carry out the actions of the state machine.
             while let Some(action) = asking.op.poll_action() {
                 match action {
                     ReadAction::Ask { node, as_fallback } => {
@@ -88,6 +93,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                         let ask = ScanAsk::of_range(node, partition, as_fallback);
                         let answer = scan.ask(view, ask, found.get(&view.me), deadline - asked);
                         calls.push(node, answer.map(move |answer| (asked, answer)).boxed());
+
+                        // Wait for this node's answer, so that the next requests can refer to it.
                         if Q::OWN_FIRST && node == view.me {
                             break;
                         }
@@ -104,11 +111,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 }
             }
 
+            // Report the next event: an answer, slow nodes, or the deadline.
             match timeout_at(slow.min(deadline), calls.next()).await {
                 Ok(Some((node, (asked, answer)))) => {
                     if node != view.me {
                         self.report_timed(node, &answer, asked, deadline);
                     }
+
                     let answer = answer.map(|answer| {
                         let content = (!Q::is_empty(&answer)).then_some(NotEmpty);
                         found.insert(node, answer);

@@ -1,4 +1,13 @@
 //! Reads: asks replicas until R have answered.
+//!
+//! 1. A read is admitted, which fixes its deadline.
+//! 2. If this node is an owner, it reads its own copy first. The requests to the others carry the
+//!    hash of that copy, so an equal one is not sent back.
+//! 3. The [driver](super::driver) runs the state machine of `dynamokv-quorum`, which decides the
+//!    answer and the repairs.
+//! 4. A read without a quorum leaves its batch, and may be [repeated](super::attempts).
+//!
+//! Invariant: an attempt has one view, and counts no answer to another attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +62,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let (least, most) = reads.size_hint();
         let mut batch = Batch::begin(&self.shared, most.unwrap_or(least));
         let mut refused = Vec::new();
+
         for (index, (key, options)) in reads.enumerate() {
             match self.admit_read(&batch.view, batch.began, &options) {
                 Ok((deadline, permit)) => {
@@ -67,9 +77,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 Err(error) => refused.push(Progress::Done((index, Err(error)))),
             }
         }
+
         let progress = batch.run(None).map(|verdict| match verdict {
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
-            Err(missed) => Progress::alone(missed.0.index, self.repeat_read(missed)),
+            Err(missed) => Progress::alone(missed.get.index, self.repeat_read(missed)),
         });
         batch::complete(refused, progress).boxed()
     }
@@ -91,43 +102,47 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         view: &Arc<View>,
         began: Instant,
         get: Get<S::Key>,
-    ) -> Reading<S::Key, S::Value> {
+    ) -> ReadAttempt<S::Key, S::Value> {
+        // Order the owners: near and fast ones first, avoided ones last.
         let needed = self.attempt_quorum(view, &get.options);
         let mut plan = ReadPlan::new(view, get.key.token(), needed, get.options.mode);
-        let probes = self.shared.latencies.order(view, &mut plan.first, needed);
+        let is_probe_due = self.shared.latencies.order(view, &mut plan.first, needed);
         let membership = &self.shared.membership;
         plan.first.sort_by_key(|node| membership.is_avoided(*node));
         let is_own_first = plan.first.first() == Some(&view.me);
 
-        let mut reading = Reading {
+        let mut attempt = ReadAttempt {
             asking: Asking::start(plan, get.options.degrade, began),
             get,
             known: None,
         };
-        if probes {
-            reading.asking.op.on_slow();
+        if is_probe_due {
+            // This asks one more node, which is the slow one.
+            attempt.asking.op.on_slow();
         }
 
-        // An owner comes first, so that the others can compare with its hash.
+        // This node reads its copy at once, so that the requests to the others carry its hash.
         if is_own_first
-            && let Some(ReadAction::Ask { as_fallback, .. }) = reading.asking.op.poll_action()
+            && let Some(ReadAction::Ask { as_fallback, .. }) = attempt.asking.op.poll_action()
         {
-            reading.read_own(&self.shared, view, as_fallback);
+            attempt.read_own(&self.shared, view, as_fallback);
         }
-        reading
+        attempt
     }
 
     /// Repeats a read that has found no quorum, as long as that may help.
-    async fn repeat_read(&self, missed: Missed<S::Key>) -> Outcome<S::Value> {
-        let (mut get, mut miss) = *missed;
-        let mut attempts = Attempts::new(get.key.token(), get.deadline);
+    async fn repeat_read(&self, mut missed: Box<MissedGet<S::Key>>) -> Outcome<S::Value> {
+        let mut attempts = Attempts::new(missed.get.key.token(), missed.get.deadline);
+
         loop {
+            let MissedGet { get, miss } = *missed;
             attempts.failed(self, miss).await?;
+
             let mut batch = Batch::begin(&self.shared, 1);
             batch.push(self.start_read(&batch.view, batch.began, get), None);
-            (get, miss) = match batch::only(batch.run(None).enumerate()).await {
+            missed = match batch::only(batch.run(None).enumerate()).await {
                 Ok((_, reply)) => return Ok(reply),
-                Err(missed) => *missed,
+                Err(missed) => missed,
             };
         }
     }
@@ -136,32 +151,36 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 /// A read that was admitted.
 #[derive(Clone)]
 struct Get<K> {
+    /// Its place among the reads of the caller.
     index: usize,
     key: K,
     options: Options,
     deadline: Instant,
 }
 
-/// Boxed, so that the usual verdict stays small.
-type Missed<K> = Box<(Get<K>, Miss)>;
+/// A read whose attempt has found no quorum. Verdicts box it, so that the usual one stays small.
+struct MissedGet<K> {
+    get: Get<K>,
+    miss: Miss,
+}
 
 /// One attempt of a read, including its repairs.
-struct Reading<K, V> {
+struct ReadAttempt<K, V> {
     get: Get<K>,
     asking: Asking<V>,
     /// The hash of this node's copy.
     known: Option<u128>,
 }
 
-impl<K: Key, V: Merge> Reading<K, V> {
+impl<K: Key, V: Merge> ReadAttempt<K, V> {
     fn read_own<S: Hints<Key = K, Value = V>, M: Membership, T: Transport<K, V>>(
         &mut self,
         shared: &Shared<S, M, T>,
         view: &View,
-        as_fallback: bool,
+        as_stand_in: bool,
     ) {
         let found = shared.replica.read(Read {
-            as_fallback,
+            as_fallback: as_stand_in,
             ..Read::new(view.fence, &self.get.key)
         });
         if let Ok(Found::Copy { hash, .. }) = &found {
@@ -172,11 +191,11 @@ impl<K: Key, V: Merge> Reading<K, V> {
 }
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
-    for Reading<S::Key, S::Value>
+    for ReadAttempt<S::Key, S::Value>
 {
     type Request = Read<S::Key>;
     type Answer = Found<S::Value>;
-    type Verdict = Result<(usize, Reply<Option<S::Value>>), Missed<S::Key>>;
+    type Verdict = Result<(usize, Reply<Option<S::Value>>), Box<MissedGet<S::Key>>>;
     const IS_TIMED: bool = true;
 
     fn send<'a>(
@@ -194,6 +213,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         let fence = turn.view.fence;
         let mut repairs = Vec::new();
         let mut verdict = None;
+
         while let Some(action) = self.asking.op.poll_action() {
             match action {
                 ReadAction::Ask { node, as_fallback } if node == me => {
@@ -219,11 +239,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                 }
                 ReadAction::Respond(read) => {
                     let miss = self.asking.miss(read.answers, fence);
-                    verdict = Some(Err(Box::new((self.get.clone(), miss))));
+                    let get = self.get.clone();
+                    verdict = Some(Err(Box::new(MissedGet { get, miss })));
                 }
                 ReadAction::Repair { to, delta } => repairs.push((to, delta)),
             }
         }
+
         if !repairs.is_empty() {
             turn.add_chore(shared.repair(fence, self.get.key.clone(), repairs));
         }

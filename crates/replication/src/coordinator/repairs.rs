@@ -20,6 +20,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
             let Some(_turn) = self.repairs.begin(to, &key) else {
                 continue;
             };
+
             let result = self.send(to, Write::new(fence, key.clone(), delta)).await;
             tracing::debug!(%to, ok = result.is_ok(), "read repair");
         }
@@ -29,31 +30,40 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
 /// The read repairs in progress: at most one for each replica and hash of a key.
 #[derive(Default)]
 pub(crate) struct Repairs {
-    under_way: Mutex<BTreeSet<(NodeId, u64)>>,
+    under_way: Mutex<BTreeSet<RepairTarget>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RepairTarget {
+    replica: NodeId,
+    key_hash: u64,
 }
 
 /// The right to repair a key at a replica, until it is dropped.
 pub(crate) struct RepairGuard<'a> {
     repairs: &'a Repairs,
-    place: (NodeId, u64),
+    target: RepairTarget,
 }
 
 impl Repairs {
     /// Returns `None` while another read repairs the key there. What that repair misses, a later
     /// read finds.
     pub(crate) fn begin(&self, to: NodeId, key: &impl Hash) -> Option<RepairGuard<'_>> {
-        let place = (to, BuildHasherDefault::<DefaultHasher>::new().hash_one(key));
-        let is_first = self.under_way.lock().insert(place);
+        let target = RepairTarget {
+            replica: to,
+            key_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(key),
+        };
+        let is_first = self.under_way.lock().insert(target);
         is_first.then(|| RepairGuard {
             repairs: self,
-            place,
+            target,
         })
     }
 }
 
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
-        self.repairs.under_way.lock().remove(&self.place);
+        self.repairs.under_way.lock().remove(&self.target);
     }
 }
 

@@ -1,4 +1,7 @@
 //! Scans: asks the owners of partitions until R have answered for each.
+//!
+//! This module ranks the owners and makes the calls; [`ScanOp`] decides which owner is asked for
+//! which partitions. An attempt has one view, and is [repeated](super::attempts) as that of a get.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +46,16 @@ pub trait Scan: Sync {
     ) -> BoxFuture<'a, Result<Self::Answer, ReplicaError>>;
 }
 
+/// The place of an owner among those that a scan may ask. The least is asked first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ScanRank {
+    is_unable: bool,
+    is_other_zone: bool,
+    /// How far its id follows that of this node. So a node prefers the same owner for many partitions,
+    /// which saves requests, and different nodes prefer different owners.
+    turn: u64,
+}
+
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Reads the partitions of some tokens from R owners each, with the limits, hedges and retries
     /// of a [`get`](Self::get). Stand-ins do not count, and nothing is repaired.
@@ -58,6 +71,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let (deadline, _permit) =
             self.admit_read(&self.shared.membership.view(), Instant::now(), options)?;
         let mut attempts = Attempts::new(tokens.first, deadline);
+
         loop {
             let (guard, view) = self.shared.begin();
             let quorum = self.attempt_quorum(&view, options);
@@ -65,6 +79,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let op = ScanOp::new(self.owners(&view, tokens), quorum, leader);
             let (scanned, refused_by) = self.run_scan(&view, op, scan, deadline).await;
             drop(guard);
+
             match scanned {
                 Ok(scanned) => return Ok(scanned),
                 Err(answers) => {
@@ -82,16 +97,17 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// Returns the place of an owner among those to ask. Live ones that are neither avoided nor
     /// being refilled come first, among them this node, and then those of its zone.
-    pub(super) fn scan_rank(&self, view: &View, owner: NodeId) -> (bool, bool, u64) {
+    pub(super) fn scan_rank(&self, view: &View, owner: NodeId) -> ScanRank {
         let membership = &self.shared.membership;
         let is_able = view.live.contains(&owner)
             && !membership.is_recovering(owner)
             && !membership.is_avoided(owner);
 
-        // A node prefers the same owner for many partitions, and different nodes prefer
-        // different owners.
-        let turn = owner.0.wrapping_sub(view.me.0);
-        (!is_able, !view.shares_zone(owner), turn)
+        ScanRank {
+            is_unable: !is_able,
+            is_other_zone: !view.shares_zone(owner),
+            turn: owner.0.wrapping_sub(view.me.0),
+        }
     }
 
     /// Returns the owners of each partition, in the order in which they are asked.
@@ -125,7 +141,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let mut refused_by = None;
         let slow_after = self.shared.config.slow_after;
         let mut slow = Instant::now() + slow_after;
+
         while !op.is_finished() {
+            // Send the requests of the state machine.
             while let Some(ask) = op.poll_ask() {
                 let number = ask.number;
                 let node = ask.node;
@@ -137,6 +155,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                     answer.map(move |answer| (number, asked, answer)).boxed(),
                 );
             }
+
+            // Report the next event: an answer, or slow nodes. The deadline ends the attempt.
             match timeout_at(slow.min(deadline), calls.next()).await {
                 Ok(Some((node, (number, asked, answer)))) => {
                     note_refusal(node, &answer, &mut refused_by);
@@ -156,6 +176,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 _ => break,
             }
         }
+
         (op.finish(), refused_by)
     }
 }

@@ -19,13 +19,14 @@ use crate::RequestId;
 pub(super) struct Verdicts<V> {
     work: Option<BoxFuture<'static, ()>>,
     ready: Arc<Mutex<VecDeque<V>>>,
+    /// Number of verdicts that the caller has not taken yet.
     missing: usize,
 }
 
 /// Where a batch puts its verdicts. It wakes no task, since their reader is polling the batch.
-pub(super) struct Outbox<V>(Arc<Mutex<VecDeque<V>>>);
+pub(super) struct VerdictSender<V>(Arc<Mutex<VecDeque<V>>>);
 
-impl<V> Outbox<V> {
+impl<V> VerdictSender<V> {
     pub(super) fn push(&self, verdict: V) {
         self.0.lock().push_back(verdict);
     }
@@ -33,10 +34,13 @@ impl<V> Outbox<V> {
 
 impl<V> Verdicts<V> {
     /// Returns the `count` verdicts of `work`.
-    pub(super) fn of(count: usize, work: impl FnOnce(Outbox<V>) -> BoxFuture<'static, ()>) -> Self {
+    pub(super) fn of(
+        count: usize,
+        work: impl FnOnce(VerdictSender<V>) -> BoxFuture<'static, ()>,
+    ) -> Self {
         let ready = Arc::new(Mutex::new(VecDeque::with_capacity(count)));
         Self {
-            work: (count > 0).then(|| work(Outbox(Arc::clone(&ready)))),
+            work: (count > 0).then(|| work(VerdictSender(Arc::clone(&ready)))),
             ready,
             missing: count,
         }
@@ -51,8 +55,9 @@ impl<V> Verdicts<V> {
         Some(verdict)
     }
 
+    /// Moves the rest of the batch into a task of its own.
     fn detach(&mut self) {
-        // After the runtime has ended, nothing can run.
+        // A drop during the shutdown of the runtime finds none, and `tokio::spawn` would panic.
         if let Some(work) = self.work.take()
             && let Ok(runtime) = Handle::try_current()
         {
@@ -68,11 +73,13 @@ impl<V> Stream for Verdicts<V> {
         if let Some(verdict) = self.pop() {
             return Poll::Ready(Some(verdict));
         }
+
         if let Some(work) = &mut self.work
             && work.poll_unpin(context).is_ready()
         {
             self.work = None;
         }
+
         match self.pop() {
             None if self.work.is_some() => Poll::Pending,
             verdict => Poll::Ready(verdict),

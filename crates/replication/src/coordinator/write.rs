@@ -1,4 +1,15 @@
 //! Writes: sends a value to the replicas until W have a durable copy.
+//!
+//! 1. A write is admitted, which fixes its deadline, and planned, which checks that W nodes are
+//!    live.
+//! 2. Its value is either *given* by the caller ([`Coordinator::put`]), or made by *applying* the
+//!    write to this node's store ([`Writes::apply`]).
+//! 3. The [driver](super::driver) sends the value to the other nodes while this node syncs.
+//! 4. A write without a quorum leaves its batch, and is repeated with the same value: after gossip
+//!    if a peer has refused the view, or after a pause if a live owner has failed.
+//!
+//! Invariant: once a value may have been stored anywhere, the only error is
+//! [`QuorumError::Unknown`].
 
 use std::sync::Arc;
 
@@ -9,8 +20,8 @@ use smallvec::SmallVec;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::driver::{Batch, Slots};
-use super::writing::{Missed, Put, Writing};
+use super::driver::{Batch, OwnCall, Slots};
+use super::writing::{MissedPut, Put, WriteAttempt};
 use super::{Coordinator, RETRY_WAITS_MS, Reply, check_member, sleep_before_retry};
 use crate::batch::{self, Progress};
 use crate::{
@@ -51,6 +62,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     ) -> impl Stream<Item = (usize, Result<Reply<()>, QuorumError>)> + Send + Unpin {
         let mut batch = self.begin_writes(writes.len());
         let mut refused = Vec::new();
+
         for (index, (key, value, options)) in writes.enumerate() {
             let added = batch.reserve(&options).and_then(|(deadline, permit)| {
                 let put = Put {
@@ -65,6 +77,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             });
             refused.extend(added.err().map(|error| (index, Err(error))));
         }
+
         stream::iter(refused).chain(batch.run(ready(Ok(()))))
     }
 
@@ -84,11 +97,11 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     /// so the same value continues under a newer view.
     async fn repeat_write(
         &self,
-        missed: Missed<S::Key, S::Value>,
+        mut missed: Box<MissedPut<S::Key, S::Value>>,
     ) -> Result<Reply<()>, QuorumError> {
-        let (mut put, mut miss) = *missed;
         let mut waits = RETRY_WAITS_MS.iter();
         loop {
+            let MissedPut { put, miss } = *missed;
             let may_succeed = match miss.refused_by {
                 Some(peer) => self.catch_up_with(peer, miss.fence, put.deadline).await,
                 None => {
@@ -96,7 +109,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                         && sleep_before_retry(waits.next(), put.deadline).await
                 }
             };
-            // The value is stored here again, since its role may have changed.
+
+            // The new attempt stores this node's copy again: under a newer view it may have become
+            // a hint, which needs its marker.
             let again = may_succeed.then(|| self.begin_writes(1));
             let again = again.and_then(|mut writes| writes.push(put, None).ok().map(|()| writes));
             let Some(writes) = again else {
@@ -104,9 +119,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                 let answers = miss.answers;
                 return Err(QuorumError::Unknown { needed, answers });
             };
-            (put, miss) = match batch::only(writes.batch.run(None).enumerate()).await {
+
+            missed = match batch::only(writes.batch.run(None).enumerate()).await {
                 Ok((_, reply)) => return Ok(reply),
-                Err(missed) => *missed,
+                Err(missed) => missed,
             };
         }
     }
@@ -117,9 +133,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 #[must_use = "the values reach other nodes only by `run`"]
 pub struct Writes<'a, S: Hints, M, T> {
     coordinator: &'a Coordinator<S, M, T>,
-    batch: Batch<S, M, T, Writing<S::Key, S::Value>>,
+    batch: Batch<S, M, T, WriteAttempt<S::Key, S::Value>>,
     /// The slots whose values are in the store already.
     applied: Slots,
+    /// Replicas have at least until then for their copies, however short the timeout of a write is.
     copies_deadline_min: Instant,
 }
 
@@ -167,9 +184,10 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
             deadline,
             is_given: false,
         };
+
         self.applied.push(self.batch.len());
-        let writing = Writing::start(put, plan, &quorums, true, self.copies_deadline_min);
-        self.batch.push(writing, Some(permit));
+        let attempt = WriteAttempt::start(put, plan, &quorums, true, self.copies_deadline_min);
+        self.batch.push(attempt, Some(permit));
         Ok(())
     }
 
@@ -181,12 +199,18 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         durable: impl Future<Output = Result<(), ReplicaError>> + Send + 'static,
     ) -> impl Stream<Item = (usize, Result<Reply<()>, QuorumError>)> + Send + Unpin + 'a {
         let coordinator = self.coordinator;
+
+        // The one sync is this node's answer to each write that was applied here.
         let count = self.applied.len();
         let answers = durable.map(move |result| stream::repeat(result).take(count).enumerate());
-        let own = (count > 0).then(|| (self.applied, answers.flatten_stream().boxed()));
+        let own = (count > 0).then(|| OwnCall {
+            slots: self.applied,
+            answers: answers.flatten_stream().boxed(),
+        });
+
         let progress = self.batch.run(own).map(|verdict| match verdict {
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
-            Err(missed) => Progress::alone(missed.0.index, coordinator.repeat_write(missed)),
+            Err(missed) => Progress::alone(missed.put.index, coordinator.repeat_write(missed)),
         });
         batch::complete(Vec::new(), progress)
     }
@@ -201,8 +225,9 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         if put.is_given {
             plan = plan.without_own_hint();
         }
-        let writing = Writing::start(put, plan, &quorums, false, self.copies_deadline_min);
-        self.batch.push(writing, permit);
+
+        let attempt = WriteAttempt::start(put, plan, &quorums, false, self.copies_deadline_min);
+        self.batch.push(attempt, permit);
         Ok(())
     }
 
@@ -215,6 +240,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         // A membership change waits only for members, and this node may have left since it admitted
         // the request.
         check_member(self.view())?;
+
         let quorums = self.coordinator.write_quorums(self.view(), options);
         let plan = WritePlan::of(self.view(), token, &quorums, options.mode)?;
         Ok((plan, quorums))

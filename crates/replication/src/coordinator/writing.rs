@@ -1,4 +1,8 @@
 //! One attempt of a write, as a slot of a batch.
+//!
+//! It carries out the actions of a [`PutOp`], and has two deadlines. At that of the caller it gives
+//! its verdict. At that of the copies, which may be later, it writes a hint on this node for each
+//! owner that has neither a copy nor a stand-in with one.
 
 use std::time::Duration;
 
@@ -9,11 +13,13 @@ use tokio::time::{Instant, timeout_at};
 use super::attempts::{Miss, note_refusal};
 use super::driver::{Answers, Operation, Turn};
 use super::{Reply, Shared};
+use crate::replica::AdmittedCopy;
 use crate::{Hints, LocalRole, Membership, NodeId, Options, ReplicaError, Transport, View, Write};
 
-/// In a partition the first fallbacks may be silent too. Without a limit, a cluster that is merely
-/// slow would copy each write to all its nodes.
-const SLOW_ROUNDS_MAX: u8 = 3;
+/// Greatest number of times that a write asks stand-ins in place of slow nodes. In a network
+/// partition the first stand-ins may be silent too. Without a limit, a cluster that is merely slow
+/// would copy each write to all its nodes.
+const HEDGES_MAX: u8 = 3;
 
 /// A write that was admitted.
 #[derive(Clone)]
@@ -23,29 +29,34 @@ pub(super) struct Put<K, V> {
     pub(super) value: V,
     pub(super) options: Options,
     pub(super) deadline: Instant,
-    /// Whether the value was given, not applied here. Such a value has only its hints to reach a
-    /// silent node.
+    /// Whether the caller gave the value, instead of applying it to this node's store. Such a
+    /// caller may have no anti-entropy, so only a hint brings the value to a silent owner.
     pub(super) is_given: bool,
 }
 
-/// Boxed, so that the usual verdict stays small.
-pub(super) type Missed<K, V> = Box<(Put<K, V>, Miss)>;
+/// A write whose attempt has found no quorum. Verdicts box it, so that the usual one stays small.
+pub(super) struct MissedPut<K, V> {
+    pub(super) put: Put<K, V>,
+    pub(super) miss: Miss,
+}
 
-pub(super) struct Writing<K, V> {
+pub(super) struct WriteAttempt<K, V> {
     put: Put<K, V>,
     op: PutOp,
     /// When missing copies become hints. After a short timeout that is later than the deadline of
     /// the caller, so that healthy replicas get no hints.
     copies_deadline: Instant,
+    /// W.
     needed: usize,
-    /// The role of this node's copy, until that is being stored.
+    /// The role of this node's copy, if the store has yet to be asked for it.
     unstored: Option<LocalRole>,
-    /// How often further fallbacks were asked in place of slow nodes.
-    slow_rounds: u8,
+    /// How often further stand-ins were asked in place of slow nodes.
+    hedges: u8,
+    /// A peer that has refused because its view differs from that of this node.
     refused_by: Option<NodeId>,
 }
 
-impl<K, V> Writing<K, V> {
+impl<K, V> WriteAttempt<K, V> {
     /// `quorums` has W for each ring to which the write goes. Replicas have at least until
     /// `copies_deadline_min`.
     pub(super) fn start(
@@ -59,24 +70,25 @@ impl<K, V> Writing<K, V> {
         let needed = plan.quorum;
         let mut op = PutOp::new(plan).needing(quorums);
         op.start();
+
         Self {
             copies_deadline: put.deadline.max(copies_deadline_min),
             put,
             op,
             needed,
             unstored,
-            slow_rounds: 0,
+            hedges: 0,
             refused_by: None,
         }
     }
 }
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
-    for Writing<S::Key, S::Value>
+    for WriteAttempt<S::Key, S::Value>
 {
     type Request = Write<S::Key, S::Value>;
     type Answer = ();
-    type Verdict = Result<(usize, Reply<()>), Missed<S::Key, S::Value>>;
+    type Verdict = Result<(usize, Reply<()>), Box<MissedPut<S::Key, S::Value>>>;
     const IS_TIMED: bool = false;
 
     fn send<'a>(
@@ -88,7 +100,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         if to != view.me {
             return shared.transport.write_all(to, requests).boxed();
         }
-        let copies = requests.map(|(write, _)| Ok((write.hint_for, write.key, write.value)));
+
+        let copies = requests.map(|(write, _)| {
+            Ok(AdmittedCopy {
+                hint_for: write.hint_for,
+                key: write.key,
+                value: write.value,
+            })
+        });
         let results = shared.replica.keep_all(copies).map(stream::iter);
         results.flatten_stream().enumerate().boxed()
     }
@@ -97,6 +116,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         let put = &self.put;
         let me = turn.view.me;
         let fence = turn.view.fence;
+
+        // The state machine has no action for this node's own copy, so one is made up here.
         let mut own = self.unstored.take().map(|role| PutAction::Send {
             to: me,
             hint_for: match role {
@@ -104,6 +125,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                 LocalRole::HoldsFor(target) => Some(target),
             },
         });
+
         let mut verdict = None;
         while let Some(action) = own.take().or_else(|| self.op.poll_action()) {
             match action {
@@ -142,10 +164,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                         refused_by: self.refused_by,
                         fence,
                     };
-                    verdict = Some(Err(Box::new((put.clone(), miss))));
+                    let put = put.clone();
+                    verdict = Some(Err(Box::new(MissedPut { put, miss })));
                 }
             }
         }
+
         verdict
     }
 
@@ -160,18 +184,19 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         self.op.on_reply(node, answer);
     }
 
-    /// A crash loses the hints that are not written yet, so they do not wait for the deadline where
-    /// nothing else would make up for them.
     fn on_slow(&mut self, _: Duration) -> bool {
         let is_answered = self.op.responded();
-        let rounds_max = if is_answered { 1 } else { SLOW_ROUNDS_MAX };
-        if self.slow_rounds < rounds_max {
-            self.slow_rounds += 1;
+        let hedges_max = if is_answered { 1 } else { HEDGES_MAX };
+        if self.hedges < hedges_max {
+            self.hedges += 1;
             self.op.on_slow();
         } else if is_answered && self.put.is_given {
+            // Write the hints now: a crash before the deadline would lose them, and nothing else
+            // brings a given value to the silent owners.
             self.op.on_deadline();
         }
-        self.put.is_given || self.slow_rounds < rounds_max
+
+        self.put.is_given || self.hedges < hedges_max
     }
 
     fn on_deadline(&mut self) {
