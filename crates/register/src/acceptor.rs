@@ -1,7 +1,18 @@
-//! The slots and standings of one node, on disk.
+//! The acceptor of CASPaxos: a [`Slot`] for each key and a [`Standing`] for each partition, on
+//! disk.
 //!
-//! A node is a learner in every partition until it is promoted there, so an empty disk never votes.
-//! After each opening it is unproven, since an old copy of a disk looks like the disk itself.
+//! Paxos is safe only if an acceptor remembers what it has promised and accepted. So in each
+//! partition this node is one of these:
+//!
+//! - A *learner*, whose votes do not count towards a majority: from the beginning, and after any
+//!   loss of data. It becomes a voter by catching up with the other owners ([`Acceptor::promote`]).
+//! - An *unproven voter*, from each opening until it has caught up again, since an old copy of a
+//!   disk looks like the disk itself.
+//! - A *proven voter*.
+//!
+//! Invariant: a voter never goes back on a promise. The batch that deletes a record also makes the
+//! node a learner, or raises the *floor*, which is the promise for all keys without a record. The
+//! exception is [`Acceptor::delete_damaged`], for records that no other owner could restore.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,8 +33,10 @@ use prost::Message;
 use crate::summary::Summary;
 use crate::{Listed, Outline, Response, Slot, Standing, Survey};
 
-/// A random number. Promotions count only with it, so that one deletion ends all of them.
+/// The meta entry with the *era*, a random number. A promotion is valid only in the era in which it
+/// was saved, so deleting this one entry demotes the node in all partitions.
 const ERA: &str = "registers/era";
+/// Number of locks that the partitions share.
 const STRIPES: usize = 256;
 /// Limits of a page: its registers, their keys, and the bytes that are read for it.
 pub(crate) const PAGE_ITEMS: usize = 512;
@@ -42,19 +55,28 @@ pub struct Acceptor {
 
 #[derive(Default)]
 struct Partition {
-    saved: Saved,
+    saved: SavedStanding,
     /// The last write since the opening.
     written: Option<WriteSeq>,
     /// `None` until it is needed, and after a loss or a failed write.
     summary: Option<Summary>,
 }
 
+/// The meta entry of a partition.
 #[derive(Clone, PartialEq, Message)]
-struct Saved {
+struct SavedStanding {
+    /// The [era](ERA) of the last promotion.
     #[prost(fixed64, tag = "1")]
     era: u64,
     #[prost(message, required, tag = "2")]
     standing: Standing,
+}
+
+/// The record that a write replaces.
+#[derive(Clone, Copy)]
+struct Replaced {
+    version: u64,
+    bytes: usize,
 }
 
 impl Acceptor {
@@ -143,6 +165,7 @@ impl Acceptor {
             if saved.standing.generation(self.me()) != generation || self.losses() != losses {
                 return Ok(false);
             }
+
             saved.era = self.era.load(SeqCst);
             saved.standing.is_voter = true;
             saved.standing.unproven_floor = None;
@@ -197,7 +220,11 @@ impl Acceptor {
         self.locked(id, |partition| {
             let (mut slot, is_stored) = self.slot(partition, key)?;
             let before = slot.listed(Bytes::new());
-            let stored = is_stored.then(|| (slot.register.version, slot.encoded_len()));
+            let replaced = is_stored.then(|| Replaced {
+                version: slot.register.version,
+                bytes: slot.encoded_len(),
+            });
+
             let is_granted = step(&mut slot)?;
             if (slot.promised, slot.accepted) != (before.promised, before.accepted) {
                 if !is_stored {
@@ -206,15 +233,19 @@ impl Acceptor {
                 if slot.register.is_packed() {
                     self.store.begin_receipts()?;
                 }
+
+                // Write the record. The summary is taken out first, so that a failure leaves none
+                // instead of a wrong one.
                 let summary = partition.summary.take();
                 // Encoding fails only for a buffer that cannot grow.
                 let encode = |record: &mut Vec<u8>| slot.encode(record).unwrap_or_default();
                 let len = slot.encoded_len();
-                let claim = claim(key, stored, &slot, len);
+                let claim = claim(key, replaced, &slot, len);
                 let seq = self
                     .store
                     .write_register_claiming(key, claim, len, encode)?;
                 partition.written = Some(seq);
+
                 partition.summary = summary.map(|mut summary| {
                     let key = key.encode();
                     let after = slot.listed(key.clone());
@@ -225,6 +256,7 @@ impl Acceptor {
                     summary
                 });
             }
+
             let response = Response {
                 is_outbid: !is_granted,
                 slot,
@@ -241,6 +273,7 @@ impl Acceptor {
         ring: &dyn Placement,
         survey: &Survey,
     ) -> Result<(Response, Option<WriteSeq>)> {
+        // Merge what the sender knows, and note whether this node was a voter before the listing.
         let mut ids = Vec::new();
         let mut before = Vec::new();
         for theirs in &survey.standings {
@@ -256,10 +289,13 @@ impl Acceptor {
             })?;
             ids.push(id);
         }
+
         let after = survey.after.as_ref().map(ObjectKey::decode).transpose()?;
         let mut response = self.list(ring, &ids, after.as_ref())?;
+
         let mut written = None;
-        // Read after the page, so that the floor covers every register that it lacks.
+        // The standings are read after the page, so that their floors cover every register that was
+        // forgotten meanwhile. A promotion meanwhile is not reported: the page may predate it.
         for (id, (was_voter, unproven_floor)) in ids.into_iter().zip(before) {
             let mut standing = self.locked(id, |partition| {
                 written = written.max(partition.written);
@@ -269,6 +305,7 @@ impl Acceptor {
             standing.unproven_floor = unproven_floor;
             response.standings.push(standing);
         }
+
         Ok((response, written))
     }
 
@@ -299,11 +336,14 @@ impl Acceptor {
                     ControlFlow::Continue(())
                 }
             })?;
+
+            // Delete damaged records, and list the page again.
             if let Some((index, span)) = damaged {
                 tracing::warn!(partition = %ids[index], "damaged register");
                 self.demote(ids[index], Some(span))?;
                 continue;
             }
+
             let listed = records
                 .into_iter()
                 .map(|(key, record)| Ok(decode::<Slot>(record)?.listed(key.encode())));
@@ -338,6 +378,7 @@ impl Acceptor {
                 })?;
                 partition.summary = (is_intact && damaged.is_none()).then_some(summary);
             }
+
             let summary = partition.summary.as_ref();
             Ok(summary.map(|summary| summary.outline(&partition.saved.standing, due_ms)))
         })
@@ -368,21 +409,24 @@ impl Acceptor {
         self.locked(ring.partition_of(key.token()), |partition| {
             let (promised, stored) = match self.slot(partition, &key) {
                 Ok((slot, _)) if slot.accepted != listed.accepted => return Ok(()),
-                // A write has begun.
+                // A round has begun since the listing, and the raised floor would outbid it.
                 Ok((slot, _)) if slot.promised > listed.promised => return Ok(()),
                 Ok((slot, is_stored)) => (slot.promised, is_stored.then_some(slot)),
-                // Nothing changes in such a keyspace.
+                // No round runs in a dropped keyspace, so the listed promise is still the last.
                 Err(Error::KeyspaceDropped { .. }) => (listed.promised, None),
                 Err(error) => return Err(error),
             };
+
             let summary = partition.summary.take();
-            // Also if the write fails: it may reappear after a crash.
+            // The floor in memory rises even if the write fails, since a failed write may still
+            // take effect after a crash.
             if !planted::is(Bug::FloorNotRaised) {
                 let floor = &mut partition.saved.standing.floor;
                 *floor = promised.saturating_add(1).max(*floor);
             }
             let saved = partition.saved.clone();
             partition.save(saved, |batch| self.store.delete_register(&key, batch))?;
+
             partition.summary = summary.zip(stored).map(|(mut summary, slot)| {
                 summary.remove(&slot.listed(listed.key.clone()));
                 summary
@@ -437,9 +481,12 @@ impl Acceptor {
             }
             Err(error) => return Err(error),
         }
+
         let mut floor = partition.saved.standing.floor;
         if key.keyspace().incarnation() > 0 {
-            // Versions keep rising, also while earlier incarnations of the key are not forgotten.
+            // The keyspace was dropped or cleared. The key may have records of earlier
+            // incarnations, which the floor does not cover yet. Its versions must rise above
+            // theirs.
             let first = key.token();
             let last = key.token();
             self.store
@@ -464,6 +511,7 @@ impl Acceptor {
         partition.save(saved, write)
     }
 
+    /// Runs `work` under the lock of a partition, whose standing is loaded at the first use.
     fn locked<R, E: From<Error>>(
         &self,
         id: PartitionId,
@@ -473,27 +521,33 @@ impl Acceptor {
         let partition = match stripe.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(vacant) => {
-                let mut saved: Saved = match self.store.meta_get(&entry_name(id.0)) {
+                let mut saved: SavedStanding = match self.store.meta_get(&entry_name(id.0)) {
                     // The node is then a learner, and gets the rest from the other owners.
-                    Err(Error::DamagedMeta { .. }) => Saved::default(),
+                    Err(Error::DamagedMeta { .. }) => SavedStanding::default(),
                     saved => decode(saved?.unwrap_or_default())?,
                 };
+
                 saved.standing.partition = id.0;
+                // The disk may be an old copy, so the node is unproven until it has caught up.
                 if !planted::is(Bug::StartTrusted) {
                     let floor = saved.standing.floor;
                     saved.standing.unproven_floor.get_or_insert(floor);
                 }
+
                 vacant.insert(Partition {
                     saved,
                     ..Partition::default()
                 })
             }
         };
+
+        // A promotion of an earlier era is void.
         partition.saved.standing.is_voter &= partition.saved.era == self.era.load(SeqCst);
         work(partition)
     }
 
-    /// The holder of the lock may be waiting for the disk.
+    /// Locks the stripe of a partition. Its holder may be waiting for the disk, so a long wait is
+    /// announced as blocking, or it would stall the other tasks of this thread.
     fn stripe(&self, id: PartitionId) -> MutexGuard<'_, BTreeMap<PartitionId, Partition>> {
         let lock = &self.stripes[id.0 as usize % STRIPES];
         lock.try_lock_for(waiting::LOCK_WAIT_MAX)
@@ -506,7 +560,12 @@ impl Acceptor {
 }
 
 impl Partition {
-    fn save(&mut self, saved: Saved, write: impl FnOnce(Batch) -> Result<WriteSeq>) -> Result<()> {
+    /// Writes the meta entry, in one batch with what `write` adds. Memory changes only on success.
+    fn save(
+        &mut self,
+        saved: SavedStanding,
+        write: impl FnOnce(Batch) -> Result<WriteSeq>,
+    ) -> Result<()> {
         let mut batch = Batch::new();
         let name = entry_name(saved.standing.partition);
         ObjectStore::stage_meta(&mut batch, &name, saved.encode_to_vec());
@@ -516,19 +575,20 @@ impl Partition {
     }
 }
 
-/// How much of a nearly full disk a slot of `len` bytes may take. `stored` is the version and the
-/// size of the record that it replaces. A delete or an expiry needs a promise first, and a read may
-/// have to accept the same value again.
-fn claim(key: &ObjectKey, stored: Option<(u64, usize)>, slot: &Slot, len: usize) -> Claim {
+/// Returns how much of a nearly full disk a slot of `len` bytes may take.
+fn claim(key: &ObjectKey, replaced: Option<Replaced>, slot: &Slot, len: usize) -> Claim {
     let is_deleted = slot.accepted > 0 && slot.register.value().is_none();
-    let freed = stored.map_or(0, |(_, before)| before.saturating_sub(len));
+    let freed = replaced.map_or(0, |old| old.bytes.saturating_sub(len));
     let of_value = if is_deleted {
         Claim::of_tombstone(key.key().len(), freed)
     } else {
         Claim::Write
     };
-    match stored {
-        Some((version, _)) if version == slot.register.version => of_value.max(Claim::Preparation),
+
+    // A write that keeps the version is a promise, or accepts the same value again. Deletes and
+    // reads need those, and must work on a disk that refuses new values.
+    match replaced {
+        Some(old) if old.version == slot.register.version => of_value.max(Claim::Preparation),
         _ => of_value,
     }
 }

@@ -1,7 +1,7 @@
 //! A register with its lease and its receipts.
 //!
-//! Owners store and send them *packed* into the body of a [`Register`], whose horizon is then the
-//! greatest number. Version, media type and times stay in their fields.
+//! [`Register`] has no fields for these, so owners store and send them *packed* into its body,
+//! together with the value. Version, media type and times stay in their fields.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -10,6 +10,7 @@ use crate::Register;
 use crate::lease::Lease;
 use crate::receipts::Receipts;
 
+/// The [horizon](Register::horizon) that marks a register as packed.
 const PACKED: u64 = u64::MAX;
 
 #[derive(Clone, PartialEq, Message)]
@@ -23,6 +24,7 @@ struct Packed {
     receipts: Bytes,
 }
 
+/// An unpacked register, as a round works on it.
 pub(crate) struct Content {
     /// Its body is the value.
     pub(crate) register: Register,
@@ -41,6 +43,7 @@ impl Content {
             lease = packed.lease;
             receipts = Some(Receipts::decode(packed.receipts)?);
         }
+
         Ok(Self {
             register,
             lease,
@@ -52,6 +55,7 @@ impl Content {
         let Some(receipts) = self.receipts else {
             return self.register;
         };
+
         let packed = Packed {
             value: self.register.body,
             lease: self.lease,

@@ -1,4 +1,10 @@
-//! When the ttl of a value is over. That is final, so it must never be early.
+//! Decides when the ttl of a value is over. A ttl is a *lease*: a client may hold a lock by it.
+//!
+//! - The process that has granted the lease counts the ttl on its monotonic clock.
+//! - Any other process ends it when the confirmed time of day is [`Now::SKEW_MS`] past the expiry,
+//!   or a whole ttl after it first saw the lease, whichever comes first.
+//!
+//! Invariant: a lease may end late, but never early, or two clients would hold one lock.
 
 use dynamokv_storage::planted::{self, Bug};
 use prost::Message;
@@ -24,11 +30,11 @@ pub struct Now {
 }
 
 impl Now {
-    /// By so much the clocks of two nodes may be off without their notice.
+    /// Greatest difference between the clocks of two nodes that may go unnoticed.
     pub const SKEW_MS: u64 = 1_000;
 
-    /// Returns the time up to which answers may be forgotten. A young process forgets none: the
-    /// time may have leapt just before its start.
+    /// Returns the time up to which answers may be forgotten. A process that has run for less than
+    /// two windows forgets none: the clock may have leapt ahead just before its start.
     pub fn forgettable_ms(&self) -> Option<u64> {
         let is_old = self.monotonic_us / 1_000 >= self.kept_ms();
         self.confirmed_ms
@@ -36,8 +42,8 @@ impl Now {
             .checked_sub(self.kept_ms())
     }
 
-    /// For how long an answer really stays: a repeat seems younger by the time of its way, which
-    /// may take another window.
+    /// Returns for how long an answer is kept: a repeat may be sent for one window, and be on its
+    /// way for another.
     pub(crate) fn kept_ms(&self) -> u64 {
         self.window_ms.saturating_mul(2)
     }
@@ -67,38 +73,61 @@ impl Lease {
 /// Since when this process has known the lease of a key. A whole ttl later it is over, whatever the
 /// time of day is.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Watch(Option<(Lease, u64)>);
+pub struct Watch(Option<Sighting>);
+
+/// When this process first saw the lease of another one, on its own monotonic clock.
+#[derive(Clone, Copy, Debug)]
+struct Sighting {
+    lease: Lease,
+    at_us: u64,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Term {
+pub(crate) enum LeaseState {
     Running,
     Over,
+    /// The lease may be over, but the time of day is not confirmed.
     InDoubt,
 }
 
 impl Watch {
-    pub(crate) fn term(&mut self, expires_ms: u64, lease: Option<Lease>, now: &Now) -> Term {
+    /// Returns the state of a value's lease. A value that was written without receipts has no
+    /// `lease`, and ends only by the time of day.
+    pub(crate) fn lease_state(
+        &mut self,
+        expires_ms: u64,
+        lease: Option<Lease>,
+        now: &Now,
+    ) -> LeaseState {
         if planted::is(Bug::LeaseEndedByClock) && now.ms >= expires_ms {
-            return Term::Over;
+            return LeaseState::Over;
         }
+
+        // Judge by the monotonic clock, which cannot leap.
         if let Some(lease) = lease {
             let is_own = lease.process == now.process;
             let began_us = match self.0 {
                 _ if is_own => lease.began_us,
-                Some((known, since_us)) if known == lease => since_us,
-                _ => self.0.insert((lease, now.monotonic_us)).1,
+                Some(first) if first.lease == lease => first.at_us,
+                _ => {
+                    let at_us = now.monotonic_us;
+                    self.0 = Some(Sighting { lease, at_us });
+                    at_us
+                }
             };
             if now.monotonic_us.saturating_sub(began_us) > lease.ttl_ms.saturating_mul(1_000) {
-                return Term::Over;
+                return LeaseState::Over;
             } else if is_own {
-                return Term::Running;
+                return LeaseState::Running;
             }
         }
+
+        // Judge by the time of day.
         match (now.confirmed_ms, now.bounds_ms) {
-            (Some(ms), _) if ms >= expires_ms.saturating_add(Now::SKEW_MS) => Term::Over,
-            (Some(_), _) => Term::Running,
-            (None, Some((earliest_ms, _))) if earliest_ms < expires_ms => Term::Running,
-            (None, _) => Term::InDoubt,
+            (Some(ms), _) if ms >= expires_ms.saturating_add(Now::SKEW_MS) => LeaseState::Over,
+            (Some(_), _) => LeaseState::Running,
+            (None, Some((earliest_ms, _))) if earliest_ms < expires_ms => LeaseState::Running,
+            (None, _) => LeaseState::InDoubt,
         }
     }
 }
@@ -109,7 +138,8 @@ impl Register {
         self.expires_ms.is_some_and(|expires_ms| {
             let now = now();
             now.bounds_ms.is_none_or(|(_, latest)| latest >= expires_ms)
-                || Watch::default().term(expires_ms, self.lease(), &now) != Term::Running
+                || Watch::default().lease_state(expires_ms, self.lease(), &now)
+                    != LeaseState::Running
         })
     }
 }

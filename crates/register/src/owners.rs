@@ -1,4 +1,12 @@
 //! Which votes are a quorum, and which value they report.
+//!
+//! A quorum has_answered, in each deciding ring, a majority of proven voters (see [`Standing`]), or else all
+//! owners that are not removed. A ring that is being filled needs the same, but there learners
+//! count. A vote does not count as a voter's if another vote knows a later generation of its
+//! sender, which may have lost its disk after voting.
+//!
+//! Invariant: any two quorums share an owner that remembers its vote, unless a majority has lost
+//! its disks. So the votes of phase 1 include the last value that was chosen.
 
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted::{self, Bug};
@@ -39,8 +47,8 @@ impl Owners {
 
     /// Returns whether these nodes are a quorum if all of them are voters.
     pub fn could_decide(&self, nodes: &[NodeId]) -> bool {
-        let has = |node| nodes.contains(&node);
-        self.suffice(has, has)
+        let has_answered = |node| nodes.contains(&node);
+        self.suffice(has_answered, has_answered)
     }
 
     /// Returns whether the votes are a quorum: in each ring a majority of proven voters, or all
@@ -51,7 +59,13 @@ impl Owners {
 
     /// Returns the votes as if all voters were proven, if only that makes them a quorum.
     pub fn with_unproven(&self, votes: &[Vote]) -> Option<Vec<Vote>> {
-        votes.iter().find_map(|vote| vote.standing.unproven_floor)?;
+        if votes
+            .iter()
+            .all(|vote| vote.standing.unproven_floor.is_none())
+        {
+            return None;
+        }
+
         let mut trusted = votes.to_vec();
         for vote in &mut trusted {
             vote.standing.unproven_floor = None;
@@ -70,44 +84,58 @@ impl Owners {
 
     /// Returns the slot from which phase 2 must continue, if the votes are a quorum.
     ///
-    /// An old disk may have a value whose delete the others have forgotten. So an owner is heard
-    /// only if those with more recent disks are too few to meet every majority.
+    /// That is the one with the highest accepted ballot. But an old copy of a disk may have a value
+    /// whose delete the others have forgotten, and would revive it. So an owner is ignored if those
+    /// with more recent disks are at least half of each ring, and so intersect every majority.
     pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
+        // Find the highest rank that half of the owners reach.
         let meet_every_majority = |rank: &u64| {
             let reaches = |standing: &Standing| standing.rank() >= Some(*rank);
             self.deciding.iter().all(|ring| {
-                let voters = ring.iter().filter(|node| is_still(votes, **node, reaches));
+                let voters = ring
+                    .iter()
+                    .filter(|node| has_valid_standing(votes, **node, reaches));
                 voters.count() * 2 >= ring.len()
             })
         };
         let ranks = votes.iter().filter_map(|vote| vote.standing.rank());
         let lowest = ranks.filter(meet_every_majority).max();
+
+        // Among vacant slots, the horizon prefers the one with the highest floor.
         let heard = votes.iter().filter(|vote| vote.standing.rank() >= lowest);
         let slots = heard.map(|vote| &vote.slot);
         slots.max_by_key(|slot| (slot.accepted, slot.register.horizon))
     }
 
+    /// Returns whether those votes that satisfy `counts` are a quorum.
     fn is_quorum_of(&self, votes: &[Vote], counts: impl Fn(&Vote) -> bool) -> bool {
-        let has = |node| votes.iter().any(|vote| vote.node == node && counts(vote));
-        self.suffice(has, |node| {
-            has(node) && is_still(votes, node, Standing::counts)
+        let has_answered = |node| votes.iter().any(|vote| vote.node == node && counts(vote));
+        self.suffice(has_answered, |node| {
+            has_answered(node) && has_valid_standing(votes, node, Standing::counts)
         })
     }
 
-    fn suffice(&self, has: impl Fn(NodeId) -> bool, votes: impl Fn(NodeId) -> bool) -> bool {
+    /// Applies the rule for quorums, given which nodes have answered, and which of these are
+    /// voters.
+    fn suffice(
+        &self,
+        has_answered: impl Fn(NodeId) -> bool,
+        is_voter: impl Fn(NodeId) -> bool,
+    ) -> bool {
         let suffice = |ring: &[NodeId], counts: &dyn Fn(NodeId) -> bool| {
             ring.iter().filter(|node| counts(**node)).count() * 2 > ring.len()
                 || ring
                     .iter()
-                    .all(|node| has(*node) || self.removed.contains(node))
+                    .all(|node| has_answered(*node) || self.removed.contains(node))
         };
-        self.deciding.iter().all(|ring| suffice(ring, &votes)) && suffice(&self.filling, &has)
+        self.deciding.iter().all(|ring| suffice(ring, &is_voter))
+            && suffice(&self.filling, &has_answered)
     }
 }
 
-/// Returns whether the node has answered with such a standing, and no other one knows that it may
-/// have lost its memory since.
-fn is_still(votes: &[Vote], node: NodeId, is: impl Fn(&Standing) -> bool) -> bool {
+/// Returns whether `node` has voted with a standing that satisfies `is`, and no other vote knows a
+/// later generation of it.
+fn has_valid_standing(votes: &[Vote], node: NodeId, is: impl Fn(&Standing) -> bool) -> bool {
     let own = votes.iter().find(|vote| vote.node == node);
     own.is_some_and(|Vote { standing, .. }| {
         let knows_later =

@@ -1,4 +1,12 @@
-//! The answers that a register keeps for repeats: the last one of each slot.
+//! Receipts: the answers that a register keeps, so that a repeated write is applied only once.
+//!
+//! A caller numbers its writes within a *slot* ([`Command::slot`]; not the acceptor's `Slot`), or
+//! uses a plain idempotency key, which is a slot with the number 0. The register keeps the last
+//! answer of each slot as part of its value, so every proposer finds it. Receipts are forgotten
+//! after two idempotency windows, or when there are too many; the register notes up to which time.
+//!
+//! Invariant: an attempt that is known to be a repeat, or that a repeat has overtaken, is never
+//! applied a second time. If its receipt may have been forgotten, its outcome is unknown.
 
 use bytes::Bytes;
 use dynamokv_storage::planted::{self, Bug};
@@ -7,10 +15,12 @@ use prost::Message;
 use crate::{Command, Now, Outcome, Verdict};
 
 const SLOTS_MAX: usize = 1_024;
-/// Each round writes all answers again, so the longer ones share a limit.
+/// Answers up to this size are always kept whole.
 const SHORT_BYTES_MAX: usize = 64;
+/// Limit of all longer answers together, since each round writes all answers again.
 const LONG_BYTES_MAX: usize = 64 << 10;
-/// The time of what happens while a proposer knows none. The next one that does corrects it.
+/// The timestamp that a proposer uses if it does not know the time. It lies in the future, so
+/// nothing is forgotten early, until [`Receipts::age`] replaces it.
 pub(crate) const UNDATED: u64 = u64::MAX;
 
 #[derive(Clone, PartialEq, Message)]
@@ -34,7 +44,7 @@ struct Receipt {
     number: u64,
     #[prost(fixed64, tag = "3")]
     id: u64,
-    /// The latest that the time of day was.
+    /// An upper bound of the time at which the answer was given.
     #[prost(uint64, tag = "4")]
     time_ms: u64,
     /// Whether other attempts may still be on their way.
@@ -45,6 +55,7 @@ struct Receipt {
 }
 
 impl Receipts {
+    /// Creates receipts that know nothing of the writes up to this time.
     pub(crate) fn after(forgotten_ms: u64) -> Self {
         Self {
             forgotten_ms,
@@ -52,7 +63,8 @@ impl Receipts {
         }
     }
 
-    /// Returns whether the receipts began two windows ago, or have filled all slots since.
+    /// Returns whether receipts from before the first one would be forgotten by now: two windows
+    /// have passed since, or all slots are in use.
     pub(crate) fn has_outlasted_repeats(&self, now: &Now) -> bool {
         let end_ms = self.forgotten_ms.saturating_add(now.kept_ms());
         Some(end_ms) < now.confirmed_ms || self.kept.len() >= SLOTS_MAX
@@ -63,11 +75,13 @@ impl Receipts {
         let (Some(confirmed_ms), Some((_, latest_ms))) = (now.confirmed_ms, now.bounds_ms) else {
             return;
         };
+
         self.forgotten_ms = self.forgotten_ms.min(latest_ms);
         self.forgotten_repeat_ms = self.forgotten_repeat_ms.min(latest_ms);
         for receipt in &mut self.kept {
             receipt.time_ms = receipt.time_ms.min(latest_ms);
         }
+
         let is_old = |at: &mut Receipt| Some(at.time_ms) < now.forgettable_ms();
         let old = self.kept.extract_if(.., is_old);
         if let Some(is_repeated) = old.map(|receipt| receipt.is_repeated).max() {
@@ -87,27 +101,25 @@ impl Receipts {
     pub(crate) fn find(&self, command: &Command, was_proposed: bool, now: &Now) -> Option<Outcome> {
         let unknown = || Outcome::new(Verdict::Unknown, 0);
         let Some(receipt) = self.kept.iter().find(|at| Some(at.slot) == command.slot) else {
-            let may_be_forgotten = if command.is_repeat || was_proposed {
-                // After a leap forward, the first attempt seems younger than what was forgotten.
-                let is_beyond_window = command.first_ms.saturating_add(now.window_ms) < now.ms;
-                let may_have_leapt = now.confirmed_ms.is_none() && self.kept.len() >= SLOTS_MAX;
-                self.forgotten_ms > 0
-                    && (command.first_ms <= self.forgotten_ms || is_beyond_window || may_have_leapt)
-            } else {
-                (1..=self.forgotten_repeat_ms).contains(&command.first_ms)
-            };
-            return may_be_forgotten.then(unknown);
+            return self
+                .may_have_forgotten(command, was_proposed, now)
+                .then(unknown);
         };
+
+        // A higher number is a new write. The answer to a lower one was overwritten.
         if receipt.number != command.number {
             return (receipt.number > command.number).then(unknown);
         }
+
         let is_same = receipt.id == command.id || command.call.is_settle();
         match receipt.outcome.verdict() {
             Verdict::Applied if !is_same => Some(Outcome::new(Verdict::Reused, 0)),
             Verdict::Applied | Verdict::Settled => Some(receipt.outcome.clone()),
-            // Another write may follow a refusal under the same plain key, so settling goes on.
+            // A refusal does not use up a plain key, so a write with it could still be applied. The
+            // settlement must run, and leave its own receipt.
             _ if command.number == 0 && command.call.is_settle() => None,
-            // So may the same put, as programs wait for a lock, unless attempts may be on their way.
+            // A program that waits for a lock sends the same put with the same plain key until it
+            // succeeds. So the refusal binds only what may be an attempt of the refused request.
             Verdict::VersionDiffers | Verdict::NoValue => {
                 let is_attempt = command.number > 0
                     || command.is_repeat
@@ -119,7 +131,22 @@ impl Receipts {
         }
     }
 
-    /// Notes a repeat that has got the answer of its slot. Returns whether that is news.
+    /// Returns whether another attempt of a command without a receipt may have had one.
+    fn may_have_forgotten(&self, command: &Command, was_proposed: bool, now: &Now) -> bool {
+        if !command.is_repeat && !was_proposed {
+            // A first attempt can only have been overtaken by its own repeat.
+            return (1..=self.forgotten_repeat_ms).contains(&command.first_ms);
+        }
+
+        let is_beyond_window = command.first_ms.saturating_add(now.window_ms) < now.ms;
+        // After the clock has leapt ahead, the first attempt seems younger than the receipts that
+        // were evicted, even if its own is among them.
+        let may_have_leapt = now.confirmed_ms.is_none() && self.kept.len() >= SLOTS_MAX;
+        self.forgotten_ms > 0
+            && (command.first_ms <= self.forgotten_ms || is_beyond_window || may_have_leapt)
+    }
+
+    /// Marks the receipt of a command as repeated. Returns whether that has changed it.
     pub(crate) fn note_repeat(&mut self, command: &Command) -> bool {
         let is_own =
             |at: &&mut Receipt| (Some(at.slot), at.number) == (command.slot, command.number);
@@ -127,21 +154,27 @@ impl Receipts {
         receipt.is_some_and(|receipt| !std::mem::replace(&mut receipt.is_repeated, true))
     }
 
+    /// Stores the answer to a command, in place of the last one of its slot.
     pub(crate) fn keep(&mut self, slot: u64, command: &Command, outcome: Outcome, now: &Now) {
         if outcome.verdict() == Verdict::Settled && planted::is(Bug::SettlementNotKept) {
             return;
         }
+
+        // The new receipt inherits `is_repeated`: late attempts of the slot's previous write are
+        // recognized only by its higher number.
         let last = self.kept.iter().position(|receipt| receipt.slot == slot);
         let last = last.map(|at| self.kept.remove(at));
         let follows_repeat = last.is_some_and(|last| last.is_repeated && last.number > 0);
+
         if self.kept.len() >= SLOTS_MAX {
-            // A first attempt that arrives after its repeat must still find the answer. So repeats
-            // stay longer, in up to half of the slots.
+            // Evict the oldest receipt. Those of repeats are spared, in up to half of the slots,
+            // since a first attempt that arrives after its repeat must still find the answer.
             let mut older_half = self.kept.iter().take(SLOTS_MAX / 2);
             let oldest = older_half.position(|receipt| !receipt.is_repeated);
             let gone = self.kept.remove(oldest.unwrap_or(0));
             self.forget(gone.time_ms, gone.is_repeated);
         }
+
         let is_long = outcome.answer.len() > SHORT_BYTES_MAX;
         self.kept.push(Receipt {
             slot,

@@ -1,4 +1,16 @@
-//! What the commands of one round do to the value that phase 1 has found.
+//! The step between the two phases of CASPaxos: turns the value that phase 1 has found into the
+//! value that phase 2 proposes. It sends and stores nothing.
+//!
+//! 1. [`Round::new`] forgets old receipts, and deletes the value if its ttl is over.
+//! 2. [`Round::apply`] takes one command after another. A repeat gets the answer from its receipt.
+//!    Any other command runs its function on the value so far; a write leaves a receipt.
+//! 3. [`Round::finish`] returns the value to propose.
+//!
+//! Until all owners know receipts, a round has one command, and recognizes repeats by
+//! [`Register::recent`].
+//!
+//! Invariant: each write gets a version that is at least the ballot, and above all earlier versions
+//! of the key. Its receipt is part of the same value, so both are chosen or neither.
 
 use bytes::Bytes;
 use dynamokv_storage::planted::{self, Bug};
@@ -6,21 +18,43 @@ use prost::DecodeError;
 
 use crate::content::Content;
 use crate::functions::{Call, Effect, Functions, Ttl};
-use crate::lease::{Lease, Term};
+use crate::lease::{Lease, LeaseState};
 use crate::receipts::{Receipts, UNDATED};
 use crate::{Command, Decision, Now, Outcome, Register, Verdict, Watch, Write};
 
 /// Applies commands in order, each with a version and an answer of its own. The answers hold once
 /// a quorum has accepted the [result](Self::finish).
 pub struct Round {
+    /// The value from phase 1, which is proposed again if nothing changes.
     found: Register,
+    /// The value after the commands so far.
     content: Content,
     now: Now,
     next_version: u64,
     is_expiry_in_doubt: bool,
     is_changed: bool,
-    /// The last read, whose answer may be as large as the value.
-    read: Option<(Call, Outcome)>,
+    /// Equal reads in a row share one answer, which may be as large as the value.
+    last_read: Option<CachedRead>,
+}
+
+struct CachedRead {
+    call: Call,
+    outcome: Outcome,
+}
+
+/// What a function writes.
+struct Update {
+    /// `None` if only version and ttl change.
+    value: Option<NewValue>,
+    version: u64,
+    ttl: Ttl,
+    answer: Bytes,
+}
+
+struct NewValue {
+    body: Option<Bytes>,
+    content_type: Option<String>,
+    time_ms: u64,
 }
 
 impl Round {
@@ -38,24 +72,30 @@ impl Round {
     ) -> Result<Self, DecodeError> {
         let mut content = Content::unpack(found.clone())?;
         let register = &mut content.register;
+
+        // Begin to keep receipts, and forget the old ones.
         if has_receipts && content.receipts.is_none() {
             content.receipts = Some(Receipts::after(forgotten_before(register, &now)));
         }
         if let Some(receipts) = &mut content.receipts {
             receipts.age(&now);
-            // The writes from before the first receipt are known for as long.
+            // `recent` recognizes the writes from before the first receipt, so it stays for as long
+            // as their receipts would.
             if receipts.has_outlasted_repeats(&now) {
                 register.recent.clear();
             }
         }
-        let term = register
+
+        // Delete the value if its lease is over.
+        let lease_state = register
             .expires_ms
-            .map(|ms| watch.term(ms, content.lease, &now));
-        let is_changed = term == Some(Term::Over);
+            .map(|ms| watch.lease_state(ms, content.lease, &now));
+        let is_changed = lease_state == Some(LeaseState::Over);
         if is_changed {
             register.expire(u64::MAX);
             content.lease = None;
         }
+
         let next_version = match planted::is(Bug::VersionsNotPromised) {
             true => ballot,
             false => ballot.max(found.version.saturating_add(1)),
@@ -65,9 +105,9 @@ impl Round {
             content,
             now,
             next_version,
-            is_expiry_in_doubt: term == Some(Term::InDoubt),
+            is_expiry_in_doubt: lease_state == Some(LeaseState::InDoubt),
             is_changed,
-            read: None,
+            last_read: None,
         })
     }
 
@@ -92,15 +132,11 @@ impl Round {
         functions: &mut Functions<'_>,
     ) -> Outcome {
         let Some(slot) = command.slot else {
-            if self.is_expiry_in_doubt {
-                return Outcome::new(Verdict::ExpiryInDoubt, 0);
-            }
-            let known = self.read.take().filter(|(call, _)| *call == command.call);
-            let read =
-                known.unwrap_or_else(|| (command.call.clone(), self.run(command, functions)));
-            return self.read.insert(read).1.clone();
+            return self.read(command, functions);
         };
-        self.read = None;
+        self.last_read = None;
+
+        // If an earlier attempt has fixed the answer, return that.
         let mut recent = self.content.register.recent.iter();
         let earlier = recent.find(|write| write.id == command.id);
         let Some(receipts) = &mut self.content.receipts else {
@@ -115,6 +151,9 @@ impl Round {
             self.is_changed |= command.is_repeat && receipts.note_repeat(command);
             return known;
         }
+
+        // Run the function. A refusal needs a receipt only if another attempt may arrive, which
+        // could otherwise be applied after the caller was told "not applied".
         let outcome = self.run(command, functions);
         let is_kept = match outcome.verdict() {
             Verdict::Applied => true,
@@ -138,14 +177,34 @@ impl Round {
         if !self.is_changed {
             return self.found;
         }
+
         let register = &mut self.content.register;
         if register.body.is_none() && self.content.receipts.is_some() {
-            // It is forgotten two windows after this time, and its receipts with it.
+            // A deleted register is forgotten two windows after `time_ms`. An older time would take
+            // the receipts of this round with it too early.
             register.time_ms = self.now.ms;
         }
         self.content.pack()
     }
 
+    /// Answers a command that has no slot.
+    fn read(&mut self, command: &Command, functions: &mut Functions<'_>) -> Outcome {
+        if self.is_expiry_in_doubt {
+            return Outcome::new(Verdict::ExpiryInDoubt, 0);
+        }
+
+        let cached = self
+            .last_read
+            .take()
+            .filter(|read| read.call == command.call);
+        let read = cached.unwrap_or_else(|| CachedRead {
+            call: command.call.clone(),
+            outcome: self.run(command, functions),
+        });
+        self.last_read.insert(read).outcome.clone()
+    }
+
+    /// Applies a write to a register that recognizes repeats only by its recent writes.
     fn apply_without_receipts(
         &mut self,
         command: &Command,
@@ -158,9 +217,11 @@ impl Round {
             is_repeated: command.is_repeat,
             ..Write::default()
         };
+
         match write.decide(&self.content.register, self.next_version, proposed) {
             Decision::Applied(version) => Outcome::new(Verdict::Applied, version),
             Decision::Unknown => Outcome::new(Verdict::Unknown, 0),
+            // The function checks the same condition, and words the refusal.
             Decision::Refuse => self.run(command, functions),
             Decision::Apply(after) => {
                 let outcome = self.run(command, functions);
@@ -174,6 +235,7 @@ impl Round {
         }
     }
 
+    /// Runs the function of a command, and carries out its effect.
     fn run(&mut self, command: &Command, functions: &mut Functions<'_>) -> Outcome {
         let register = &self.content.register;
         let present = register.present_version();
@@ -181,26 +243,54 @@ impl Round {
             answer,
             ..Outcome::new(verdict, present)
         };
-        let mut time_ms = self.now.ms;
-        let mut version = self.next_version;
-        let (value, ttl, answer) = match functions(&command.call, register) {
+
+        let update = match functions(&command.call, register) {
             Effect::Refuse(verdict, answer) => return unchanged(verdict, answer),
             Effect::Answer(answer) => return unchanged(Verdict::Applied, answer),
-            Effect::Renew(ttl) => (None, ttl, Bytes::new()),
+            Effect::Renew(ttl) => Update {
+                value: None,
+                version: self.next_version,
+                ttl,
+                answer: Bytes::new(),
+            },
             Effect::Write {
                 body,
                 content_type,
                 ttl,
                 answer,
-            } => (Some((body, content_type)), ttl, answer),
-            Effect::Restore(old, answer) => {
-                time_ms = Some(old.time_ms).filter(|ms| *ms > 0).unwrap_or(time_ms);
-                version = version.max(old.version.saturating_add(1));
-                let ttl = old.expires_ms.map_or(Ttl::Never, Ttl::Until);
-                (Some((old.body, old.content_type)), ttl, answer)
-            }
+            } => Update {
+                value: Some(NewValue {
+                    body,
+                    content_type,
+                    time_ms: self.now.ms,
+                }),
+                version: self.next_version,
+                ttl,
+                answer,
+            },
+            Effect::Restore(old, answer) => Update {
+                value: Some(NewValue {
+                    body: old.body,
+                    content_type: old.content_type,
+                    time_ms: match old.time_ms {
+                        0 => self.now.ms,
+                        time_ms => time_ms,
+                    },
+                }),
+                version: self.next_version.max(old.version.saturating_add(1)),
+                ttl: old.expires_ms.map_or(Ttl::Never, Ttl::Until),
+                answer,
+            },
         };
-        let (expires_ms, lease) = match (ttl, self.now.bounds_ms) {
+        self.write(update)
+    }
+
+    /// Gives the register a new version, unless that has a ttl and the time is not known.
+    fn write(&mut self, update: Update) -> Outcome {
+        let register = &mut self.content.register;
+
+        // Of the bounds of the present time, take the one that makes the lease longer.
+        let (expires_ms, lease) = match (update.ttl, self.now.bounds_ms) {
             (Ttl::Keep, _) => (register.expires_ms, self.content.lease),
             (Ttl::Never, _) => (None, None),
             (Ttl::Millis(ms), Some((_, latest_ms))) => (
@@ -212,37 +302,43 @@ impl Round {
                 Some(Lease::grant(end_ms.saturating_sub(earliest_ms), &self.now)),
             ),
             (Ttl::Millis(_) | Ttl::Until(_), None) => {
-                return Outcome::new(Verdict::NoTime, present);
+                return Outcome::new(Verdict::NoTime, register.present_version());
             }
         };
-        let register = &mut self.content.register;
-        if let Some(value) = value {
-            (register.body, register.content_type) = value;
-            register.time_ms = time_ms;
+
+        if let Some(value) = update.value {
+            register.body = value.body;
+            register.content_type = value.content_type;
+            register.time_ms = value.time_ms;
         }
-        register.version = version;
+        register.version = update.version;
         register.expires_ms = expires_ms;
-        self.next_version = version.saturating_add(1);
-        self.is_expiry_in_doubt &= ttl == Ttl::Keep;
         self.content.lease = lease;
+
+        self.next_version = update.version.saturating_add(1);
+        self.is_expiry_in_doubt &= update.ttl == Ttl::Keep;
         self.is_changed = true;
+
         Outcome {
-            answer,
+            answer: update.answer,
             expires_ms,
             ..Outcome::new(Verdict::Applied, register.version)
         }
     }
 }
 
-/// Returns the latest time of a write that a register without receipts may have had.
+/// Returns an upper bound of the time of the last write to a register without receipts. Repeats of
+/// writes up to that time cannot rely on a missing receipt.
 fn forgotten_before(register: &Register, now: &Now) -> u64 {
     match (register.version, register.horizon) {
+        // The key was never written.
         (0, 0) => 0,
-        // Registers of its partition were forgotten, each over a window after its last answer.
+        // The key has no record, but its partition has a floor, so it may have been deleted and
+        // forgotten. That happens more than a window after its last write.
         (0, _) => now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| {
             latest_ms.saturating_sub(now.window_ms)
         }),
-        // A touch has left no time.
+        // A touch renews the ttl without changing `time_ms`, so one may have happened just now.
         _ if register.expires_ms.is_some() => now.bounds_ms.map_or(UNDATED, |bounds| bounds.1),
         _ => register.time_ms.saturating_add(Now::SKEW_MS),
     }

@@ -1,7 +1,10 @@
 //! The value of a register, and one owner's promise and vote for it.
 //!
-//! A ballot is a plain number. An owner promises each number once, so at most one proposer gets a
-//! quorum for it.
+//! These are the acceptor's rules of Paxos. In phase 1 an owner promises a ballot if it is above
+//! all that it has promised. In phase 2 it accepts a value unless it has promised a higher ballot.
+//!
+//! Invariant: an owner promises each ballot once, so at most one proposer gets a quorum for it.
+//! That is why a ballot can be a plain number, without the id of its proposer.
 
 use bytes::Bytes;
 use dynamokv_storage::planted::{self, Bug};
@@ -12,7 +15,8 @@ use crate::Listed;
 /// The value on which the owners of a key agree.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Register {
-    /// The version of the last write, from the ballot of its round on; 0 if none is known.
+    /// The version of the last write, which is at least the ballot of its round; 0 if none is
+    /// known.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// The bytes; `None` if the key does not exist. See also [`value`](Self::value).
@@ -114,6 +118,7 @@ impl Slot {
             self.accepted = ballot;
             self.register.clone_from(register);
         }
+        // A message that arrives twice is granted twice.
         self.accepted == ballot
     }
 

@@ -1,4 +1,10 @@
-//! What an owner knows of a whole partition.
+//! What an owner knows of a whole partition: whether its own votes count, and which are outdated.
+//!
+//! An owner that may have lost data raises its *generation*, and tells a quorum before it votes
+//! again. Every vote carries the generations that its sender knows, so a proposer notices a vote
+//! from before the loss.
+//!
+//! Invariant: merging standings never lowers a floor or a generation, and never makes a voter.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +39,8 @@ impl Standing {
         self.is_voter && self.unproven_floor.is_none()
     }
 
-    /// Orders owners by how recent their disks are known to be: learners, then unproven voters by
-    /// the registers that they had forgotten, then proven voters.
+    /// Orders owners by how recent their disks are known to be: learners lowest, then unproven
+    /// voters by the floor at their start, which rises with time, then proven voters.
     pub(crate) fn rank(&self) -> Option<u64> {
         self.is_voter
             .then(|| self.unproven_floor.unwrap_or(u64::MAX))

@@ -1,4 +1,7 @@
 //! What an owner knows of the registers of a partition without reading them.
+//!
+//! The digest is the XOR of a hash of each key with its ballots, so a write updates it in constant
+//! time. Two indexes by time have the registers that expire, and those that are deleted.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +23,19 @@ pub struct Outline {
     pub deleted: Vec<Listed>,
 }
 
-/// The ballots of keys, by a time.
-type Index = BTreeMap<(u64, Bytes), (u64, u64)>;
+type Index = BTreeMap<TimedKey, SlotBallots>;
+
+/// A key with the time of its expiry or delete, by which it sorts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TimedKey {
+    ms: u64,
+    key: Bytes,
+}
+
+struct SlotBallots {
+    promised: u64,
+    accepted: u64,
+}
 
 #[derive(Default)]
 pub(crate) struct Summary {
@@ -33,7 +47,11 @@ pub(crate) struct Summary {
 impl Summary {
     pub(crate) fn insert(&mut self, listed: &Listed) {
         if let Some((index, entry)) = self.toggle(listed) {
-            index.insert(entry, (listed.promised, listed.accepted));
+            let ballots = SlotBallots {
+                promised: listed.promised,
+                accepted: listed.accepted,
+            };
+            index.insert(entry, ballots);
         }
     }
 
@@ -44,16 +62,19 @@ impl Summary {
     }
 
     /// Adds a register to the digest or takes it out, and returns its place in an index.
-    fn toggle(&mut self, listed: &Listed) -> Option<(&mut Index, (u64, Bytes))> {
+    fn toggle(&mut self, listed: &Listed) -> Option<(&mut Index, TimedKey)> {
         let of_key = xxh3_64_with_seed(&listed.key, listed.promised);
         self.digest ^= mix(of_key, listed.accepted);
+
         let (index, ms) = match listed.deleted_ms {
             Some(ms) => (&mut self.deleted, ms),
             None => (&mut self.expiring, listed.expires_ms?),
         };
-        Some((index, (ms, listed.key.clone())))
+        let key = listed.key.clone();
+        Some((index, TimedKey { ms, key }))
     }
 
+    /// See [`Acceptor::outline`](crate::Acceptor::outline).
     pub(crate) fn outline(&self, standing: &Standing, due_ms: Option<(u64, u64)>) -> Outline {
         let generations = standing.generations.iter();
         let numbers = generations.flat_map(|(node, generation)| [*node, *generation]);
@@ -61,13 +82,14 @@ impl Summary {
             digest: numbers.fold(mix(self.digest, standing.floor), mix),
             ..Outline::default()
         };
+
         if let Some((expired_ms, deleted_ms)) = due_ms {
-            let expired = page(&self.expiring, expired_ms).map(|((_, key), _)| key.clone());
-            let deleted = page(&self.deleted, deleted_ms).map(|((ms, key), ballots)| Listed {
-                key: key.clone(),
-                promised: ballots.0,
-                accepted: ballots.1,
-                deleted_ms: Some(*ms),
+            let expired = page(&self.expiring, expired_ms).map(|(entry, _)| entry.key.clone());
+            let deleted = page(&self.deleted, deleted_ms).map(|(entry, ballots)| Listed {
+                key: entry.key.clone(),
+                promised: ballots.promised,
+                accepted: ballots.accepted,
+                deleted_ms: Some(entry.ms),
                 expires_ms: None,
             });
             outline.expired = expired.collect();
@@ -77,11 +99,12 @@ impl Summary {
     }
 }
 
-fn page(index: &Index, until_ms: u64) -> impl Iterator<Item = (&(u64, Bytes), &(u64, u64))> {
+/// Returns the oldest entries up to a time, as many as fit into a page.
+fn page(index: &Index, until_ms: u64) -> impl Iterator<Item = (&TimedKey, &SlotBallots)> {
     let mut key_bytes = 0;
-    let due = index.iter().take_while(move |((ms, key), _)| {
-        key_bytes += key.len();
-        *ms <= until_ms && key_bytes <= PAGE_KEY_BYTES
+    let due = index.iter().take_while(move |(entry, _)| {
+        key_bytes += entry.key.len();
+        entry.ms <= until_ms && key_bytes <= PAGE_KEY_BYTES
     });
     due.take(PAGE_ITEMS)
 }

@@ -1,4 +1,8 @@
-//! What a write does to the value that phase 1 has found.
+//! What a single write does to a register that has no receipts.
+//!
+//! The register lists the ids of its last writes. A write that finds its id there was applied
+//! before. If it does not, but another attempt may have dropped out of the list or may still
+//! arrive, its outcome is unknown: it is never applied twice.
 
 use bytes::Bytes;
 use dynamokv_storage::planted::{self, Bug};
@@ -49,8 +53,10 @@ impl Write {
         if let Some(earlier) = earlier.filter(|_| !planted::is(Bug::OwnWriteOverlooked)) {
             return Decision::Applied(earlier.version);
         }
+
         let present = found.present_version();
-        // A version never returns, so no attempt was applied while the key still has it.
+        // Versions only rise. So if the key still has the version of the condition, no attempt was
+        // applied, and the condition lets at most one succeed.
         let is_untouched = present > 0 && self.if_version == Some(present);
         let is_in_doubt = self.is_repeated || proposed.is_some_and(|at| at <= found.horizon);
         if is_in_doubt && !is_untouched {

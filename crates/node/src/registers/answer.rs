@@ -1,4 +1,10 @@
 //! Answers proposers, as an owner of registers.
+//!
+//! A request is admitted if this node owns the partition, is not in quarantine, and is in no later
+//! [`epoch`] than the sender. The acceptor then carries it out.
+//!
+//! Invariant: a vote leaves this node only after an fsync of all that it tells. Otherwise a crash
+//! could undo a promise on which a proposer relies.
 
 use std::sync::Arc;
 
@@ -10,8 +16,8 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq};
 use prost::{DecodeError, Message};
 
+use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
-use super::peers::epoch;
 use super::{Registers, forward};
 use crate::base::keyspaces::OTHER_INCARNATION;
 
@@ -25,8 +31,9 @@ pub(crate) async fn encoded(
     let request = Request::decode(encoded.clone()).map_err(malformed)?;
     if request.action.is_none() {
         let question = Question::decode(encoded).map_err(malformed)?;
-        return Box::pin(reply(registers, fence, question)).await;
+        return Box::pin(answer_question(registers, fence, question)).await;
     }
+
     let answered = answer(registers, fence, &request);
     let response = match request.action {
         // Boxed, so that the future of a vote stays small.
@@ -38,13 +45,15 @@ pub(crate) async fn encoded(
     Ok(response.encode_to_vec().into())
 }
 
-async fn reply(
+/// Answers a request that is no part of the acceptor's protocol.
+async fn answer_question(
     registers: &Arc<Registers>,
     fence: Fence,
     question: Question,
 ) -> Result<Bytes, ReplicaError> {
     let ring = Arc::clone(&registers.cluster.view().current);
     let admit = |partition| admit(registers, fence, question.epoch, partition);
+
     Ok(match question.subject.ok_or_else(unknown)? {
         Subject::Submit(submit) => {
             let key = ObjectKey::decode(&submit.key)?;
@@ -86,6 +95,7 @@ pub(super) async fn answer(
     Ok(response)
 }
 
+/// Returns the response, and the write that must be synced before it is sent.
 fn carry_out(
     registers: &Registers,
     fence: Fence,
@@ -95,35 +105,44 @@ fn carry_out(
     let view = registers.cluster.view();
     let ring = view.current.as_ref();
     let admit = |partition| admit(registers, fence, request.epoch, partition);
+
     let action = request.action.as_ref().ok_or_else(unknown)?;
     match action {
         Action::Read(proposal) | Action::Prepare(proposal) | Action::Accept(proposal) => {
             let key = ObjectKey::decode(&proposal.key)?;
             let ballot = proposal.ballot;
             let partition = ring.partition_of(key.token());
+
             let usage = |slot: &Slot| Usage::of_values(&key, slot.register.value());
             let mut before = Usage::default();
             let (mut response, written) = acceptor.update(partition, &key, |slot| {
                 before = usage(slot);
-                // Under the lock, so that a survey of a later epoch misses nothing of this one.
+
+                // The epoch is checked under the partition's lock. Otherwise a vote of this epoch
+                // could be stored after a survey of the next one, which would miss it.
                 admit(partition)?;
-                // Likewise, so that no vote in an incarnation follows one in the next.
+                // So is the keyspace, or a vote from before a clear could follow one from after it.
                 if registers.keyspaces.find(key.keyspace()).0.is_ne()
                     || !registers.keyspaces.is_known()
                 {
                     return Err(ReplicaError::Failed(OTHER_INCARNATION.to_owned()));
                 }
+
                 Ok(match action {
                     Action::Prepare(_) => slot.prepare(ballot),
                     Action::Accept(_) => slot.accept(ballot, &proposal.register),
                     _ => true,
                 })
             })?;
+
             registers
                 .metadata
                 .quotas
                 .resized(&key, before, usage(&response.slot));
             registers.ballots.see(response.slot.promised);
+
+            // The proposer needs no value if it is outbid, or has named the ballot of that value. A
+            // refusal promises nothing, so it needs no sync.
             if response.is_outbid || response.slot.accepted == ballot {
                 response.slot.register = Register::default();
             }
@@ -146,18 +165,20 @@ fn carry_out(
     }
 }
 
+/// Checks that this node may act as an owner of the partition for this sender.
 fn admit(
     registers: &Registers,
     fence: Fence,
-    theirs: u64,
+    senders_epoch: u64,
     partition: PartitionId,
 ) -> Result<(), ReplicaError> {
     let view = registers.cluster.view();
     view.fence.admit(&fence, view.required)?;
-    if theirs < epoch(&view) {
+    if senders_epoch < epoch(&view) {
         let required = view.required;
         return Err(Refusal::StaleRing { required }.into());
     }
+
     let mut rings = [Some(&view.current), view.next.as_ref()]
         .into_iter()
         .flatten();

@@ -14,8 +14,10 @@ pub(super) const FIRST_MAX: u64 = 1 << 52;
 /// proposer is usually high enough. A wrong clock costs an attempt, never safety.
 pub(super) struct Ballots {
     began: Instant,
+    /// The ballot at the time `began`.
     offset: AtomicU64,
     seed: u64,
+    /// Number of random numbers so far.
     drawn: AtomicU64,
 }
 

@@ -1,4 +1,8 @@
 //! Applies the commands of one attempt at a round.
+//!
+//! The commands run in order, until the round is full or its Redis programs have used up their
+//! time. The rest wait for the next round. Nothing is stored here, so a batch can be discarded and
+//! applied again.
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::Error;
@@ -15,26 +19,37 @@ const WORK_MAX: u64 = 5_000_000;
 /// A command in the queue of its key.
 #[derive(Clone)]
 pub(super) struct Queued {
+    /// Its place in the order of arrival at this queue.
     pub(super) number: u64,
     pub(super) command: Command,
     /// The first ballot at which it was sent in phase 2.
     pub(super) proposed: Option<u64>,
 }
 
+/// The outcome of a command in the queue.
+#[derive(Clone)]
+pub(super) struct QueuedOutcome {
+    /// See [`Queued::number`].
+    pub(super) number: u64,
+    pub(super) outcome: Outcome,
+}
+
 /// The result of the first commands of a queue.
-pub(super) struct Batch {
-    /// By the numbers of the commands.
-    pub(super) outcomes: Vec<(u64, Outcome)>,
+pub(super) struct AppliedBatch {
+    /// In the order of the queue.
+    pub(super) outcomes: Vec<QueuedOutcome>,
     pub(super) is_changed: bool,
     /// Whether the last command was refused because it has exceeded its allowance.
     pub(super) has_exceeded: bool,
+    /// The value to propose.
     pub(super) register: Register,
 }
 
-impl Batch {
+impl AppliedBatch {
     /// Applies commands to what was found. Each program gets the allowance.
     pub(super) fn apply<'a>(
-        (registers, key): (&Registers, &ObjectKey),
+        registers: &Registers,
+        key: &ObjectKey,
         found: Register,
         ballot: u64,
         watch: &mut Watch,
@@ -53,15 +68,27 @@ impl Batch {
                 if call.name != programs::NAME {
                     return call.apply(found);
                 }
-                let input = (&call.argument, found);
-                let applied = programs::apply(registers, key, &now, input, allowance, &mut work);
+
+                let applied = programs::apply(
+                    registers,
+                    key,
+                    &now,
+                    &call.argument,
+                    found,
+                    allowance,
+                    &mut work,
+                );
                 applied.unwrap_or_else(|exceeded| {
                     has_exceeded = true;
                     programs::refusal(Failure::malformed(exceeded.to_string()))
                 })
             };
+
             let outcome = round.apply_with(&queued.command, queued.proposed, functions);
-            outcomes.push((queued.number, outcome));
+            outcomes.push(QueuedOutcome {
+                number: queued.number,
+                outcome,
+            });
             if has_exceeded || work > WORK_MAX {
                 break;
             }

@@ -1,9 +1,15 @@
-//! Makes this node a voter in partitions that it gains, or of which it may have lost something. That
-//! is so after every start.
+//! Makes this node a proven voter in partitions that it gains, or in which it may have lost
+//! promises or values. That is so after every start, since its disk may be an old copy.
 //!
-//! 1. A quorum learns its new generation, which voids its earlier votes that are still on their way.
-//! 2. It takes over their floors.
-//! 3. A round writes each register again whose ballots differ, above every promise.
+//! 1. It raises its *generation*, and a quorum stores that. Proposers then ignore its earlier
+//!    votes, which may still be on their way.
+//! 2. It takes over the highest *floor* of the other owners: the promise for keys without a record.
+//! 3. For each register whose ballots differ among the owners, it runs a round that writes the
+//!    present value again, at a ballot above every promise.
+//! 4. It promotes itself, unless it has lost data again or the quorums have changed meanwhile.
+//!
+//! Invariant: the votes of this node count again only after it has all that a quorum had accepted
+//! when the catch-up began. A majority that includes it could otherwise miss a chosen value.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +20,14 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
-use super::peers::{epoch, sorted_owners};
+use super::electorate::{epoch, sorted_owners};
 use super::survey::{Survey, groups};
 use super::{Registers, has_registers};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
 const RETRY: Duration = Duration::from_millis(500);
+/// The subject of the problem that a failing catch-up reports.
 const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
@@ -37,8 +44,8 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
     }
 }
 
-/// Gossips whether this node may lack registers that it owns. One that has only restarted has them.
-/// O(partitions).
+/// Gossips whether this node is a learner in any partition that it owns. An unproven voter, which
+/// has only restarted, is not. O(partitions).
 pub(crate) fn gossip_standing(registers: &Registers) {
     let view = registers.cluster.view();
     let mut owned = view
@@ -48,6 +55,7 @@ pub(crate) fn gossip_standing(registers: &Registers) {
     let is_learner = !registers.keyspaces.is_known()
         || registers.keyspaces.serves_linearizable()
             && owned.any(|id| !registers.acceptor.is_voter(id).unwrap_or(false));
+
     let value = if is_learner && view.current.contains(registers.me) {
         "1"
     } else {
@@ -65,6 +73,7 @@ pub(crate) fn behind(registers: &Registers, view: &View) -> Vec<PartitionId> {
     if !registers.keyspaces.has_linearizable() {
         return Vec::new();
     }
+
     let is_behind = |id: &PartitionId| {
         let token = view.current.range_of(*id).first;
         let votes = || registers.acceptor.counts(*id).unwrap_or(false);
@@ -81,8 +90,9 @@ pub(crate) fn unusable(registers: &Registers, view: &View) -> Vec<PartitionId> {
     partitions
 }
 
-/// Completes when a majority of the next ring has every register of the partitions that this node
-/// shares with other owners than before. Owners that stay do this too: there may be no new one.
+/// Catches up with this node's partitions in the next ring whose owners change, and tries until it
+/// succeeds. A majority of the next ring then has all their registers. Owners that stay do this
+/// too, since a change that only removes owners has no new one to do it.
 pub(crate) async fn with_next_ring(registers: &Registers) {
     while registers.keyspaces.has_linearizable() {
         let view = registers.cluster.view();
@@ -92,15 +102,18 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
         let changed = next.partition_ids().filter(|id| {
             next.owns(registers.me, *id) && sorted_owners(current, *id) != sorted_owners(next, *id)
         });
+
         match catch_up(registers, &view, changed.collect()).await {
             Ok(()) => break,
             Err(error) => registers.problems.set(Kind::Transfers, SUBJECT, error),
         }
         tokio::time::sleep(RETRY).await;
     }
+
     registers.problems.clear(Kind::Transfers, SUBJECT);
 }
 
+/// Catches up group by group. A failed group does not stop the others.
 async fn catch_up(
     registers: &Registers,
     view: &Arc<View>,
@@ -113,6 +126,7 @@ async fn catch_up(
     result
 }
 
+/// Runs the steps of the module for partitions that have the same owners.
 async fn catch_up_group(
     registers: &Registers,
     view: &Arc<View>,
@@ -122,7 +136,9 @@ async fn catch_up_group(
     let me = registers.me;
     let acceptor = &registers.acceptor;
     let losses = acceptor.losses();
-    // The others know which generations this node has used.
+
+    // Step 1. A first page fetches the generations that this node has used: its own disk may have
+    // forgotten some, and the new one must be above them all.
     Survey::new(registers, view, group)
         .await?
         .page(None)
@@ -132,6 +148,8 @@ async fn catch_up_group(
             acceptor.raise_generation(*id)?;
         }
     }
+
+    // Steps 2 and 3. Each page tells the others the new generation, and merges their floors.
     let mut survey = Survey::new(registers, view, group).await?;
     let generations = survey.standings.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
@@ -143,18 +161,23 @@ async fn catch_up_group(
         if !planted::is(Bug::CatchUpSkipped) {
             survey.rewrite(differing).await?;
         }
-        // No round writes a register of an ended incarnation, but later versions lie above it.
+
+        // No round can rewrite a register from before its keyspace was dropped or cleared. The
+        // floor takes over its promise, so that later versions of the key lie above it.
         for listed in page.keys.values().flatten() {
             let key = ObjectKey::decode(&listed.key)?;
             if registers.keyspaces.has_ended(key.keyspace()) {
                 acceptor.raise_floor(view.current.partition_of(key.token()), listed.promised)?;
             }
         }
+
         after = page.next;
         if after.is_none() {
             break;
         }
     }
+
+    // Step 4.
     for (id, generation) in group.iter().zip(generations) {
         if epoch(&registers.cluster.view()) != epoch(view)
             || !acceptor.promote(*id, generation, losses)?

@@ -1,4 +1,8 @@
 //! The owners of a partition under one view, and calls to them.
+//!
+//! In a membership change, the next ring is first *filling*: rounds need a majority of it, but its
+//! owners may lack values. Once reads move to it, it is *deciding*, as the current ring is until
+//! writes leave that. Requests carry an [`epoch`], by which owners refuse outdated quorums.
 
 use std::sync::Arc;
 
@@ -38,13 +42,13 @@ pub(super) struct Outgoing {
 }
 
 /// The nodes that decide the registers of a partition.
-pub(super) struct Peers<'a> {
+pub(super) struct Electorate<'a> {
     pub(super) registers: &'a Registers,
     pub(super) view: Arc<View>,
     pub(super) owners: Owners,
 }
 
-impl<'a> Peers<'a> {
+impl<'a> Electorate<'a> {
     pub(super) fn new(registers: &'a Registers, view: Arc<View>, partition: PartitionId) -> Self {
         let mut owners = Owners::default();
         if view.writes != WriteRings::Next {
@@ -52,6 +56,7 @@ impl<'a> Peers<'a> {
                 .deciding
                 .push(sorted_owners(view.current.as_ref(), partition));
         }
+
         if let Some(next) = view
             .next
             .as_deref()
@@ -65,6 +70,7 @@ impl<'a> Peers<'a> {
             }
             owners.removed = registers.cluster.given_up().into_iter().collect();
         }
+
         Self {
             registers,
             view,
@@ -72,12 +78,13 @@ impl<'a> Peers<'a> {
         }
     }
 
-    /// The owners that count as live: this node first, then its zone, avoided ones last, and else
-    /// an order of its own.
+    /// Returns the live owners in the order in which to ask them: this node first, then its zone,
+    /// avoided ones last. Ties go to the ids that follow this node's, which spreads the load.
     pub(super) fn live(&self) -> Vec<NodeId> {
         let me = self.registers.me;
         let mut nodes = self.owners.nodes();
         nodes.retain(|node| *node == me || self.view.live.contains(node));
+
         let cluster = &self.registers.cluster;
         nodes.sort_by_key(|node| {
             let is_far = !self.view.shares_zone(*node);
@@ -140,12 +147,14 @@ impl<'a> Peers<'a> {
             .transport
             .ask_acceptor(to, self.view.fence, request, timeout)
             .await;
+
         registers
             .coordinator
             .report_timed(to, &answered, asked, deadline);
         if let Err(ReplicaError::Refused(Refusal::StaleRing { .. })) = answered {
             registers.cluster.gossip().gossip_now();
         }
+
         R::decode(answered?).map_err(|error| ReplicaError::Lost(error.to_string()))
     }
 }

@@ -29,11 +29,15 @@ pub(crate) fn keys(
 ) -> Result<KeyStates, ReplicaError> {
     let acceptor = &registers.acceptor;
     let page = acceptor.list(ring, partitions, scan.after.as_ref())?;
+
+    // A learner may lack keys. This check follows the listing, which demotes the node if it finds
+    // damage.
     for id in partitions {
         if !acceptor.is_voter(*id)? {
             return Err(ReplicaError::Failed(RECOVERING.to_owned()));
         }
     }
+
     let now_ms = expiry::hidden_until_ms(&registers.clock)
         .map_err(|error| ReplicaError::Failed(error.to_string()));
     let mut states = KeyStates::default();
@@ -61,13 +65,16 @@ pub(crate) fn release_unowned(registers: &Registers) -> Result<(), Error> {
     if !has_any && !registers.acceptor.was_promoted()? {
         return Ok(());
     }
+
     for id in view
         .current
         .partition_ids()
         .filter(|id| !view.current.owns(registers.me, *id))
     {
         let range = view.current.range_of(id);
-        // If all new owners were given up, this copy is needed when the partition returns.
+
+        // If all present owners are being removed, the records stay: they may be the last copies
+        // when the partition returns to this node.
         let has_heir = view
             .current
             .owners_of(id)
@@ -88,11 +95,13 @@ pub(crate) async fn purge(
     let acceptor = &registers.acceptor;
     let view = registers.cluster.view();
     let ring = view.current.as_ref();
-    // Writes that began before they were refused.
+
+    // Wait for votes that were admitted before the purge began, or the listing would miss them.
     acceptor.barrier();
     if !registers.store.has_registers(TokenRange::ALL)? {
         return Ok(0);
     }
+
     let partitions: Vec<PartitionId> = ring.partition_ids().collect();
     let mut records = 0;
     let mut after = None::<ObjectKey>;
@@ -107,6 +116,7 @@ pub(crate) async fn purge(
                 records += 1;
             }
         }
+
         if !page.more {
             return Ok(records);
         }

@@ -1,4 +1,5 @@
-//! Requests between the nodes beside those of the protocol. They travel like these, with other tags.
+//! Requests about registers that are not for the acceptor: forwarded commands, and digests. They
+//! use the same call as the acceptor's requests, and differ from these by their protobuf tags.
 
 use bytes::Bytes;
 use dynamokv_register::{Command, Outcome};

@@ -1,25 +1,29 @@
 //! Linearizable keyspaces: each key is a register that a majority of its owners decides.
 //!
-//! `dynamokv_register` has the rules, and `docs/registers.md` the reasons.
+//! The protocol is CASPaxos: Paxos for one value, without a leader or a log. In a *round*, a
+//! proposer collects promises for a ballot from a majority, applies the waiting commands to the
+//! latest value among them, and has a majority accept the result. `dynamokv_register` has the
+//! rules, and `docs/registers.md` the reasons.
 //!
 //! - [`requests`]: reads and writes of clients. [`forward`] passes them to one owner of the key.
 //! - [`programs`]: commands of Redis as a function of a register.
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
-//! - [`peers`]: whom a round asks; [`answer`]: the side of an owner.
+//! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //! - [`restore`]: values and versions from a backup.
 //!
-//! Rule: a register is never copied. Only a round of the protocol writes it.
+//! Invariant: only a round writes a register. Hints, anti-entropy and transfers never copy one,
+//! since a copy would count as a vote that its owner has never given.
 
 pub(crate) mod answer;
 mod ballots;
 mod batch;
 pub(crate) mod catch_up;
+mod electorate;
 mod forward;
 pub(crate) mod local;
 mod message;
-mod peers;
 pub(crate) mod programs;
 mod proposer;
 mod queue;
@@ -53,9 +57,10 @@ pub(crate) struct Registers {
     ballots: ballots::Ballots,
     /// Tells the leases of this process from all others.
     process: u64,
-    /// For writes that come without an idempotency key.
+    /// The slots for the receipts of writes that come without an idempotency key.
     slots: Slots,
-    /// By the hash of the key. Two queues of one key only cost attempts.
+    /// By the hash of the key. After an eviction a key may have two queues, which is safe: they
+    /// outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
@@ -72,8 +77,10 @@ impl Registers {
         let now_ms = base.clock.machine_ms();
         let ballots = ballots::Ballots::new(now_ms, store.options().random_seed);
         let process = ballots.random() ^ base.me.0 ^ now_ms.rotate_left(24);
+
         let acceptor = Acceptor::open(Arc::clone(store))?;
         acceptor.keep_damaged(lost::has_only_copies(&base.cluster.view()));
+
         Ok(Self {
             acceptor,
             ballots,

@@ -32,6 +32,15 @@ pub(super) const NAME: &str = "redis";
 /// About 1,000 years, which any date can show. A longer ttl means "never", and is cut to it.
 pub(crate) const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
 
+/// What a program finds at its key.
+#[derive(Clone)]
+pub(crate) struct Input {
+    /// The value; `None` if the key does not exist.
+    pub(crate) entry: Option<Entry>,
+    /// What `WATCH` compares. Only a register has one.
+    pub(crate) stamp: Option<Stamp>,
+}
+
 /// Runs programs by the rules of a keyspace, at one time.
 #[derive(Clone, Copy)]
 pub(crate) struct Runner {
@@ -48,7 +57,9 @@ impl Runner {
     fn at(registers: &Registers, keyspace: KeyspaceSettings, now: &Now) -> Self {
         let config = &registers.config;
         let mut context = Context::at(now.ms);
-        (context.past_ms, context.now_ms) = now.bounds_ms.unwrap_or((0, now.ms));
+        context.past_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
+        context.now_ms = now.bounds_ms.map_or(now.ms, |(_, latest_ms)| latest_ms);
+
         let limit = keyspace
             .value_bytes_max
             .map_or(usize::MAX, |it| it as usize);
@@ -57,6 +68,7 @@ impl Runner {
         context.has_agreement = !keyspace.last_writer;
         context.runs_scripts = config.redis_scripts;
         context.seed = registers.ballots.random();
+
         Self {
             context,
             keyspace,
@@ -73,7 +85,7 @@ impl Runner {
         registers: &Registers,
         program: Arc<Program>,
         key: &ObjectKey,
-        found: (Option<Entry>, Option<Stamp>),
+        found: Input,
     ) -> Result<(Bytes, Change), Error> {
         let name = key.key().clone();
         in_turn(registers, key, move |allowance, work| {
@@ -86,12 +98,12 @@ impl Runner {
         &self,
         program: &Program,
         name: &Bytes,
-        (found, stamp): (Option<Entry>, Option<Stamp>),
+        found: Input,
         allowance: Allowance,
         work: &mut u64,
     ) -> Result<(Bytes, Change), Exceeded> {
-        let key = Key::new(name.clone(), found, self.context);
-        let (mut answer, change) = program.run_within(key, stamp, allowance, work)?;
+        let key = Key::new(name.clone(), found.entry, self.context);
+        let (mut answer, change) = program.run_within(key, found.stamp, allowance, work)?;
         answer.is_non_atomic = self.keyspace.non_atomic && program.commands.is_empty();
         Ok((answer.encode_to_vec().into(), change))
     }
@@ -116,6 +128,7 @@ impl Runner {
             }
             _ => (Ttl::Never, None),
         };
+
         match (ms, self.keyspace.ttl_max_s.map(|limit| limit.get())) {
             (_, Some(limit_s)) if ms.is_none_or(|ms| ms > limit_s * 1_000) => {
                 Err(Error::TtlTooLong { limit_s })
@@ -126,37 +139,41 @@ impl Runner {
     }
 }
 
-/// Returns what a program finds in a register, and its stamp.
-pub(crate) fn found(
-    key: &ObjectKey,
-    register: &Register,
-    now: &Now,
-) -> (Option<Entry>, Option<Stamp>) {
+/// Returns what a program finds in a register.
+pub(crate) fn found(key: &ObjectKey, register: &Register, now: &Now) -> Input {
     let entry = |body| Entry::new(body, register.content_type.clone(), register.expires_ms);
     let entry = register.value().map(entry);
+
     let mut stamp = Stamp::default();
     stamp.incarnation = key.keyspace().incarnation();
     stamp.version = register.version;
     stamp.exists = entry.is_some();
     stamp.at_ms = now.ms;
     stamp.memory_ms = now.window_ms;
-    (entry, Some(stamp))
+
+    Input {
+        entry,
+        stamp: Some(stamp),
+    }
 }
 
 /// Runs a program on the value that a read finds. Without `options` there is no read, and no value.
 pub(crate) async fn read(
     registers: &Arc<Registers>,
     keyspace: KeyspaceSettings,
-    (key, program): (&ObjectKey, Arc<Program>),
+    key: &ObjectKey,
+    program: Arc<Program>,
     options: Option<&Options>,
 ) -> Result<Ran, Error> {
     if !can_run(registers, &program) {
         return Err(no_scripts(registers.me));
     }
+
     let register = match options {
         Some(options) => requests::read(registers, key, options).await?.0,
         None => Register::default(),
     };
+
     let now = registers.now();
     let runner = Runner::at(registers, keyspace, &now);
     let (answer, _) = runner
@@ -169,12 +186,14 @@ pub(crate) async fn read(
 /// Has a program run once, by the proposer of its key.
 pub(crate) async fn write(
     registers: &Arc<Registers>,
-    (key, program): (&ObjectKey, Bytes),
+    key: &ObjectKey,
+    program: Bytes,
     attempt: Attempt,
     options: Options,
 ) -> Result<Ran, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     check_copies(registers)?;
+
     let hash = xxh3_64(&program);
     let mut call = Call::default();
     call.name = Bytes::from_static(NAME.as_bytes());
@@ -187,6 +206,7 @@ pub(crate) async fn write(
         true => decided?,
         false => decided.map_err(lost::refusal)?,
     };
+
     let by = decided.proposer;
     let is_script = || Program::decode(program).is_some_and(|program| program.has_script());
     if decided.outcome.verdict() == Verdict::Unsupported && is_script() {
@@ -195,11 +215,12 @@ pub(crate) async fn write(
         let failure = pb::Failure::decode(decided.outcome.answer).map_err(super::unreadable)?;
         return Err(reported(by, failure));
     }
+
     let answer = applied(decided.outcome, None)?.answer;
     Ok(Ran { answer, by })
 }
 
-/// If this node cannot, another owner may.
+/// Returns whether this node can run the program. Another owner may have other settings.
 fn can_run(registers: &Registers, program: &Program) -> bool {
     Program::CAN_RUN_SCRIPTS && registers.config.redis_scripts || !program.has_script()
 }
@@ -212,7 +233,7 @@ fn no_scripts(node: NodeId) -> Error {
     )
 }
 
-/// The function. It adds its work to `work`.
+/// Runs an encoded program as a function of the register. Adds its cost to `work`.
 ///
 /// # Errors
 /// The program needs more than the allowance.
@@ -220,7 +241,8 @@ pub(super) fn apply(
     registers: &Registers,
     key: &ObjectKey,
     now: &Now,
-    (argument, register): (&Bytes, &Register),
+    argument: &Bytes,
+    register: &Register,
     allowance: Allowance,
     work: &mut u64,
 ) -> Result<Effect, Exceeded> {
@@ -236,6 +258,7 @@ pub(super) fn apply(
     let found = found(key, register, now);
     let (answer, change) = runner.run_within(&program, key.key(), found, allowance, work)?;
 
+    // Turn the change into an effect, if the keyspace allows its ttl and has room for it.
     let effect = || -> Result<Effect, Error> {
         let (body, content_type, ttl) = match change {
             Change::Delete => (None, None, Ttl::Never),
@@ -251,9 +274,11 @@ pub(super) fn apply(
             }
             _ => return Ok(Effect::Answer(answer)),
         };
+
         let growth = Usage::of_values(key, &body) - Usage::of_values(key, &register.body);
         let quotas = &registers.metadata.quotas;
         quotas.check_room(&keyspace, key.keyspace(), growth)?;
+
         Ok(Effect::Write {
             body,
             content_type,

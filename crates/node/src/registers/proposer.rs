@@ -1,4 +1,16 @@
-//! The phases of the protocol for one register.
+//! The proposer of CASPaxos, for one register.
+//!
+//! 1. *Prepare:* a quorum of owners promises a new ballot, and reports what it has accepted.
+//! 2. The waiting commands are applied to the value with the highest ballot.
+//! 3. *Accept:* a quorum accepts the result, which is then *chosen*.
+//!
+//! A proposer that is outbid, or finds no quorum, tries again after a random pause. There are two
+//! shortcuts. An accept also promises the next ballot, so the node that wrote last skips the
+//! prepare. And commands that change nothing need neither phase if a quorum reports the same
+//! accepted ballot.
+//!
+//! Invariant: every outcome, a refusal too, rests on a value that was chosen, and was the latest at
+//! some time after the command arrived. A value that only a minority has accepted may yet be lost.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -6,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, Membership};
 use dynamokv_handoff::Backoff;
-use dynamokv_register::{Action, Outcome, Proposal, Register, Slot, Verdict, Vote};
+use dynamokv_register::{Action, Proposal, Register, Response, Slot, Verdict, Vote};
 use dynamokv_ring::{NodeId, PartitionId, WriteRings};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{Error as StorageError, ObjectKey};
@@ -15,7 +27,8 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::Registers;
-use super::peers::{Peers, epoch};
+use super::batch::QueuedOutcome;
+use super::electorate::{Electorate, epoch};
 use super::queue::Queue;
 use crate::base::lost;
 
@@ -29,8 +42,24 @@ const PAUSES: Backoff = Backoff {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Promise {
     accepted: u64,
-    /// The promise ends when the quorums change.
-    quorums: Option<(u64, WriteRings)>,
+    /// The promise is void under other quorums, whose owners have not given it. `None` only with a
+    /// planted bug.
+    quorums: Option<Quorums>,
+}
+
+/// Identifies the quorums of one stage of a membership change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Quorums {
+    epoch: u64,
+    writes: WriteRings,
+}
+
+/// The result of phase 1.
+struct Prepared {
+    /// The ballot that a quorum has promised.
+    ballot: u64,
+    /// The value from which phase 2 must continue.
+    found: Register,
 }
 
 /// How many owners a phase asks and waits for.
@@ -40,13 +69,46 @@ enum Reach {
     Fewest,
     /// Asks all, and waits for a quorum.
     Quorum,
-    /// Waits for all that are not slow.
+    /// Asks all, and waits for all that are not slow. For repairs, which should reach every owner.
     All,
+}
+
+/// The responses to one phase so far.
+struct Tally {
+    votes: Vec<Vote>,
+    /// Whether an owner has promised a higher ballot.
+    is_outbid: bool,
+    /// Whether unproven voters count as a last resort.
+    may_trust: bool,
+}
+
+impl Tally {
+    /// Adds the response of an owner. Returns how replies and errors show it.
+    fn add(&mut self, node: NodeId, mut response: Response) -> AnswerKind {
+        self.is_outbid |= response.is_outbid;
+        let Some(standing) = response.standings.pop().filter(|_| !response.is_outbid) else {
+            return AnswerKind::Failed(OUTBID.to_owned());
+        };
+
+        // The vote of a learner is kept too, since all owners together are a quorum.
+        let counts = standing.counts() || self.may_trust && standing.is_voter;
+        self.votes.push(Vote {
+            node,
+            standing,
+            slot: response.slot,
+        });
+
+        if counts {
+            AnswerKind::Replica
+        } else {
+            AnswerKind::Failed(LEARNER.to_owned())
+        }
+    }
 }
 
 /// One read or one round, in as many attempts as it takes.
 pub(super) struct Proposer<'a> {
-    peers: Peers<'a>,
+    electorate: Electorate<'a>,
     key: &'a ObjectKey,
     encoded_key: Bytes,
     partition: PartitionId,
@@ -62,7 +124,7 @@ impl<'a> Proposer<'a> {
         let view = registers.cluster.view();
         let partition = view.current.partition_of(key.token());
         Self {
-            peers: Peers::new(registers, view, partition),
+            electorate: Electorate::new(registers, view, partition),
             key,
             encoded_key: key.encode(),
             partition,
@@ -73,35 +135,43 @@ impl<'a> Proposer<'a> {
     }
 
     /// Decides the first commands of the queue, and returns their outcomes by their numbers.
-    pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<(u64, Outcome)>, Error> {
-        let registers = self.peers.registers;
+    pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<QueuedOutcome>, Error> {
+        let registers = self.electorate.registers;
         let mut promise = self.turn(queue).await?;
         let key = self.key;
+
         loop {
             let own = self.own_slot();
             if own.is_none() {
                 self.replace_if_lost(queue)?;
             }
-            // Reads, and clients that wait for a lock, write nothing if a quorum has one value.
-            let look = |found, last| queue.look((registers, key), found, last);
-            if let Some(last) = queue.last_of_lookers()
+
+            // Reads, and conditional writes that are refused, need no round if a quorum agrees on
+            // the value. They are first tried on this node's copy, to spare a read that would be in
+            // vain.
+            let dry_run = |found, last| queue.dry_run(registers, key, found, last);
+            if let Some(last) = queue.last_if_read_only()
                 && own
                     .as_ref()
-                    .is_none_or(|own| look(own.register.clone(), last).is_some())
+                    .is_none_or(|own| dry_run(own.register.clone(), last).is_some())
                 && let Some(found) = Box::pin(self.read_chosen()).await
-                && let Some(outcomes) = look(found, last)
+                && let Some(outcomes) = dry_run(found, last)
             {
                 return Ok(outcomes);
             }
+
+            // Phase 1, unless the last round has left a promise.
             let prepared = match self.redeem(promise.take(), own) {
                 None => Box::pin(self.prepare()).await,
                 prepared => prepared,
             };
-            if let Some((ballot, found)) = prepared {
-                let batch = queue.propose((registers, key), found, ballot).await?;
+
+            // Phase 2.
+            if let Some(Prepared { ballot, found }) = prepared {
+                let batch = queue.propose(registers, key, found, ballot).await?;
                 if planted::is(Bug::RefusedEarly) {
                     let mut refused = batch.outcomes.clone();
-                    refused.retain(|(_, outcome)| outcome.verdict() != Verdict::Applied);
+                    refused.retain(|it| it.outcome.verdict() != Verdict::Applied);
                     queue.answer(refused, &[], registers.me);
                 }
                 *promise = self.accept(ballot, &batch.register, Reach::Quorum).await;
@@ -109,6 +179,7 @@ impl<'a> Proposer<'a> {
                     return Ok(batch.outcomes);
                 }
             }
+
             self.refuse_if_full()?;
             self.pause().await?;
         }
@@ -122,7 +193,7 @@ impl<'a> Proposer<'a> {
             other => matches!(other, AnswerKind::Down),
         };
         if self.answers.iter().all(has_failed) && self.has_live_quorum() {
-            self.peers.registers.store.engine().check_room()?;
+            self.electorate.registers.store.engine().check_room()?;
         }
         Ok(())
     }
@@ -130,15 +201,16 @@ impl<'a> Proposer<'a> {
     /// If the only copy of the register is damaged, deletes it for the commands that replace it.
     /// All others fail.
     fn replace_if_lost(&self, queue: &Queue) -> Result<(), Error> {
-        let registers = self.peers.registers;
+        let registers = self.electorate.registers;
         let key = self.key;
-        if !lost::has_only_copies(&self.peers.view) {
+        if !lost::has_only_copies(&self.electorate.view) {
             return Ok(());
         }
         let read = registers.acceptor.read(self.partition, key);
         let Err(damage @ StorageError::Damaged { .. }) = read else {
             return Ok(());
         };
+
         let error = lost::error(registers.me, &damage.to_string());
         if !queue.keep_replacing(&error) {
             return Err(error);
@@ -148,34 +220,41 @@ impl<'a> Proposer<'a> {
 
     /// Writes the present value again, to all live owners.
     pub(super) async fn rewrite(&mut self) -> Result<(), Error> {
-        let queue = Queue::of(self.peers.registers, self.key);
+        let queue = Queue::of(self.electorate.registers, self.key);
         let mut promise = self.turn(&queue).await?;
-        let slow = self.peers.registers.slow();
+
+        let slow = self.electorate.registers.slow();
         let mut rounds = pin!(self.rewrite_in_rounds());
         if let Ok(rewritten) = timeout(slow, &mut rounds).await {
             *promise = Some(rewritten?);
             return Ok(());
         }
+
         // Clients must not queue behind a repair that waits for a silent owner.
         drop(promise);
         rounds.await.map(drop)
     }
 
+    /// Runs rounds that change nothing, until a quorum and this node itself have accepted one.
     async fn rewrite_in_rounds(&mut self) -> Result<Promise, Error> {
         loop {
             let began = Instant::now();
             let prepared = if planted::is(Bug::RegisterCopied) {
-                let ballot = self.peers.registers.ballots.next();
-                self.own_slot().map(|own| (ballot, own.register))
+                let ballot = self.electorate.registers.ballots.next();
+                self.own_slot().map(|own| Prepared {
+                    ballot,
+                    found: own.register,
+                })
             } else {
                 self.prepare().await
             };
-            if let Some((ballot, register)) = prepared
-                && let Some(promise) = self.accept(ballot, &register, Reach::All).await
+            if let Some(Prepared { ballot, found }) = prepared
+                && let Some(promise) = self.accept(ballot, &found, Reach::All).await
                 && self.own_slot().is_some_and(|own| own.accepted >= ballot)
             {
                 return Ok(promise);
             }
+
             // A client whose round this attempt has interrupted needs time for a whole new one. On
             // busy nodes that is longer than any pause, and the two would outbid each other in
             // turn.
@@ -186,29 +265,39 @@ impl<'a> Proposer<'a> {
 
     /// Returns the value if a quorum has accepted it at one ballot. It may have expired.
     pub(super) async fn read_chosen(&mut self) -> Option<Register> {
+        // Owners that have accepted the same ballot as this node do not send their value.
         let own = self.own_slot().unwrap_or_default();
         let action = Action::Read(self.proposal(own.accepted, Register::default()));
         let votes = self.gather(action, Reach::Fewest).await?;
-        Some(match self.peers.owners.chosen(&votes)? {
+
+        Some(match self.electorate.owners.chosen(&votes)? {
             slot if slot.accepted == own.accepted => own.register,
             slot => slot.register.clone(),
         })
     }
 
-    /// Phase 1. Returns the ballot, and the value to continue from.
-    async fn prepare(&mut self) -> Option<(u64, Register)> {
-        let ballot = self.peers.registers.ballots.next();
+    /// Phase 1. Returns `None` if no quorum has promised the ballot.
+    async fn prepare(&mut self) -> Option<Prepared> {
+        let ballot = self.electorate.registers.ballots.next();
         let action = Action::Prepare(self.proposal(ballot, Register::default()));
         let votes = self.gather(action, Reach::Quorum).await?;
-        Some((ballot, self.peers.owners.latest(&votes)?.register.clone()))
+        let found = self.electorate.owners.latest(&votes)?.register.clone();
+        Some(Prepared { ballot, found })
     }
 
-    /// Returns what phase 1 would, if no other node is known to have proposed since the promise.
-    fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<(u64, Register)> {
+    /// Uses the promise from this node's last round in place of phase 1, unless its own slot shows
+    /// that another node has proposed since. If one has done so unnoticed, phase 2 is outbid.
+    fn redeem(&self, promise: Option<Promise>, own: Option<Slot>) -> Option<Prepared> {
         let own = own.filter(|own| promise == Some(self.promise(own.accepted)))?;
         let is_last = own.promised == own.register.next_ballot(own.accepted)
             || planted::is(Bug::PromiseOutlivesStage);
-        (is_last && self.has_live_quorum()).then_some((own.promised, own.register))
+
+        // A write that is proposed without a live quorum would end as unknown, not as "not
+        // applied".
+        (is_last && self.has_live_quorum()).then_some(Prepared {
+            ballot: own.promised,
+            found: own.register,
+        })
     }
 
     /// Phase 2. Returns the promise of the next ballot if the value is chosen.
@@ -218,13 +307,18 @@ impl<'a> Proposer<'a> {
         Some(self.promise(ballot))
     }
 
-    /// Asks the owners, and returns their votes if they are a quorum. For a client, unproven voters
-    /// count if the other owners fail or are slow: a majority that has restarted must answer.
+    /// Asks the owners, and returns their votes if they are a quorum.
+    ///
+    /// Voters that have not caught up since their start are *unproven*. They count as a last
+    /// resort, when the other owners have failed or are slow; otherwise one restart while another
+    /// owner is down would stop the key. They never do with `require-catch-up`, or for
+    /// [`Reach::All`].
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
-        let peers = &self.peers;
+        let electorate = &self.electorate;
         let deadline = self.deadline;
-        let request = &peers.request(action);
-        let live = peers.live();
+        let request = &electorate.request(action);
+        let live = electorate.live();
+
         let unanswered = |node| {
             let kind = if live.contains(&node) {
                 AnswerKind::Silent
@@ -233,68 +327,67 @@ impl<'a> Proposer<'a> {
             };
             Answer { node, kind }
         };
-        self.answers = peers.owners.nodes().into_iter().map(unanswered).collect();
-        let fewest = (1..=live.len()).find(|count| peers.owners.could_decide(&live[..*count]))?;
-        let (first, mut rest) = live.split_at(if reach == Reach::Fewest {
-            fewest
-        } else {
-            live.len()
+        self.answers = electorate
+            .owners
+            .nodes()
+            .into_iter()
+            .map(unanswered)
+            .collect();
+
+        // Ask the first owners. Nothing is sent if the live ones cannot be a quorum.
+        let fewest =
+            (1..=live.len()).find(|count| electorate.owners.could_decide(&live[..*count]))?;
+        let (first, mut unasked) = live.split_at(match reach {
+            Reach::Fewest => fewest,
+            Reach::Quorum | Reach::All => live.len(),
         });
-        let ask = |&node: &NodeId| async move { (node, peers.ask(node, request, deadline).await) };
+        let ask =
+            |&node: &NodeId| async move { (node, electorate.ask(node, request, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
-        let slow = peers.registers.slow();
-        let may_trust = reach != Reach::All && !peers.registers.config.require_catch_up;
-        let mut votes = Vec::new();
-        let mut is_outbid = false;
+
+        let slow = electorate.registers.slow();
+        let mut tally = Tally {
+            votes: Vec::new(),
+            is_outbid: false,
+            may_trust: reach != Reach::All && !electorate.registers.config.require_catch_up,
+        };
         loop {
-            let is_quorum = peers.owners.is_quorum(&votes);
+            let is_quorum = electorate.owners.is_quorum(&tally.votes);
             if is_quorum && reach != Reach::All {
-                return Some(votes);
+                return Some(tally.votes);
             }
-            let last_resort = (may_trust && !is_outbid)
-                .then(|| peers.owners.with_unproven(&votes))
+            let last_resort = (tally.may_trust && !tally.is_outbid)
+                .then(|| electorate.owners.with_unproven(&tally.votes))
                 .flatten();
+
+            // Wait for the next response. A slow owner is waited for only if there is no other way
+            // on: enough votes, a new attempt after being outbid, or further owners to ask.
             let next = match timeout(slow, calls.next()).await {
                 Ok(next) => next,
                 Err(_) => {
-                    self.suspect_silent(rest);
-
-                    // After a refusal, another attempt is more promising than a slow owner.
-                    if is_quorum || is_outbid || last_resort.is_some() || !rest.is_empty() {
-                        None
-                    } else {
-                        calls.next().await
-                    }
+                    self.suspect_silent(unasked);
+                    let can_go_on = is_quorum
+                        || tally.is_outbid
+                        || last_resort.is_some()
+                        || !unasked.is_empty();
+                    if can_go_on { None } else { calls.next().await }
                 }
             };
+
+            // Without a response, ask the remaining owners, or end with the votes so far.
             let Some((node, answered)) = next else {
-                if rest.is_empty() {
-                    return is_quorum.then_some(votes).or(last_resort);
+                if unasked.is_empty() {
+                    return is_quorum.then_some(tally.votes).or(last_resort);
                 }
-                calls.extend(std::mem::take(&mut rest).iter().map(ask));
+                calls.extend(std::mem::take(&mut unasked).iter().map(ask));
                 continue;
             };
+
+            // Count the response. The next ballot of this node will be above the one in it.
             let kind = match answered {
-                Ok(mut response) => {
-                    peers.registers.ballots.see(response.slot.promised);
-                    is_outbid |= response.is_outbid;
-                    match response.standings.pop().filter(|_| !response.is_outbid) {
-                        Some(standing) => {
-                            let counts = standing.counts() || may_trust && standing.is_voter;
-                            let slot = response.slot;
-                            votes.push(Vote {
-                                node,
-                                standing,
-                                slot,
-                            });
-                            if counts {
-                                AnswerKind::Replica
-                            } else {
-                                AnswerKind::Failed(LEARNER.to_owned())
-                            }
-                        }
-                        None => AnswerKind::Failed(OUTBID.to_owned()),
-                    }
+                Ok(response) => {
+                    electorate.registers.ballots.see(response.slot.promised);
+                    tally.add(node, response)
                 }
                 Err(error) => AnswerKind::Failed(error.to_string()),
             };
@@ -308,14 +401,14 @@ impl<'a> Proposer<'a> {
     fn suspect_silent(&self, unasked: &[NodeId]) {
         for answer in &self.answers {
             if answer.kind == AnswerKind::Silent && !unasked.contains(&answer.node) {
-                self.peers.registers.cluster.suspect(answer.node);
+                self.electorate.registers.cluster.suspect(answer.node);
             }
         }
     }
 
     /// Waits before another attempt, which uses the current view. Fails if none can succeed.
     async fn pause(&mut self) -> Result<(), Error> {
-        let registers = self.peers.registers;
+        let registers = self.electorate.registers;
         let until = Instant::now() + PAUSES.jittered(self.pauses + 1, registers.ballots.random());
         if until >= self.deadline || !self.has_live_quorum() {
             return Err(self.no_majority());
@@ -323,10 +416,11 @@ impl<'a> Proposer<'a> {
 
         self.pauses += 1;
         sleep_until(until).await;
-        self.peers = Peers::new(registers, registers.cluster.view(), self.partition);
+        self.electorate = Electorate::new(registers, registers.cluster.view(), self.partition);
         Ok(())
     }
 
+    /// Waits until no other round of this node runs for the key. The lock holds the last promise.
     async fn turn<'q>(&self, queue: &'q Queue) -> Result<MutexGuard<'q, Option<Promise>>, Error> {
         let locked = timeout_at(self.deadline, queue.turn.lock()).await;
         locked.map_err(|_| Error::TooLate)
@@ -334,19 +428,22 @@ impl<'a> Proposer<'a> {
 
     /// This node's slot, which may be unsynced or outdated.
     fn own_slot(&self) -> Option<Slot> {
-        let registers = self.peers.registers;
-        if !self.peers.view.stores(registers.me, self.key.token()) {
+        let registers = self.electorate.registers;
+        if !self.electorate.view.stores(registers.me, self.key.token()) {
             return None;
         }
         registers.acceptor.read(self.partition, self.key).ok()
     }
 
     fn has_live_quorum(&self) -> bool {
-        self.peers.owners.could_decide(&self.peers.live())
+        self.electorate.owners.could_decide(&self.electorate.live())
     }
 
     fn promise(&self, accepted: u64) -> Promise {
-        let quorums = (epoch(&self.peers.view), self.peers.view.writes);
+        let quorums = Quorums {
+            epoch: epoch(&self.electorate.view),
+            writes: self.electorate.view.writes,
+        };
         let quorums = Some(quorums).filter(|_| !planted::is(Bug::PromiseOutlivesStage));
         Promise { accepted, quorums }
     }

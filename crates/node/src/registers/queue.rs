@@ -1,6 +1,12 @@
-//! The commands that wait for a key on this node. One round serves all of them.
+//! The commands that wait for a key on this node. One round decides many of them, in order.
 //!
-//! A task of its own runs the rounds, so that no caller that stalls or goes away holds up the others.
+//! The first command starts a task, which runs rounds until the queue is empty, so that no caller
+//! that stalls or goes away holds up the others. A command stays in the queue through all attempts,
+//! until it is answered or its caller leaves. Before phase 2 sends its effect, it is marked as
+//! *proposed*: from then on another proposer may complete that round, even if this one fails.
+//!
+//! Invariant: a write that was proposed can only fail as "unknown", and a write that has failed as
+//! "not applied" is never proposed. Marking and leaving both happen under the lock of the queue.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,10 +28,11 @@ use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::Registers;
-use super::batch::{Batch, Queued};
+use super::batch::{AppliedBatch, Queued, QueuedOutcome};
 use super::proposer::{Promise, Proposer};
 
-/// A round that runs out of time gets so much more to tell its callers why.
+/// Callers wait this long beyond their deadline, so that a round that runs out of time can still
+/// tell them which owners have failed.
 const GRACE: Duration = Duration::from_millis(5);
 
 /// The answer to a command whose round is decided.
@@ -37,33 +44,38 @@ pub(super) struct Decided {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Keeps rounds and repairs of this node from interrupting each other.
+    /// Keeps rounds and repairs of this node from outbidding each other, and has the promise that
+    /// the last of them has left.
     pub(super) turn: tokio::sync::Mutex<Option<Promise>>,
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
+    /// Notified when a caller leaves without an answer.
     left: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     /// In the order of arrival. A command stays until it is answered.
     waiting: VecDeque<Waiter>,
+    /// The number of the last command that has arrived.
     arrivals: u64,
+    /// Whether a task runs rounds for this queue.
     is_served: bool,
     watch: Watch,
     /// How long the last round took.
-    pace: Duration,
+    last_round_took: Duration,
 }
 
 struct Waiter {
     queued: Queued,
     arrived: Instant,
     deadline: Instant,
+    /// The period between pauses of the process in which the command arrived.
     period: RunPeriod,
     reply: oneshot::Sender<Result<Decided, Error>>,
 }
 
 impl Waiter {
-    /// Returns the error for a command that is given up.
+    /// Returns the error for a command that is given up: "unknown" for a write that was proposed.
     fn failure(&self, cause: Error) -> Error {
         match self.queued.proposed.and(self.queued.command.slot) {
             Some(_) => Error::Interrupted,
@@ -78,7 +90,7 @@ impl Waiter {
     }
 }
 
-/// Has a command decided by a round of this node.
+/// Queues a command, and waits until a round of this node has decided it.
 ///
 /// # Errors
 /// [`Error::Interrupted`] if it may be applied; after all others it is not.
@@ -90,12 +102,16 @@ pub(super) async fn submit(
 ) -> Result<Decided, Error> {
     let queue = Queue::of(registers, key);
     let (reply, mut replied) = oneshot::channel();
-    let (number, is_served) = {
+
+    // Join the queue, and start its task if none runs.
+    let number;
+    let is_served = {
         let state = &mut *queue.state.lock();
         state.arrivals += 1;
+        number = state.arrivals;
         state.waiting.push_back(Waiter {
             queued: Queued {
-                number: state.arrivals,
+                number,
                 command,
                 proposed: None,
             },
@@ -104,12 +120,12 @@ pub(super) async fn submit(
             period: registers.pauses.period(),
             reply,
         });
-        (
-            state.arrivals,
-            std::mem::replace(&mut state.is_served, true),
-        )
+        std::mem::replace(&mut state.is_served, true)
     };
-    let place = Place(&queue, number);
+    let place = Place {
+        queue: &queue,
+        number,
+    };
     if !is_served {
         tokio::spawn(serve(
             Arc::clone(registers),
@@ -117,9 +133,12 @@ pub(super) async fn submit(
             Arc::clone(&queue),
         ));
     }
+
     if let Ok(Ok(replied)) = timeout_at(deadline + GRACE, &mut replied).await {
         return replied;
     }
+
+    // The time is over. A command that is no longer in the queue was answered just now.
     match place.leave() {
         Some(waiter) => Err(waiter.failure(Error::TooLate)),
         None => replied.try_recv().unwrap_or(Err(Error::Interrupted)),
@@ -127,12 +146,15 @@ pub(super) async fn submit(
 }
 
 /// Takes a command out of its queue when the caller goes away.
-struct Place<'a>(&'a Queue, u64);
+struct Place<'a> {
+    queue: &'a Queue,
+    number: u64,
+}
 
 impl Place<'_> {
     fn leave(&self) -> Option<Waiter> {
-        let waiter = self.0.state.lock().remove(self.1)?;
-        self.0.left.notify_one();
+        let waiter = self.queue.state.lock().remove(self.number)?;
+        self.queue.left.notify_one();
         Some(waiter)
     }
 }
@@ -153,12 +175,14 @@ async fn serve(registers: Arc<Registers>, key: ObjectKey, queue: Arc<Queue>) {
             () = queue.abandoned() => continue,
             decided = proposer.serve(&queue) => decided,
         };
+
         match decided {
             Ok(outcomes) => {
-                queue.state.lock().pace = began.elapsed();
+                queue.state.lock().last_round_took = began.elapsed();
                 queue.answer(outcomes, &proposer.answers, registers.me);
             }
             Err(error) => {
+                // Commands that have arrived since, with later deadlines, get another round.
                 let mut state = queue.state.lock();
                 state.fail(|waiter| waiter.deadline <= deadline, &error);
             }
@@ -175,52 +199,58 @@ impl Queue {
         queue
     }
 
-    /// Returns the number of the last command, if all that wait may turn out to change nothing.
-    pub(super) fn last_of_lookers(&self) -> Option<u64> {
+    /// Returns the number of the last command, if all that wait may turn out to change nothing:
+    /// reads, and conditional writes whose refusal needs no receipt. A quorum read that begins now
+    /// may answer only these; for later commands its value could be stale.
+    pub(super) fn last_if_read_only(&self) -> Option<u64> {
         let state = self.state.lock();
-        let may_only_look = |waiter: &Waiter| {
+        let may_change_nothing = |waiter: &Waiter| {
             let Queued {
                 command, proposed, ..
             } = &waiter.queued;
             let may_be_refused = || !command.keeps_refusal() && command.call.if_version().is_some();
             command.slot.is_none() || proposed.is_none() && may_be_refused()
         };
+
         state
             .waiting
             .iter()
-            .all(may_only_look)
+            .all(may_change_nothing)
             .then_some(state.arrivals)
     }
 
     /// Applies the commands up to the number `last` to what a read has found. Returns their
     /// outcomes if nothing changes.
-    pub(super) fn look(
+    pub(super) fn dry_run(
         &self,
-        (registers, key): (&Registers, &ObjectKey),
+        registers: &Registers,
+        key: &ObjectKey,
         found: Register,
         last: u64,
-    ) -> Option<Vec<(u64, Outcome)>> {
+    ) -> Option<Vec<QueuedOutcome>> {
         let batch = self
             .state
             .lock()
-            .apply((registers, key), found, 0, last)
+            .apply(registers, key, found, 0, last)
             .ok()?;
         (!batch.is_changed).then_some(batch.outcomes)
     }
 
-    /// Applies the first commands to what phase 1 has found. From now on they may be applied.
+    /// Applies the first commands to what phase 1 has found, and marks them as proposed.
     pub(super) async fn propose(
         &self,
-        (registers, key): (&Registers, &ObjectKey),
+        registers: &Registers,
+        key: &ObjectKey,
         found: Register,
         ballot: u64,
-    ) -> Result<Batch, Error> {
+    ) -> Result<AppliedBatch, Error> {
         loop {
+            // Usually the commands are cheap, and run under the lock.
             {
                 let mut state = self.state.lock();
-                let needed = state.pace * 2;
+                let needed = state.last_round_took * 2;
                 state.fail_late(&registers.pauses, needed);
-                let batch = state.apply((registers, key), found.clone(), ballot, u64::MAX)?;
+                let batch = state.apply(registers, key, found.clone(), ballot, u64::MAX)?;
                 if !batch.has_exceeded
                     && let Some(batch) = state.mark_proposed(batch, ballot)
                 {
@@ -228,8 +258,9 @@ impl Queue {
                 }
             }
 
-            let batch =
-                Box::pin(self.apply_in_lane((registers, key), found.clone(), ballot)).await?;
+            // A Redis program needs more time, so the batch runs again without the lock. If one of
+            // its commands leaves meanwhile, the result is discarded.
+            let batch = Box::pin(self.apply_in_lane(registers, key, found.clone(), ballot)).await?;
             let mut state = self.state.lock();
             state.fail_late(&registers.pauses, Duration::ZERO);
             if let Some(batch) = state.mark_proposed(batch, ballot) {
@@ -238,13 +269,15 @@ impl Queue {
         }
     }
 
-    /// Applies copies of the first commands. The queue is not locked, so callers come and go.
+    /// Applies copies of the first commands in a *lane*, which limits how much heavy work runs at
+    /// once. The queue is not locked meanwhile, so callers come and go.
     async fn apply_in_lane(
         &self,
-        (registers, key): (&Registers, &ObjectKey),
+        registers: &Registers,
+        key: &ObjectKey,
         found: Register,
         ballot: u64,
-    ) -> Result<Batch, Error> {
+    ) -> Result<AppliedBatch, Error> {
         let lane = Lanes::of_process().enter(key.keyspace().as_str()).await;
         let apply = || {
             let state = self.state.lock();
@@ -253,8 +286,9 @@ impl Queue {
             drop(state);
 
             let allowance = heavy::allowance();
-            Batch::apply(
-                (registers, key),
+            AppliedBatch::apply(
+                registers,
+                key,
                 found,
                 ballot,
                 &mut watch,
@@ -262,6 +296,7 @@ impl Queue {
                 allowance,
             )
         };
+
         // A stop of the node waits for this job, which holds the store.
         registers
             .blocking
@@ -280,9 +315,10 @@ impl Queue {
         !state.waiting.is_empty()
     }
 
-    pub(super) fn answer(&self, outcomes: Vec<(u64, Outcome)>, answers: &[Answer], me: NodeId) {
+    /// Sends the outcomes to their callers, and takes those commands out of the queue.
+    pub(super) fn answer(&self, outcomes: Vec<QueuedOutcome>, answers: &[Answer], me: NodeId) {
         let mut state = self.state.lock();
-        for (number, outcome) in outcomes {
+        for QueuedOutcome { number, outcome } in outcomes {
             let Some(waiter) = state.remove(number) else {
                 continue;
             };
@@ -296,12 +332,14 @@ impl Queue {
         }
     }
 
-    /// Returns the last deadline of those that wait. If none does, the task must end.
+    /// Returns the latest deadline in the queue. If that is empty, the task must end: the next
+    /// command starts a new one.
     fn next_deadline(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         let deadline = state.waiting.iter().map(|waiter| waiter.deadline).max();
         if deadline.is_none() {
             state.is_served = false;
+            // The queue stays cached for its promise, so its buffer is freed.
             state.waiting = VecDeque::new();
         }
         deadline
@@ -318,20 +356,23 @@ impl Queue {
     }
 }
 
-impl State {
-    /// Applies the commands up to the number `last`, with the allowance of a thread that serves.
+impl QueueState {
+    /// Applies the commands up to the number `last`. Programs get only the small allowance of a
+    /// thread that also serves other requests.
     fn apply(
         &mut self,
-        (registers, key): (&Registers, &ObjectKey),
+        registers: &Registers,
+        key: &ObjectKey,
         found: Register,
         ballot: u64,
         last: u64,
-    ) -> Result<Batch, Error> {
+    ) -> Result<AppliedBatch, Error> {
         let commands = self.waiting.iter().map(|waiter| &waiter.queued);
         let commands = commands.take_while(|queued| queued.number <= last);
         let watch = &mut self.watch;
-        Batch::apply(
-            (registers, key),
+        AppliedBatch::apply(
+            registers,
+            key,
             found,
             ballot,
             watch,
@@ -340,8 +381,11 @@ impl State {
         )
     }
 
-    /// Fails the commands that must not be proposed any more. One whose time would run out during a
-    /// round that takes `needed` would end as unknown.
+    /// Fails as "not applied" the commands that were not proposed yet, and are too late for it:
+    ///
+    /// - Writes from before a pause of the process, which their callers may have given up.
+    /// - Commands with less than `needed` left, which would end as unknown during the round. They
+    ///   must also have waited for half of their time, or one slow round would fail all later ones.
     fn fail_late(&mut self, pauses: &PauseDetector, needed: Duration) {
         let now = Instant::now();
         let period = Some(pauses.period()).filter(|period| pauses.is_current(*period));
@@ -356,15 +400,15 @@ impl State {
 
     /// Marks the commands of a batch as proposed. Returns `None` if one has left the queue, since
     /// its caller may have been told that it is not applied.
-    fn mark_proposed(&mut self, batch: Batch, ballot: u64) -> Option<Batch> {
+    fn mark_proposed(&mut self, batch: AppliedBatch, ballot: u64) -> Option<AppliedBatch> {
         let waiting = self.waiting.iter().map(|waiter| &waiter.queued.number);
-        let applied = batch.outcomes.iter().map(|(number, _)| number);
+        let applied = batch.outcomes.iter().map(|it| &it.number);
         if waiting.take(applied.len()).ne(applied) {
             return None;
         }
 
-        for (waiter, (_, outcome)) in self.waiting.iter_mut().zip(&batch.outcomes) {
-            if outcome.verdict() == Verdict::Applied {
+        for (waiter, applied) in self.waiting.iter_mut().zip(&batch.outcomes) {
+            if applied.outcome.verdict() == Verdict::Applied {
                 waiter.queued.proposed.get_or_insert(ballot);
             }
         }

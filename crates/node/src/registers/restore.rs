@@ -16,7 +16,7 @@ use super::{Registers, ballots};
 /// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
 pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;
 
-/// Runs the function, and returns its answer.
+/// Writes one register of a backup by a round, and returns the answer of [`Restore`].
 pub(crate) async fn restore(
     registers: &Arc<Registers>,
     key: &ObjectKey,
@@ -44,11 +44,13 @@ pub(crate) fn floor(
     Ok(floor)
 }
 
-/// Promises `floor` for all keys without a record, unless the clock has passed it.
+/// Promises `floor` for all keys without a record. Ballots count microseconds, so that is needless
+/// once the clock has passed it.
 pub(crate) async fn raise_floor(registers: &Registers, floor: u64) -> Result<(), StorageError> {
     if floor < registers.clock.machine_ms().saturating_mul(1_000) {
         return Ok(());
     }
+
     registers.ballots.see(floor);
     let view = registers.cluster.view();
     let acceptor = &registers.acceptor;
@@ -59,6 +61,7 @@ pub(crate) async fn raise_floor(registers: &Registers, floor: u64) -> Result<(),
             written = written.max(acceptor.last_write(id)?);
         }
     }
+
     match written {
         Some(written) => registers.store.wait_fsync(written).await,
         None => Ok(()),

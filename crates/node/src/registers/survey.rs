@@ -18,7 +18,7 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
 use super::Registers;
-use super::peers::{Peers, sorted_owners};
+use super::electorate::{Electorate, sorted_owners};
 use super::proposer::Proposer;
 use crate::base::merged_page::MergedPage;
 use crate::local::problems::redaction::KeyName;
@@ -56,7 +56,7 @@ pub(super) fn has_ended(registers: &Registers, key: &ObjectKey) -> bool {
 
 /// A walk over one of the [`groups`].
 pub(super) struct Survey<'a> {
-    pub(super) peers: Peers<'a>,
+    pub(super) electorate: Electorate<'a>,
     /// What this node knows of the partitions. Each page tells it to the other owners.
     pub(super) standings: Vec<Standing>,
 }
@@ -97,14 +97,21 @@ impl<'a> Survey<'a> {
             registers.store.wait_fsync(written).await?;
         }
 
-        let peers = Peers::new(registers, Arc::clone(view), group[0]);
-        Ok(Self { peers, standings })
+        let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
+        Ok(Self {
+            electorate,
+            standings,
+        })
     }
 
     /// Reads a page from all live owners. Fails unless they are a quorum.
     pub(super) async fn page(&mut self, after: Option<Bytes>) -> Result<Page, ReplicaError> {
-        let me = self.peers.registers.me;
-        let others = self.peers.live().into_iter().filter(|node| *node != me);
+        let me = self.electorate.registers.me;
+        let others = self
+            .electorate
+            .live()
+            .into_iter()
+            .filter(|node| *node != me);
         let asked = join_all(others.map(|node| self.ask(node, &after))).await;
         let mut responses: Vec<_> = asked.into_iter().flatten().collect();
 
@@ -135,7 +142,7 @@ impl<'a> Survey<'a> {
                 merged.stop_at(last.key.clone());
             }
             for listed in response.listed {
-                self.peers.registers.ballots.see(listed.promised);
+                self.electorate.registers.ballots.see(listed.promised);
                 if let Some(slots) = merged.entry(listed.key.clone()) {
                     slots.or_default().push(listed);
                 }
@@ -151,7 +158,7 @@ impl<'a> Survey<'a> {
 
     /// Runs a round for each key. One that fails does not hold up the others.
     pub(super) async fn rewrite(&self, keys: Vec<Bytes>) -> Result<(), ReplicaError> {
-        let registers = self.peers.registers;
+        let registers = self.electorate.registers;
         let rounds = stream::iter(keys).map(|key| async move {
             let key = ObjectKey::decode(&key)?;
             if has_ended(registers, &key) {
@@ -175,10 +182,10 @@ impl<'a> Survey<'a> {
             standings: self.standings.clone(),
             after: after.clone(),
         };
-        let request = self.peers.request(Action::Survey(survey));
+        let request = self.electorate.request(Action::Survey(survey));
 
         let deadline = Instant::now() + TIMEOUT;
-        let response = self.peers.ask(node, &request, deadline).await?;
+        let response = self.electorate.ask(node, &request, deadline).await?;
         Ok((node, response))
     }
 
@@ -191,6 +198,6 @@ impl<'a> Survey<'a> {
                 slot: Slot::default(),
             })
         });
-        self.peers.owners.is_quorum(&votes.collect::<Vec<_>>())
+        self.electorate.owners.is_quorum(&votes.collect::<Vec<_>>())
     }
 }

@@ -1,6 +1,14 @@
-//! The first live owner of a partition compares its digest with the others, again and again. It
-//! repairs the registers of partitions that differ, deletes expired ones, and has deleted ones
-//! forgotten.
+//! The periodic upkeep of registers. The first live owner of each partition does it, except during
+//! a membership change:
+//!
+//! 1. It compares its digest of the partition with those of the other owners.
+//! 2. It tells all owners to *forget* the registers that were deleted long ago: to delete their
+//!    records, and raise the floor instead.
+//! 3. It reads the registers whose ttl is over, which makes a round delete their values.
+//! 4. Where digests differ, it compares the registers, and runs a round for each that differs.
+//!
+//! Invariant: a register is forgotten only if all its owners have the same delete. An owner that
+//! has missed the delete would otherwise bring the old value back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +23,8 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
+use super::electorate::Electorate;
 use super::message::{Compare, Digests, Subject};
-use super::peers::Peers;
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
 use crate::base::workers::{Ended, Worker};
@@ -31,6 +39,14 @@ const PARTITION_PAUSE: Duration = Duration::from_millis(10);
 /// For so long after a write, owners may differ only because it is on its way.
 const FRESH_MS: u64 = 1_000;
 
+/// The times up to which registers are due, in milliseconds since the Unix epoch.
+struct Due {
+    /// A ttl that has ended by then is certainly over.
+    expired_ms: u64,
+    /// A register that was deleted by then may be forgotten.
+    deleted_ms: u64,
+}
+
 pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
     loop {
         worker
@@ -39,6 +55,7 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
         if !has_registers(registers) {
             continue;
         }
+
         let view = registers.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
             let mut owners = view.current.owners_of(*id).iter();
@@ -46,6 +63,7 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
                 && owners.find(|node| view.live.contains(node)) == Some(&registers.me)
         });
         let groups = groups(&view, led);
+
         let mut done = 0;
         let total = groups.iter().map(Vec::len).sum();
         for group in groups {
@@ -59,25 +77,30 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
     }
 }
 
+/// Runs the steps of the module for partitions that have the same owners.
 async fn sweep(
     registers: &Arc<Registers>,
     view: &Arc<View>,
     group: &[PartitionId],
     worker: &Worker,
 ) -> Result<(), ReplicaError> {
-    let peers = Peers::new(registers, Arc::clone(view), group[0]);
-    let live = peers.live();
-    let due_ms = due_ms(registers);
-    if !peers.owners.could_decide(&live) {
+    let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
+    let live = electorate.live();
+    let due_ms = due(registers).map(|due| (due.expired_ms, due.deleted_ms));
+    if !electorate.owners.could_decide(&live) {
         return Err(ReplicaError::Failed("too few owners are live".to_owned()));
     }
+
+    // Fetch the digests of the other owners.
     let others = live.iter().filter(|node| **node != registers.me);
     let theirs = join_all(others.map(|node| {
         let partitions = group.iter().map(|id| id.0).collect();
         let compare = Subject::Compare(Compare { partitions });
-        peers.question::<Digests>(*node, compare, Instant::now() + TIMEOUT)
+        electorate.question::<Digests>(*node, compare, Instant::now() + TIMEOUT)
     }))
     .await;
+
+    // Compare them. A missing digest counts as different.
     let mut differing = Vec::new();
     let mut expired = Vec::new();
     for (index, id) in group.iter().enumerate() {
@@ -87,30 +110,36 @@ async fn sweep(
         let mut digests = theirs.iter().map(|of| of.as_ref().ok()?.digests.get(index));
         match &own {
             Some(own) if digests.all(|digest| digest == Some(&own.digest)) => {
-                if live.len() == peers.owners.nodes().len() {
-                    forget(&peers, own.deleted.clone()).await;
+                if live.len() == electorate.owners.nodes().len() {
+                    forget(&electorate, own.deleted.clone()).await;
                 }
             }
             _ => differing.push(*id),
         }
         expired.extend(own.into_iter().flat_map(|own| own.expired));
     }
+
+    // End the leases that are over.
     let rounds = stream::iter(expired).map(|key| expire(registers, key, worker));
     rounds.buffer_unordered(ROUNDS_AT_ONCE).count().await;
+
     if differing.is_empty() {
         return Ok(());
     }
     repair(Survey::new(registers, view, &differing).await?, worker).await
 }
 
-/// Returns the latest times of an expiry that is over, and of a delete that may be forgotten.
-fn due_ms(registers: &Registers) -> Option<(u64, u64)> {
+/// Returns `None` while the time is in doubt.
+fn due(registers: &Registers) -> Option<Due> {
     let now = registers.now();
-    let expired_ms = now.confirmed_ms?.saturating_sub(Now::SKEW_MS);
-    Some((expired_ms, now.forgettable_ms().unwrap_or(0)))
+    Some(Due {
+        expired_ms: now.confirmed_ms?.saturating_sub(Now::SKEW_MS),
+        deleted_ms: now.forgettable_ms().unwrap_or(0),
+    })
 }
 
-/// A read ends the lease, at the owner that has most likely granted it.
+/// Submits a read, whose round ends the lease. It goes to the key's usual proposer, which has most
+/// likely granted the lease, and so knows best when it ends.
 async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
     let Some(key) = ObjectKey::decode(&key)
         .ok()
@@ -118,6 +147,7 @@ async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
     else {
         return;
     };
+
     let read = Command::new(Read::default().call());
     if let Err(error) = forward::submit(registers, &key, read, Instant::now() + TIMEOUT).await {
         worker.failed(format_args!(
@@ -127,24 +157,30 @@ async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
     }
 }
 
+/// Compares the registers of partitions whose digests differ, page by page.
 async fn repair(mut survey: Survey<'_>, worker: &Worker) -> Result<(), ReplicaError> {
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
-        let peers = &survey.peers;
+        let electorate = &survey.electorate;
         let (agreed, differing): (Vec<_>, Vec<_>) =
             page.keys.iter().partition(|(_, slots)| page.agree(slots));
+
+        // Forget old deletes here too, since the digests of a busy partition may never agree.
         let mut idle = agreed.len();
-        if page.owners == peers.owners.nodes().len() {
+        if page.owners == electorate.owners.nodes().len() {
             let slots = agreed.iter().flat_map(|(_, slots)| slots.first().cloned());
             let slots: Vec<_> = slots.collect();
-            idle -= forget(peers, slots).await;
+            idle -= forget(electorate, slots).await;
         }
+
+        // Rewrite the registers that differ.
         let due = differing.into_iter().map(|(key, _)| key.clone());
-        let due = due.filter(|key| !is_fresh(peers, key)).collect();
+        let due = due.filter(|key| !is_fresh(electorate, key)).collect();
         if let Err(error) = survey.rewrite(due).await {
             worker.failed(format_args!("register not repaired: {error}"));
         }
+
         after = page.next;
         if after.is_none() {
             return Ok(());
@@ -156,36 +192,39 @@ async fn repair(mut survey: Survey<'_>, worker: &Worker) -> Result<(), ReplicaEr
 }
 
 /// Returns whether the key was just written. A repair would only interrupt its next round.
-fn is_fresh(peers: &Peers<'_>, key: &Bytes) -> bool {
+fn is_fresh(electorate: &Electorate<'_>, key: &Bytes) -> bool {
     let slot = ObjectKey::decode(key).and_then(|key| {
-        let partition = peers.view.current.partition_of(key.token());
-        peers.registers.acceptor.read(partition, &key)
+        let partition = electorate.view.current.partition_of(key.token());
+        electorate.registers.acceptor.read(partition, &key)
     });
     slot.is_ok_and(|slot| {
         slot.register
             .time_ms
-            .abs_diff(peers.registers.clock.now_ms())
+            .abs_diff(electorate.registers.clock.now_ms())
             < FRESH_MS
     })
 }
 
-/// Of registers that all owners have alike, has those forgotten that were deleted long ago, and
-/// returns their number. An owner that misses this differs in the next sweep.
-async fn forget(peers: &Peers<'_>, mut registers: Vec<Listed>) -> usize {
-    // A repeat must find its receipt, and a write between its phases its promise.
-    let ballots = &peers.registers.ballots;
-    let window = peers.registers.config.idempotency_window();
+/// Takes registers on which all owners agree, and tells the owners to forget those that were
+/// deleted long ago. Returns their number. An owner that misses this differs in the next sweep.
+async fn forget(electorate: &Electorate<'_>, mut registers: Vec<Listed>) -> usize {
+    // Keep a register with a recent promise, whose round may be between its phases.
+    let ballots = &electorate.registers.ballots;
+    let window = electorate.registers.config.idempotency_window();
     registers.retain(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window);
+
+    // Keep a recent delete, whose receipts a repeat may still need.
     if !registers.is_empty() {
-        let until_ms = due_ms(peers.registers).map(|(_, deleted_ms)| deleted_ms);
+        let until_ms = due(electorate.registers).map(|due| due.deleted_ms);
         registers.retain(|slot| slot.deleted_ms <= until_ms);
     }
+
     let count = registers.len();
     if count > 0 {
-        let request = peers.request(Action::Forget(Forget { registers }));
+        let request = electorate.request(Action::Forget(Forget { registers }));
         let deadline = Instant::now() + TIMEOUT;
-        let owners = peers.owners.nodes().into_iter();
-        join_all(owners.map(|node| peers.ask(node, &request, deadline))).await;
+        let owners = electorate.owners.nodes().into_iter();
+        join_all(owners.map(|node| electorate.ask(node, &request, deadline))).await;
     }
     count
 }

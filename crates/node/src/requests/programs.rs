@@ -16,7 +16,7 @@ use super::time_left::TimeLeft;
 use super::{amend, gate, room};
 use crate::base::relayed::reported;
 use crate::cluster::settings::first_use;
-use crate::registers::programs::{self, Runner};
+use crate::registers::programs::{self, Input, Runner};
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 
@@ -58,7 +58,7 @@ pub(super) async fn run(
     match run.write {
         Some(attempt) if keyspace.linearizable => {
             let options = TimeLeft::of(core, &run.options).limit(run.options)?;
-            programs::write(registers, (&run.key, run.program), attempt, options).await
+            programs::write(registers, &run.key, run.program, attempt, options).await
         }
         Some(_) => Err(Box::pin(first_use::create(
             core,
@@ -76,7 +76,7 @@ pub(super) async fn run(
                 })?;
             }
             let program = decode(core, &run).await?;
-            programs::read(registers, keyspace, (&run.key, program), options).await
+            programs::read(registers, keyspace, &run.key, program, options).await
         }
     }
 }
@@ -134,7 +134,10 @@ async fn by_last_writer(
             &core.registers,
             Arc::clone(&program),
             &run.key,
-            (found, None),
+            Input {
+                entry: found,
+                stamp: None,
+            },
         )
     };
     let (answer, change) = run_on(found).await?;

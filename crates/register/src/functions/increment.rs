@@ -45,12 +45,15 @@ impl Function for Increment {
         let Some(present) = found.body.as_deref().map_or(Some(0), Self::parse) else {
             return refuse(Verdict::NotANumber);
         };
+
         let sum = present.checked_add(self.by);
-        // A number beyond a bound must be able to come back, as after a limit was lowered.
+        // A number that is already beyond a bound, as after a limit was lowered, may move towards
+        // it. Otherwise it would be stuck there.
         let allowed = self.min.min(present)..=self.max.max(present);
         let Some(sum) = sum.filter(|sum| allowed.contains(sum)) else {
             return Effect::Refuse(Verdict::OutOfBounds, present.to_string().into());
         };
+
         let (content_type, ttl) = match found.body {
             Some(_) => (found.content_type.clone(), Ttl::Keep),
             None => (Some("text/plain".to_owned()), Ttl::of(self.ttl_ms)),
