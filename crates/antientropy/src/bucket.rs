@@ -105,7 +105,8 @@ impl Bucket {
             return false;
         }
         let before = self.keys.fetch_add(keys, Ordering::Relaxed);
-        // Without a floor, this is true at least as often as with one.
+        // The least size of the leaves is not known here. Assuming 0 may ask for a needless resize,
+        // but misses none.
         !is_unfit(leaves.bits, before, 0) && is_unfit(leaves.bits, before + keys, 0)
     }
 

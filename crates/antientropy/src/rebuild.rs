@@ -55,6 +55,7 @@ impl HashTrees {
         let exclusive = self.rebuilding.lock();
         let selected = self.buckets.get(buckets.clone()).unwrap_or_default();
         let floor = self.leaf_bits_for(0);
+
         let errors = selected.iter().map(|bucket| {
             let was_ready = bucket.is_ready();
             if !was_ready || bucket.needs_resize(floor) {
@@ -72,6 +73,7 @@ impl HashTrees {
                     was_ready: false,
                 });
             }
+
             bucket.with_leaves(|leaves| BucketErrors {
                 epoch: leaves.epoch,
                 bits: leaves.bits(),
@@ -80,6 +82,7 @@ impl HashTrees {
                 was_ready,
             })
         });
+
         Rebuild {
             trees: self,
             first: buckets.start,

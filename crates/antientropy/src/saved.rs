@@ -55,6 +55,7 @@ impl HashTrees {
             let (sums, rest) = rest
                 .split_at_checked(size_of::<u128>() << bits)
                 .ok_or_else(|| bad("unexpected end"))?;
+
             self.clear_bucket(bucket, *bits, false);
             let mut whole = 0;
             bucket.with_leaves(|leaves| {
@@ -65,12 +66,14 @@ impl HashTrees {
                     whole ^= sum;
                 }
             });
+
             let keys = i64::try_from(u64::from_le_bytes(*keys))
                 .map_err(|_| bad("too many keys in a bucket"))?;
             self.add_read(bucket, whole, keys);
             self.set_ready(bucket);
             saved = rest;
         }
+
         if saved.is_empty() {
             Ok(())
         } else {

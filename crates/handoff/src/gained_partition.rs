@@ -50,7 +50,8 @@ impl GainedPartition {
     /// is nothing to read.
     fn of_fewer_copies(
         partition: PartitionId,
-        (before, after): (&[NodeId], &[NodeId]),
+        before: &[NodeId],
+        after: &[NodeId],
         node: NodeId,
         write_quorum: NonZeroUsize,
         gone: &BTreeSet<NodeId>,
@@ -106,12 +107,13 @@ pub fn gained_partitions(
     gone: &BTreeSet<NodeId>,
 ) -> Result<Vec<GainedPartition>, dynamokv_ring::Error> {
     if next.replicas_wanted() < current.replicas_wanted() {
-        // Fails if the rings cannot be compared.
+        // The difference is computed only to fail if the rings cannot be compared.
         diff(current, next)?;
         let owned = next.partition_ids().filter(|id| next.owns(node, *id));
         let gained = owned.filter_map(|id| {
-            let owners = (current.owners_of(id), next.owners_of(id));
-            GainedPartition::of_fewer_copies(id, owners, node, write_quorum, gone)
+            let before = current.owners_of(id);
+            let after = next.owners_of(id);
+            GainedPartition::of_fewer_copies(id, before, after, node, write_quorum, gone)
         });
         return Ok(gained.collect());
     }

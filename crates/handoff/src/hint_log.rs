@@ -262,9 +262,12 @@ impl HintLog {
             if has_changed(state, acknowledged) || !self.has_marker(key, target)? {
                 return Ok(false);
             }
+
             update
                 .batch()
                 .delete(&Family::HINTS, marker::encode(target, key));
+
+            // The state goes too, unless this node keeps the key or holds it for another node.
             let is_last = !keeps(key)
                 && !self.is_marked_except(key, Some(target))?
                 && !self.index.defer_to_slice_hints(key.token(), target);
@@ -273,6 +276,7 @@ impl HintLog {
             }
             Ok::<bool, Error>(true)
         })?;
+
         let marker_removed = updated.output?;
         if marker_removed {
             self.index.remove_key(target);
@@ -335,10 +339,12 @@ impl HintLog {
         if new_owners.is_empty() {
             return Ok(false);
         }
+
         let updated = self.store.update_locked(key, |state, update| {
             if !self.has_marker(key, from)? {
                 return Ok(false);
             }
+
             update
                 .batch()
                 .delete(&Family::HINTS, marker::encode(from, key));
@@ -349,6 +355,7 @@ impl HintLog {
             }
             Ok::<bool, Error>(true)
         })?;
+
         let retargeted = updated.output?;
         if retargeted {
             self.index.remove_key(from);

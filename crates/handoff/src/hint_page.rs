@@ -144,6 +144,7 @@ impl HintLog {
             portions: Vec::new(),
             next: None,
         };
+
         let mut seen = 0;
         let mut bytes = 0;
         let mut oldest_ms = None;
@@ -159,10 +160,12 @@ impl HintLog {
                     continue;
                 }
             };
+
             if seen == limits.items.get() {
                 page.next = last;
                 break;
             }
+
             let since_ms = marker::since_ms(&value);
             oldest_ms = oldest_ms.into_iter().chain([since_ms]).min();
             if limits
@@ -171,6 +174,8 @@ impl HintLog {
             {
                 continue;
             }
+
+            // Add the key's present state, if the page has room for it.
             match self.present(&key, target) {
                 Ok(Some((state, hash))) => {
                     bytes += weight(&key, &state);
@@ -191,9 +196,11 @@ impl HintLog {
                 }
                 Err(error) => return Err(error),
             }
+
             seen += 1;
             last = Some(key);
         }
+
         Ok((HintPage { page, pending }, oldest_ms))
     }
 
@@ -217,6 +224,7 @@ impl HintLog {
             portions: Vec::new(),
             next: None,
         };
+
         let mut bytes = 0;
         loop {
             if after.is_none() {
@@ -224,10 +232,14 @@ impl HintLog {
                 // Every write that was marked before this point is now visible to the scan.
                 self.store.barrier();
             }
-            let room = (items_max - page.entries.len(), bytes_max - bytes);
+
+            // Read as much of the slice as the page has room for.
+            let items_left = items_max - page.entries.len();
+            let bytes_left = bytes_max - bytes;
             let scanned = self
                 .store
-                .scan(slice.range(), after.as_ref(), room.0, room.1)?;
+                .scan(slice.range(), after.as_ref(), items_left, bytes_left)?;
+
             let next = scanned.next.clone();
             let portion = Portion {
                 slice,
@@ -240,12 +252,15 @@ impl HintLog {
             let damaged_keys = damaged.filter_map(|record| record.key.clone());
             pending.damaged_keys.extend(damaged_keys);
             pending.portions.push(portion);
+
             for entry in Page::from(scanned).entries {
                 bytes += entry.bytes();
                 let hash = StateHash::of(&entry.key, &entry.state);
                 pending.hints.push((entry.key.clone(), hash));
                 page.entries.push(entry);
             }
+
+            // Go on with the next slice if this one is finished and room is left.
             pending.next = match next {
                 Some(key) => Some(HintCursor::Slice {
                     slice,
@@ -260,7 +275,10 @@ impl HintLog {
                 Some(HintCursor::Slice {
                     slice: behind,
                     after: None,
-                }) if !is_full => (slice, after) = (*behind, None),
+                }) if !is_full => {
+                    slice = *behind;
+                    after = None;
+                }
                 _ => return Ok(HintPage { page, pending }),
             }
         }
@@ -301,6 +319,8 @@ impl HintLog {
             .hints
             .iter()
             .zip(accepted.iter().chain(iter::repeat(&false)));
+
+        // The marker of a slice goes only after its last portion, and if no object was left.
         for Portion {
             slice,
             objects,
@@ -315,6 +335,7 @@ impl HintLog {
                 outcome.count(released);
                 is_left |= !released;
             }
+
             if is_left {
                 self.index.mark_undelivered(target, slice);
             }
@@ -322,13 +343,15 @@ impl HintLog {
                 outcome.left += 1;
             }
         }
-        // The page has key hints.
+
+        // A page without portions has hints with a marker for each key.
         for ((key, hash), accepted) in hints {
             let released = *accepted
                 && intact(self.release(key, target, *hash, &keeps))?
                     .is_some_and(|released| released.marker_removed);
             outcome.count(released);
         }
+
         Ok(outcome)
     }
 
@@ -339,7 +362,8 @@ impl HintLog {
             if let Some((state, hash)) = state {
                 return Ok(Some((state.clone(), hash)));
             }
-            // A receiver that took the object over has acknowledged it, so nothing is lost.
+            // Deleting the marker loses nothing: the state is gone because another receiver has
+            // acknowledged it.
             is_marked = self.has_marker(key, target)?;
             if is_marked {
                 update

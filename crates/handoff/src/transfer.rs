@@ -307,6 +307,8 @@ impl Transfer {
         if self.is_full() || self.rate_limiter.free_at(now) > now {
             return None;
         }
+
+        // Choose the first partition whose source is ready. Further ones may share its page.
         let (partition, source) = self.waiting.iter().find_map(|partition| {
             let source = self.ranges.get(partition)?.next_source(now)?;
             Some((*partition, source))
@@ -318,6 +320,8 @@ impl Transfer {
         };
         let after = source.after.clone();
         let source = source.node;
+
+        // Mark them as being fetched.
         for asked in iter::once(&partition).chain(&further) {
             self.ranges.get_mut(asked)?.under_way = Some(source);
             self.waiting.remove(asked);
@@ -327,6 +331,7 @@ impl Transfer {
         }
         self.progress.under_way += 1;
         self.rate_limiter.reserve(self.page_units(), now);
+
         Some(PageFetch {
             partition,
             source,
@@ -399,6 +404,9 @@ impl Transfer {
             items,
             bytes,
         } = page;
+
+        // Ask for twice as many partitions next time if all have fitted, or else for as many as
+        // did.
         let left = had.split_off(had.len().min(further.saturating_add(1)));
         self.partitions_per_page = if left.is_empty() && next.is_none() {
             (had.len() * 2).min(PARTITIONS_PER_PAGE_MAX)
@@ -406,17 +414,21 @@ impl Transfer {
             had.len()
         };
         self.waiting.extend(left);
+
         let page_units = self.page_units();
         self.rate_limiter.correct(page_units, bytes as u64);
         self.progress.items += items as u64;
         self.progress.bytes += bytes as u64;
         self.progress.bytes_per_second = self.rate.add(bytes as u64, now);
+
         let last = had.last().copied();
         for id in &had {
             // The objects of all partitions are counted with the last one.
-            let of_last = (Some(*id) == last).then(|| (next.clone(), items, bytes));
-            let (next, items, bytes) = of_last.unwrap_or_default();
-            self.advance(*id, source, next, (items, bytes));
+            if Some(*id) == last {
+                self.advance(*id, source, next.clone(), items, bytes);
+            } else {
+                self.advance(*id, source, None, 0, 0);
+            }
         }
         had
     }
@@ -427,7 +439,8 @@ impl Transfer {
         partition: PartitionId,
         source: NodeId,
         next: Option<ObjectKey>,
-        (items, bytes): (usize, usize),
+        items: usize,
+        bytes: usize,
     ) {
         let Some(range) = self.ranges.get_mut(&partition) else {
             return;

@@ -60,6 +60,7 @@ impl<M, S: Store<M>> Outbox<M, S> {
             failures: Vec::new(),
             waiting: 0,
         };
+
         let mut first_error = None;
         while let Some(polled) = self.poll(now).transpose() {
             let settled = polled.and_then(|batch| {
@@ -71,6 +72,7 @@ impl<M, S: Store<M>> Outbox<M, S> {
                         report.delivered += 1;
                         continue;
                     };
+
                     let receiver = batch.receiver().to_owned();
                     let id = message.id;
                     report.failures.push(Failure {
@@ -86,6 +88,7 @@ impl<M, S: Store<M>> Outbox<M, S> {
             });
             first_error = first_error.or(settled.err());
         }
+
         report.waiting = self.len();
         first_error.map_or(Ok(report), Err)
     }

@@ -90,15 +90,18 @@ impl<M, S: Store<M>> Outbox<M, S> {
         &self,
         messages: impl IntoIterator<Item = (impl AsRef<str>, M)>,
     ) -> Result<Range<u64>, Error> {
-        // Before the lock, because the iterator may use this outbox.
+        // The messages are collected before locking: an iterator that uses this outbox would
+        // deadlock.
         let (receivers, bodies): (Vec<String>, Vec<M>) = messages
             .into_iter()
             .map(|(receiver, body)| (receiver.as_ref().to_owned(), body))
             .unzip();
+
         let mut state = lock(&self.state);
         state
             .queues
             .check_room(receivers.iter().map(String::as_str))?;
+
         let first = state.last_id + 1;
         // A failed append may have stored the messages, so their ids are spent in any case.
         state.last_id += bodies.len() as u64;
@@ -112,6 +115,7 @@ impl<M, S: Store<M>> Outbox<M, S> {
                 .store
                 .append(receivers.iter().cloned().zip(messages).collect())?;
         }
+
         for (receiver, id) in receivers.iter().zip(ids.clone()) {
             state.queues.insert(receiver, id);
         }
@@ -127,7 +131,8 @@ impl<M, S: Store<M>> Outbox<M, S> {
         let Some((receiver, pass)) = state.queues.poll(now) else {
             return Ok(None);
         };
-        // Before the read, so that a panic of the store frees the receiver.
+        // The lease is made before the read, so that its drop frees the receiver if the store
+        // panics.
         let lease = Lease::new(receiver, &self.dropped);
         match self.read(&mut state, &lease.receiver, pass.clone()) {
             Ok((messages, rest)) => Ok(Some(Batch {
@@ -141,7 +146,7 @@ impl<M, S: Store<M>> Outbox<M, S> {
                     Error::Undecodable { id, .. } if pass.contains(&id) => {
                         state
                             .queues
-                            .on_answered(&receiver, (0, 1), id + 1..pass.end, now);
+                            .on_answered(&receiver, 0, 1, id + 1..pass.end, now);
                     }
                     _ => state.queues.on_failed(&receiver, now),
                 }
@@ -167,11 +172,14 @@ impl<M, S: Store<M>> Outbox<M, S> {
             .take_while(|(_, accepted)| **accepted || self.config.order == Order::Unordered)
             .filter_map(|(message, accepted)| accepted.then_some(message.id))
             .collect();
-        let counts = (released.len(), batch.messages.len() - released.len());
+        let left = batch.messages.len() - released.len();
+
         let mut state = lock(&self.state);
         let receiver = batch.lease.end();
         state.queues.remove(&receiver, &released);
-        state.queues.on_answered(&receiver, counts, batch.rest, now);
+        state
+            .queues
+            .on_answered(&receiver, released.len(), left, batch.rest, now);
         if released.is_empty() {
             return Ok(());
         }

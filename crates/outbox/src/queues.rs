@@ -136,7 +136,7 @@ impl Queues {
                 return Some((job.target, pass));
             }
             // The rest of the pass was discarded.
-            self.on_answered(&job.target, (0, 0), pass, now);
+            self.on_answered(&job.target, 0, 0, pass, now);
         }
     }
 
@@ -145,7 +145,8 @@ impl Queues {
     pub(crate) fn on_answered(
         &mut self,
         receiver: &String,
-        (released, left): (usize, usize),
+        released: usize,
+        left: usize,
         rest: Pass,
         now: Instant,
     ) {

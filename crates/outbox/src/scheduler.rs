@@ -181,7 +181,8 @@ impl<T: Ord + Clone, C: Clone> Scheduler<T, C> {
         self.under_way += 1;
         self.served_last = Some(target.clone());
         let from = state.from.clone();
-        // Even a free reservation would hold back a thread that read its clock sooner.
+        // Without a rate limit nothing is reserved: even a reservation that costs nothing would
+        // hold back a thread that has read its clock earlier.
         if self.config.items_per_second < NonZeroU64::MAX {
             self.rate_limiter.reserve(self.batch_units(), now);
         }

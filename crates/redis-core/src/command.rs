@@ -175,7 +175,7 @@ impl Command {
             return self.words.get(1..=last);
         };
         let count = usize::try_from(integer(&self.words[position]).ok()?).ok()?;
-        // Such as the side of the list in `LMPOP 1 key LEFT`.
+        // Some words must follow the keys, such as the side of the list in `LMPOP 1 key LEFT`.
         let words_after_keys = self.spec.least_words().saturating_sub(position + 2);
         self.words[position + 1..self.words.len() - words_after_keys].get(..count)
     }

@@ -13,6 +13,7 @@ pub fn matches_within(mut pattern: &[u8], mut text: &[u8], steps: &mut u64) -> O
     if text.is_empty() {
         return Some(matches!(pattern, b"" | b"*"));
     }
+
     // Only the latest star ever needs to take more of the text.
     let mut after_star: Option<(&[u8], &[u8])> = None;
     loop {
@@ -38,6 +39,8 @@ pub fn matches_within(mut pattern: &[u8], mut text: &[u8], steps: &mut u64) -> O
                 }
             }
         }
+
+        // After a mismatch, the latest star takes one more byte.
         let Some((rest, [_, later @ ..])) = after_star else {
             return Some(false);
         };

@@ -181,7 +181,8 @@ impl Key {
         }
         let reply = (spec.run)(self, command.words())?;
         let size = cost::ReplySize::of(&reply);
-        // A write cannot fail any more, and returns no more than the value had.
+        // Only the replies of reads are limited. A write has already changed the value, so it must
+        // not fail, and it returns no more than the value had.
         if !spec.is_write {
             size.check().map_err(|error| self.refuse(error))?;
         }

@@ -86,6 +86,7 @@ impl Reply {
     /// that no text of a client can end it early.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let is_3 = protocol == Protocol::Resp3;
+
         match self {
             Self::Status(text) => line(b'+', text, out),
             Self::Error(text) => line(b'-', text, out),
@@ -119,6 +120,7 @@ impl Reply {
                     (true, false) => head(b'*', pairs.len(), out),
                     (false, _) => head(b'*', pairs.len() * 2, out),
                 }
+
                 for (first, second) in pairs {
                     if is_3 && !is_map {
                         head(b'*', 2, out);
@@ -133,7 +135,7 @@ impl Reply {
 
 fn head(kind: u8, number: impl std::fmt::Display, out: &mut Vec<u8>) {
     out.push(kind);
-    // A vector takes all bytes.
+    // Writing to a vector cannot fail.
     let _ = write!(out, "{number}\r\n");
 }
 

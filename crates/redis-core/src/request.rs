@@ -75,6 +75,7 @@ impl Parser {
     }
 
     fn request(&mut self, input: &mut BytesMut, max: usize) -> Result<Option<Received>, String> {
+        // Read the head of an array, or a whole inline request. Empty requests are skipped.
         while self.words_left == 0 {
             let is_array = input.first() == Some(&b'*');
             let what = ["inline request", "mbulk count string"][usize::from(is_array)];
@@ -92,6 +93,8 @@ impl Parser {
                 }
             }
         }
+
+        // Read the words, as far as they have arrived.
         while self.words_left > 0 {
             if !self.word(input, max)? {
                 return Ok(None);
@@ -99,6 +102,7 @@ impl Parser {
             self.words_left -= 1;
             self.word_left = None;
         }
+
         let Self {
             words,
             bytes,
@@ -134,6 +138,8 @@ impl Parser {
                 *self.word_left.insert(length + 2)
             }
         };
+
+        // The words of a request that is too long are discarded as they arrive.
         if self.is_skipping {
             let skipped = left.min(input.len());
             input.advance(skipped);
@@ -141,6 +147,7 @@ impl Parser {
             self.word_left = Some(left - skipped);
             return Ok(left == skipped);
         }
+
         if input.len() < left {
             return Ok(false);
         }

@@ -1,6 +1,6 @@
 //! Which votes are a quorum, and which value they report.
 //!
-//! A quorum has_answered, in each deciding ring, a majority of proven voters (see [`Standing`]), or else all
+//! A quorum has, in each deciding ring, a majority of proven voters (see [`Standing`]), or else all
 //! owners that are not removed. A ring that is being filled needs the same, but there learners
 //! count. A vote does not count as a voter's if another vote knows a later generation of its
 //! sender, which may have lost its disk after voting.

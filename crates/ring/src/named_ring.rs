@@ -58,7 +58,8 @@ impl NamedRing {
         members: impl IntoIterator<Item = impl Into<NamedMember>>,
     ) -> Result<Self> {
         let next = Self::with_placement(members, |members| self.placement.next(replicas, members))?;
-        // Else the new member would be taken to have the data of the one that it replaces.
+        // A new name must not have the id of a present one, or its member would be taken to have
+        // that one's data.
         for (id, name) in &next.names {
             if let Some(present) = self.names.get(id).filter(|present| *present != name) {
                 let first = present.clone();

@@ -15,6 +15,8 @@ pub(crate) fn shares(members: &[Member], spread: &Spread, bits: u32) -> Vec<u64>
     for (member, &zone) in spread.zone_of.iter().enumerate() {
         zones[zone as usize].push(member);
     }
+
+    // Deal the replicas to the zones, and then to the members within each zone.
     let weight = |member: usize| u64::from(members[member].weight.get());
     let bounds: Vec<Bounds> = zones
         .iter()
@@ -25,6 +27,7 @@ pub(crate) fn shares(members: &[Member], spread: &Spread, bits: u32) -> Vec<u64>
             most: whole * u64::from(size.min(spread.even + 1)),
         })
         .collect();
+
     let mut shares = vec![0; members.len()];
     for (zone, share) in zones
         .iter()

@@ -90,9 +90,12 @@ impl TokenRing {
             });
         }
         check_weights(vnodes, &members)?;
+
         let tokens = tokens(vnodes, &members);
         let spread = Spread::new(&members, replicas);
         let mut ends: Vec<Token> = tokens.iter().map(|vnode| vnode.token).collect();
+
+        // The owners of a range are the first members, clockwise, that the zones admit.
         let mut table = Vec::with_capacity((tokens.len() + 1) * spread.copies);
         let mut picks = Picks::new(&spread);
         for start in 0..tokens.len() {
@@ -112,11 +115,13 @@ impl TokenRing {
                     .map(|&owner| members[owner as usize].id),
             );
         }
+
         if ends.last() != Some(&Token::MAX) {
             // The second half of the range that wraps around has the owners of the first partition.
             ends.push(Token::MAX);
             table.extend_from_within(..spread.copies);
         }
+
         let slice_bits = ends.len().next_power_of_two().trailing_zeros().max(1);
         Ok(TokenRing {
             vnodes,

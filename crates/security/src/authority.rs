@@ -94,6 +94,7 @@ impl Authority {
         if certificate == self.folder.join(AUTHORITY) {
             return Err(Error::text(name, "the authority has this name"));
         }
+
         let failed = |error: rcgen::Error| Error::certificate(&certificate, error);
         let mut params = CertificateParams::new(hosts.to_vec())
             .map_err(|_| Error::text(&hosts.join(" "), "is not a host name"))?;
@@ -109,6 +110,7 @@ impl Authority {
             let server = ExtendedKeyUsagePurpose::ServerAuth;
             params.extended_key_usages.push(server);
         }
+
         let pair = new_key(&key)?;
         let signed = dated(params, lifetime).signed_by(&pair, &self.issuer);
         let signed = signed.map_err(failed)?;
@@ -159,7 +161,7 @@ fn dated(mut params: CertificateParams, lifetime: Lifetime) -> CertificateParams
 fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
     let new = path.with_extension("new");
     let write = || {
-        // Its permissions may differ.
+        // A leftover file is removed, since it would keep its permissions, which may be wider.
         match fs::remove_file(&new) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -51,6 +51,8 @@ impl Chain {
         let (first, rest) = certificates.split_first().ok_or(NO_CERTIFICATE)?;
         let now = UnixTime::now();
         let any = ServerName::try_from("any").map_err(|error| error.to_string())?;
+
+        // The chain must be valid for a server, under any name, or for a client.
         let as_server = trust
             .servers
             .verify_server_cert(first, rest, &any, &[], now);
@@ -59,12 +61,14 @@ impl Chain {
         let usage = match (&as_server, &as_client) {
             (None, _) => KeyUsage::server_auth(),
             (_, None) => KeyUsage::client_auth(),
-            // Of a certificate for clients only, the server's verifier says only that.
+            // For a client's certificate, the server's verifier reports only the wrong usage, which
+            // would hide the real fault.
             (Some(server), Some(client)) if is_about_usage(server) => {
                 return Err(explain_certificate(client));
             }
             (Some(server), _) => return Err(explain_certificate(server)),
         };
+
         // The verifiers do not return the path, and the files may have certificates beside it.
         let anchors = trust.authorities.iter().map(anchor_from_trusted_cert);
         let anchors: Vec<_> = anchors.filter_map(Result::ok).collect();
@@ -72,6 +76,7 @@ impl Chain {
         let own = EndEntityCert::try_from(first).map_err(|error| error.to_string())?;
         let path = own.verify_for_usage(algorithms, &anchors, rest, now, usage, None, None);
         let path = path.map_err(|error| error.to_string())?;
+
         let info = |certificate: &CertificateDer<'_>| certificate_info(certificate, &[]).ok();
         let authorities = trust.authorities.iter().filter(|authority| {
             anchor_from_trusted_cert(authority).is_ok_and(|anchor| anchor == *path.anchor())

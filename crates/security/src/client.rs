@@ -48,10 +48,12 @@ where
     if mode == TlsMode::Off {
         return Ok(ClientStream::Plain(stream));
     }
+
     let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| handshake(format!("{host:?} is not a host name")))?;
+
     let client = TlsConnector::from(credentials.current().client.clone());
     match client.connect(name, stream).await {
         Ok(stream) => {
@@ -121,7 +123,7 @@ async fn confirm<S: AsyncRead + AsyncWrite + Unpin>(
         Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
         Ok(Ok(_)) => Some(first[0]),
         Ok(Err(error)) => return Err(handshake(explain(&error, "server"))),
-        // Some proxies wait for the client.
+        // Silence is no failure: some proxies send nothing before the client does.
         Err(_) => None,
     };
     Ok(Replay {
@@ -194,7 +196,7 @@ pub(crate) fn explain_certificate(error: &rustls::Error) -> String {
 
 fn explain_rare(error: &(dyn std::error::Error + 'static)) -> String {
     match error.downcast_ref() {
-        // Programs such as `openssl req -x509` make them by default.
+        // Programs such as `openssl req -x509` make certificates of authorities by default.
         Some(webpki::Error::CaUsedAsEndEntity) => {
             "it belongs to an authority, which can only sign others".to_owned()
         }
@@ -234,7 +236,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for ClientStream<S> {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            // The reason of a slow server.
+            // A slow server may refuse the certificate after `confirm` has stopped waiting, so its
+            // alert is explained here too.
             Self::Tls(stream) => {
                 Pin::new(&mut stream.0)
                     .poll_read(context, buffer)

@@ -174,7 +174,7 @@ impl Credentials {
     }
 
     fn look(&self) {
-        // Another connection looks already.
+        // If the lock is taken, another connection is already checking the files.
         let Some(mut look) = self.look.try_lock() else {
             return;
         };
@@ -186,7 +186,8 @@ impl Credentials {
         let failure = self.replace(&mut look.contents).err();
         let before = look.refused.take();
         look.refused = failure.map(|error| {
-            // Not logged at the first look: the files are replaced one after the other.
+            // An error is logged only when it is seen twice: the files are replaced one after the
+            // other, and do not match in between.
             let is_same = before.as_ref().is_some_and(|(old, _)| *old == error);
             if is_same && before.is_some_and(|(_, logged)| !logged) {
                 tracing::warn!(%error, "new certificate refused");
@@ -243,6 +244,8 @@ impl Contents {
     fn load(&self, files: &Files) -> Result<Loaded> {
         let provider = Arc::new(provider());
         let of_authority = |reason| Error::certificate(&files.authority, reason);
+
+        // Build the verifiers from the authorities.
         let authorities = certificates(&self.authority).map_err(of_authority)?;
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
@@ -255,10 +258,12 @@ impl Contents {
                 .build()
                 .map_err(|error| of_authority(error.to_string()))?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-            // A token is an identity too.
+            // A client without a certificate may identify itself by a token.
             .allow_unauthenticated()
             .build()
             .map_err(|error| of_authority(error.to_string()))?;
+
+        // Check the own certificate as other parties will.
         let own = self.own(files)?;
         let trust = Trust {
             authorities: &authorities,
@@ -271,6 +276,8 @@ impl Contents {
             verified.map_err(|reason| Error::certificate(path, reason))
         });
         let verified = verified.transpose()?;
+
+        // Configure both sides. Without a certificate, this process can only be a client.
         let servers = Arc::new(ServerVerifier {
             names,
             roles: files.roles.clone(),
@@ -295,12 +302,14 @@ impl Contents {
                 (client, Some(server.map_err(wrong)?))
             }
         };
+
         client.alpn_protocols = vec![HTTP2.to_vec()];
         let over = |alpn: &[u8]| {
             let mut server = server.clone()?;
             server.alpn_protocols = vec![alpn.to_vec()];
             Some(Arc::new(server))
         };
+
         Ok(Loaded {
             http2: over(HTTP2),
             http1: over(HTTP1),

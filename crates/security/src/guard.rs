@@ -168,6 +168,8 @@ impl Guard {
                 "this port requires TLS: set `tls-cert`, or `tls-ca` and a token",
             ));
         }
+
+        // Identify the caller, and record the attempt, so that guessing is slowed down.
         let identified = self.identify(caller, header);
         match &identified {
             Err(denied) if denied.is_temporary() => {}
@@ -175,6 +177,8 @@ impl Guard {
             Ok(_) if header(TOKEN_HEADER).is_some() => self.attempts.record(caller, true),
             Ok(_) => {}
         }
+
+        // Check that its identity meets the need.
         let access = identified?;
         match (&access.identity, need) {
             (Some(identity), Need::Role(role)) if !identity.has_for_all(role) => {
@@ -216,6 +220,8 @@ impl Guard {
     ) -> Result<Access, Denied> {
         let serial = caller.presented().map(|of| of.number.as_str());
         self.check_serials(serial)?;
+
+        // A token comes first, then the caller that a gateway names, then the certificate.
         let (identity, credential) = if let Some(token) = header(TOKEN_HEADER) {
             let token = token_in(token);
             let token =
@@ -236,12 +242,14 @@ impl Guard {
                     });
                     (Some(Arc::new(identity)), credential)
                 }
-                // Its own roles may exceed those of the caller.
+                // Only a gateway may name a caller. Ignoring the name would run the request with
+                // the sender's own roles, which may exceed those of the caller.
                 (Some(_), Some(other)) => return Err(lacks(other, Role::Gateway)),
                 (_, own) if self.tokens.is_none() => (own.cloned(), caller.credential()),
                 (_, own) => (own.cloned(), None),
             }
         };
+
         Ok(Access {
             caller: caller.clone(),
             identity,

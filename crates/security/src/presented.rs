@@ -59,10 +59,12 @@ impl Guard {
         // Subscribed at once, so that no denial falls between the first request and the watch.
         let tokens = self.tokens.clone();
         let denials = tokens.map(|tokens| (tokens.denials.subscribe(), tokens));
+
         async move {
             let handshake = caller.handshake().await;
             let presented = handshake.presented.as_ref();
             let not_after = presented.map(|presented| presented.info.not_after);
+
             let retired = async {
                 let ends = not_after.into_iter().chain(handshake.own_not_after);
                 let early = ends.filter_map(|end| end.checked_sub(RETIRE_BEFORE));
@@ -72,6 +74,7 @@ impl Guard {
                 retire();
                 pending().await
             };
+
             let denied = async {
                 if let Some(((mut changes, tokens), presented)) = denials.zip(presented) {
                     // With an earlier denial, the connection stays, and each request is told why
@@ -84,6 +87,7 @@ impl Guard {
                 }
                 pending().await
             };
+
             let reason = tokio::select! {
                 biased;
                 () = denied => DENIED,

@@ -33,7 +33,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Replay<S> {
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        // The protocol above fails with an error about malformed data, which does not tell why.
+        // Log a TLS handshake on a plain port. The protocol above would only report malformed data.
         if let Some(first) = buffer.filled().get(before)
             && let Some(caller) = self.silent.take()
             && *first == TLS_HANDSHAKE

@@ -50,12 +50,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> ServerStream<S> {
     ) -> Self {
         let server = credentials.and_then(|own| {
             let loaded = own.current();
-            Some((loaded.server(protocol)?, (own, loaded)))
+            Some((loaded.server(protocol)?, own, loaded))
         });
         Self(match server {
-            Some((server, own)) => {
-                State::Opening(Box::pin(open(stream, server, own, caller, attempts)))
-            }
+            Some((server, own, loaded)) => State::Opening(Box::pin(open(
+                stream, server, own, loaded, caller, attempts,
+            ))),
             None => State::Open(Open::Plain(Replay {
                 first: None,
                 stream,
@@ -82,11 +82,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> ServerStream<S> {
 async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     server: Arc<ServerConfig>,
-    (own, loaded): (Arc<Credentials>, Arc<Loaded>),
+    own: Arc<Credentials>,
+    loaded: Arc<Loaded>,
     caller: Caller,
     attempts: Attempts,
 ) -> io::Result<Open<S>> {
     attempts.wait(&caller).await;
+
+    // The first byte tells whether the client speaks TLS.
     let mut first = [0];
     let first = (stream.read(&mut first).await? > 0).then_some(first[0]);
     let stream = Replay {
@@ -97,6 +100,7 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     if first != Some(TLS_HANDSHAKE) {
         return Ok(Open::Plain(stream));
     }
+
     let accept = TlsAcceptor::from(server).accept(stream).into_fallible();
     let accepted = timeout(HANDSHAKE_MAX, accept).await;
     let (error, stream) = match accepted {
@@ -113,6 +117,7 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         Ok(Err((error, stream))) => (error, Some(stream)),
         Err(_) => (io::ErrorKind::TimedOut.into(), None),
     };
+
     attempts.record(&caller, false);
     let reason = crate::client::explain(&error, "client");
     audit(&caller, None, None, "TLS handshake", &reason);
@@ -130,7 +135,7 @@ fn handshake(chain: &[CertificateDer<'_>], own: &Loaded, roles: &[CertificateRol
             .split_first()
             .is_some_and(|chain| verify(chain).is_ok())
     };
-    // A resumed session is not verified again.
+    // rustls does not verify a resumed session again, so expiry is checked here.
     let presented = Presented::of(chain, roles)
         .filter(|chain| !chain.has_expired() && (!chain.has_expired_link || is_accepted()));
     let identity = presented.as_ref().and_then(|of| of.info.identity.clone());

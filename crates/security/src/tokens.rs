@@ -127,7 +127,7 @@ impl Tokens {
             return Err(NOT_CURRENT.to_owned());
         }
         let records = self.shards[shard_of(token.id())].records.load();
-        // A restore may have brought the record from another cluster.
+        // A token of another cluster is looked up too, since a restore may have brought its record.
         let record = records.get(&token.id());
         let record = record.ok_or(match token.cluster() == self.cluster() {
             true => "the token is unknown",

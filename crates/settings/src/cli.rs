@@ -92,6 +92,7 @@ fn flag(setting: &Setting) -> Arg {
         Some(value) => format!(" [default: {value}]"),
         None => String::new(),
     };
+
     let arg = Arg::new(setting.key.clone())
         .long(setting.key.clone())
         .help(format!(
@@ -102,6 +103,7 @@ fn flag(setting: &Setting) -> Arg {
         Some(alias) => arg.visible_alias(alias),
         None => arg,
     };
+
     match &setting.kind {
         Kind::Switch => arg
             .num_args(0..=1)

@@ -52,6 +52,7 @@ impl Kind {
         if let Some(words) = choices(property) {
             return Some(Self::Choice(words));
         }
+
         let whole = |name: &str| property.get(name).and_then(Json::as_u64);
         match type_of(property)? {
             "string" => Some(Self::Text {
@@ -123,6 +124,7 @@ impl Kind {
             (Self::Float { .. }, Value::Integer(whole)) => Value::Float(whole as f64),
             (_, value) => value,
         };
+
         let is_valid = match (self, &value) {
             (
                 Self::Text {
@@ -147,6 +149,7 @@ impl Kind {
             (Self::List, Value::Array(items)) => items.iter().all(Value::is_str),
             _ => false,
         };
+
         if is_valid {
             Ok(value)
         } else {

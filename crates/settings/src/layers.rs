@@ -46,6 +46,7 @@ impl Layers {
             .keys()
             .map(|key| (key.get_ref().as_ref(), line_at(text, key.span().start)))
             .collect();
+
         for (key, value) in table {
             let origin = Origin::File {
                 path: path.to_owned(),
@@ -59,12 +60,14 @@ impl Layers {
                     nearest,
                 });
             };
+
             let read = setting.kind.read(value);
             let value = read
                 .map_err(|reason| Invalid::new(&key, reason))
                 .map_err(from(&origin))?;
             self.values.insert(key, (value, origin));
         }
+
         Ok(self)
     }
 
@@ -130,6 +133,7 @@ impl Layers {
             .iter()
             .map(|(key, (value, _))| (key.clone(), value.clone()))
             .collect();
+
         let with_origin = |invalid: Invalid| Error::Invalid {
             origin: origin_of(&invalid.key),
             invalid,
@@ -139,6 +143,7 @@ impl Layers {
             with_origin(Invalid::new("(all)", error.message().to_owned()))
         })?;
         self.schema.check(&settings).map_err(with_origin)?;
+
         Ok(Loaded {
             settings,
             origins: self

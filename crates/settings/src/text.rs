@@ -6,7 +6,7 @@ pub fn bare(text: &str) -> &str {
     let text = text.trim();
     let quoted = QUOTES.iter().find_map(|(open, close)| {
         let inner = text.strip_prefix(*open)?.strip_suffix(*close)?;
-        // Otherwise the text is a list of quoted values.
+        // With further quotes inside, the text is a list of quoted values, and stays as it is.
         (!inner.contains([*open, *close])).then_some(inner)
     });
     quoted.unwrap_or(text).trim()

@@ -71,7 +71,8 @@ impl WriteOrder {
         });
         let is_replaced = |attempt| known.iter().any(|context| context.has_replaced(attempt));
         if mark.attempt.as_ref().is_some_and(is_replaced) {
-            // Its value will go. It must not take the one that replaced it along.
+            // A later write has replaced this request, so its value will be removed. It gets an
+            // empty context, or it could remove that later write too.
             seen = Cow::Owned(CausalContext::new());
             mark.attempt.iter_mut().for_each(|own| own.is_repeat = true);
         } else if self.last_writer && self.place_of.is_none() {

@@ -213,6 +213,7 @@ fn take_value(input: &mut &[u8], backing: &Bytes) -> Result<Value, ClockError> {
     if flags & (HAS_BODY | EXPIRES) == EXPIRES {
         return Err(not_canonical("a tombstone does not expire"));
     }
+
     let time = HybridTime(varint::take(input, "value time")?);
     let expires_ms = match flags & EXPIRES {
         0 => None,
@@ -235,6 +236,7 @@ fn take_value(input: &mut &[u8], backing: &Bytes) -> Result<Value, ClockError> {
     } else {
         Some(backing.slice_ref(take_bytes(input, "value body")?))
     };
+
     Ok(Value {
         time,
         body,

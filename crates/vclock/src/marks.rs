@@ -139,7 +139,8 @@ impl<A: Ord + Clone> Marks<A> {
     pub(crate) fn add(&mut self, dot: &Dot<A>, mark: &Mark) {
         self.cut = self.cut.take().max(mark.cut.map(|cut| (cut, dot.clone())));
         self.expires_by_ms = later(self.expires_by_ms, mark.expires_ms);
-        // An attempt may have read the value of another one. That must not replace the request.
+        // An attempt may have seen the value of another attempt of its own request. Marking that
+        // request as replaced would remove this attempt's value too.
         let is_own = |seen: &Attempt| mark.attempt.is_some_and(|own| own.is_same_request(seen));
         let mut own = mark.attempt;
         for (_, seen) in core::mem::take(&mut self.standing).iter() {
@@ -236,6 +237,7 @@ impl<A: Actor> Marks<A> {
     pub(crate) fn decode(input: &mut &[u8]) -> Result<Box<Self>, Error> {
         let flags = varint::take_byte(input, FIELD)?;
         let mut marks = Box::new(Self::new());
+
         if flags & HAS_CUT != 0 {
             let time = HybridTime(take_u64(input)?);
             marks.cut = Some((time, Dot::decode_after(None, input)?));
@@ -243,6 +245,7 @@ impl<A: Actor> Marks<A> {
         if flags & EXPIRES != 0 {
             marks.expires_by_ms = Some(varint::take(input, FIELD)?);
         }
+
         for _ in 0..wire::take_count(input)? {
             let dot = Dot::decode_after(marks.standing.last().map(|(dot, _)| dot), input)?;
             marks.standing.push((dot, Attempt::decode(input)?));
@@ -250,6 +253,8 @@ impl<A: Actor> Marks<A> {
         for _ in 0..wire::take_count(input)? {
             marks.replaced.push(Attempt::decode(input)?);
         }
+
+        // Refuse all but the one canonical encoding.
         let rule = if flags & !(HAS_CUT | EXPIRES) != 0 {
             "only known flags are set"
         } else if marks.replaced.len() > Attempt::LATEST_MAX + Attempt::REPEATS_MAX {

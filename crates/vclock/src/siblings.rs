@@ -149,6 +149,7 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
     where
         V: Clone,
     {
+        // Take the values that the replica has not seen.
         let held = |dot: &Dot<A>| replica.context.covers(dot);
         let mut context = self
             .context
@@ -162,11 +163,15 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         for (dot, _) in &values {
             context.insert(dot.clone());
         }
+
+        // Cover the values that it must remove.
         let superseded =
             |dot: &&Dot<A>| self.values.binary_search_by_key(dot, |(at, _)| at).is_err();
         for dot in replica.values.iter().map(|(dot, _)| dot).filter(superseded) {
             context.insert(dot.clone());
         }
+
+        // Send the whole state if this part would not bring its context up to date.
         let mut reached = replica.context.clone();
         reached.merge(&context);
         // Marks do not travel without a dot.

@@ -267,8 +267,14 @@ impl<A: Ord + Clone> VersionVector<A> {
         let mut theirs = &other.tips()[at..];
         while let ([a, mine_rest @ ..], [b, theirs_rest @ ..]) = (mine, theirs) {
             match a.actor.cmp(&b.actor) {
-                Ordering::Less => (more, mine) = (true, mine_rest),
-                Ordering::Greater => (less, theirs) = (true, theirs_rest),
+                Ordering::Less => {
+                    more = true;
+                    mine = mine_rest;
+                }
+                Ordering::Greater => {
+                    less = true;
+                    theirs = theirs_rest;
+                }
                 Ordering::Equal => {
                     more |= a.counter > b.counter;
                     less |= a.counter < b.counter;
@@ -280,6 +286,7 @@ impl<A: Ord + Clone> VersionVector<A> {
                 return None;
             }
         }
+
         causal_order(more || !mine.is_empty(), less || !theirs.is_empty())
     }
 

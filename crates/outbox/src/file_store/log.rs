@@ -90,7 +90,8 @@ impl Log {
             });
         }
         if let Err(error) = self.write(record) {
-            // A full disk passes. The log stays usable if the part that was written can be removed.
+            // A full disk may have room later, so the log stays usable if the partial record can be
+            // cut off.
             self.is_stopped = disk::cut(&self.file, self.end).is_err();
             self.seal();
             return Err(error);

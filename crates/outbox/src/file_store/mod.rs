@@ -143,7 +143,8 @@ impl<M: Serialize + DeserializeOwned> Store<M> for FileStore {
             let (message, size) = match self.message(id) {
                 Ok(read) => read,
                 Err(error) if messages.is_empty() => return Err(error),
-                // The read that begins with this message reports it.
+                // The messages so far are returned. The next read begins here, and reports the
+                // error.
                 Err(_) => break,
             };
             messages.push(message);

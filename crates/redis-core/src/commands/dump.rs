@@ -76,12 +76,14 @@ fn restore(key: &mut Key, words: &[Bytes]) -> Outcome {
             _ => return Err(errors::SYNTAX),
         }
     }
+
     if !replaces {
         key.require_agreement(&words[0], " without REPLACE")?;
         if key.exists() {
             return Err(error("BUSYKEY Target key name already exists."));
         }
     }
+
     let ttl = integer(&words[2])?;
     if ttl < 0 {
         return Err(error("ERR Invalid TTL value, must be >= 0"));
@@ -90,6 +92,7 @@ fn restore(key: &mut Key, words: &[Bytes]) -> Outcome {
     if Kind::of(media_type.as_deref()) != Kind::String {
         key.require_agreement(&words[0], " of a collection")?;
     }
+
     let expiry = match ttl {
         0 => Expiry::Unstated,
         _ => scale.expiry(key, &words[0], ttl)?,

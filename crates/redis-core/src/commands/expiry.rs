@@ -78,7 +78,10 @@ impl Scale {
 }
 
 fn expire(key: &mut Key, words: &[Bytes], scale: Scale) -> Outcome {
-    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
+    let mut nx = false;
+    let mut xx = false;
+    let mut gt = false;
+    let mut lt = false;
     for word in &words[3..] {
         match &*Keyword::new(word) {
             b"nx" => nx = true,
@@ -92,6 +95,7 @@ fn expire(key: &mut Key, words: &[Bytes], scale: Scale) -> Outcome {
             }
         }
     }
+
     if nx && (xx || gt || lt) {
         return Err(error(
             "ERR NX and XX, GT or LT options at the same time are not compatible",
@@ -105,6 +109,7 @@ fn expire(key: &mut Key, words: &[Bytes], scale: Scale) -> Outcome {
     if nx || xx || gt || lt {
         key.require_agreement(&words[0], " with NX, XX, GT or LT")?;
     }
+
     let number = integer(&words[2])?;
     let expiry = scale.expiry(key, &words[0], number)?;
     let is_refused = match key.expires_ms() {
@@ -116,6 +121,7 @@ fn expire(key: &mut Key, words: &[Bytes], scale: Scale) -> Outcome {
             nx || (gt && order.is_le()) || (lt && order.is_ge())
         }
     };
+
     let is_set = key.exists() && !is_refused;
     if is_set {
         key.set_expiry(expiry);

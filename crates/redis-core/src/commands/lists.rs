@@ -169,7 +169,8 @@ fn find(
     within: usize,
     wanted: Range<usize>,
 ) -> Result<Vec<usize>, Reply> {
-    // One more than fit into the memory, so that the check below fails.
+    // The search may find one match more than fits into memory, so that an excess fails the check
+    // below instead of cutting the reply short.
     let room = key.meter.memory_left() / size_of::<Reply>() + 1;
     let list = key.read::<List>()?;
     let within = within.min(list.len());

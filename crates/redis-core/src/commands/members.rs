@@ -107,7 +107,8 @@ fn matching<T: Members>(key: &mut Key, pattern: &[u8]) -> Result<Vec<usize>, Rep
     let len = key.read::<T>()?.len();
     key.meter.charge(cost::of_visits(len) / 2)?;
 
-    // If the work runs out before the steps, the one step more exceeds it.
+    // The match gets one step more than the remaining work pays for, so that running out of steps
+    // also exceeds the allowance.
     let steps_max = MATCH_STEPS_MAX.min(key.meter.work_left() / MATCH_STEP_WORK + 1);
     let mut steps = steps_max;
     let mut ranks = Vec::new();

@@ -116,8 +116,15 @@ fn ranks(key: &mut Key, words: &[Bytes], by: By, is_reverse: bool) -> Result<Ran
     Ok(start..rank(max).max(start))
 }
 
+/// The arguments of `LIMIT`.
+#[derive(Clone, Copy)]
+struct Limit {
+    offset: i64,
+    count: i64,
+}
+
 /// Returns what `LIMIT` leaves of the ranks. A negative offset leaves none, a negative count all.
-fn limited(ranks: Range<usize>, (offset, count): (i64, i64), is_reverse: bool) -> Range<usize> {
+fn limited(ranks: Range<usize>, limit: Limit, is_reverse: bool) -> Range<usize> {
     let at_most = |number: i64, len: usize| {
         if number < 0 {
             len
@@ -125,8 +132,8 @@ fn limited(ranks: Range<usize>, (offset, count): (i64, i64), is_reverse: bool) -
             magnitude(number).min(len)
         }
     };
-    let skipped = at_most(offset, ranks.len());
-    let len = at_most(count, ranks.len() - skipped);
+    let skipped = at_most(limit.offset, ranks.len());
+    let len = at_most(limit.count, ranks.len() - skipped);
     let start = if is_reverse {
         ranks.end - skipped - len
     } else {
@@ -143,7 +150,10 @@ fn range(
     mut is_reverse: Option<bool>,
 ) -> Outcome {
     let mut with_scores = false;
-    let mut limit = (0, -1);
+    let mut limit = Limit {
+        offset: 0,
+        count: -1,
+    };
     let mut options = Options::new(&words[4..]);
     while let Some(option) = options.next() {
         match &*option {
@@ -154,14 +164,18 @@ fn range(
             b"limit" => {
                 let offset = options.value()?;
                 let count = options.value()?;
-                limit = (integer(offset)?, integer(count)?);
+                limit = Limit {
+                    offset: integer(offset)?,
+                    count: integer(count)?,
+                };
             }
             _ => return Err(errors::SYNTAX),
         }
     }
+
     let by = by.unwrap_or(Rank);
     let is_reverse = is_reverse.unwrap_or(false);
-    if by == Rank && limit.1 != -1 {
+    if by == Rank && limit.count != -1 {
         return Err(error(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
         ));
@@ -171,6 +185,7 @@ fn range(
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
     }
+
     let mut ranks = ranks(key, words, by, is_reverse)?;
     if by != Rank {
         ranks = limited(ranks, limit, is_reverse);

@@ -48,7 +48,7 @@ pub(crate) fn eval(key: &mut Key, words: &[Bytes]) -> Result<Reply, Reply> {
         return lua::eval(key, words);
     }
 
-    // A script has limits even where commands have none, and exceeds them alone.
+    // A script has limits even where commands have none. Exceeding them fails only the script.
     key.meter.allow(Allowance::FULL);
     let reply = lua::eval(key, words);
     key.meter.allow(Allowance::UNLIMITED);

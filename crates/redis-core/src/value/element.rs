@@ -7,7 +7,7 @@ pub(crate) fn size(element: impl AsRef<[u8]>) -> usize {
 }
 
 pub(crate) fn put(element: &[u8], out: &mut Vec<u8>) {
-    // A vector takes all bytes.
+    // Writing to a vector cannot fail.
     let _ = prost::encode_length_delimiter(element.len(), out);
     out.extend_from_slice(element);
 }

@@ -18,12 +18,19 @@ pub(crate) struct Scored {
     pub(crate) member: Bytes,
 }
 
+/// The record of a member, with a copy of its score.
+#[derive(Clone, Copy, Debug, Default)]
+struct ScoredId {
+    score: f64,
+    id: Id,
+}
+
 /// Distinct members in the order of their scores, and then of their bytes.
 #[derive(Debug, Default)]
 pub(crate) struct SortedSet {
     records: Named<SCORE_BYTES, 1>,
     /// With the scores, so that a search seldom reads a record.
-    order: Sequence<(f64, Id)>,
+    order: Sequence<ScoredId>,
 }
 
 impl SortedSet {
@@ -43,7 +50,7 @@ impl SortedSet {
     /// Returns the number of members whose score and bytes are below something.
     pub(crate) fn count_below(&self, is_below: impl Fn(f64, &[u8]) -> bool) -> usize {
         self.order
-            .partition_point(|(score, id)| is_below(score, self.records.name(id)))
+            .partition_point(|ScoredId { score, id }| is_below(score, self.records.name(id)))
     }
 
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) {
@@ -51,7 +58,7 @@ impl SortedSet {
         let id = self
             .records
             .add(without_negative_zero(score).to_le_bytes(), [member]);
-        self.order.insert(self.rank_of(id), (self.score_of(id), id));
+        self.order.insert(self.rank_of(id), self.scored_id(id));
     }
 
     pub(crate) fn remove(&mut self, member: &[u8]) {
@@ -62,19 +69,19 @@ impl SortedSet {
 
     /// Removes the member with this rank, and returns it.
     pub(crate) fn take(&mut self, rank: usize) -> Scored {
-        let (_, id) = self.order.remove(rank);
+        let id = self.order.remove(rank).id;
         let scored = self.scored(id);
         self.records.remove(id);
         scored
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
-        self.order.iter().map(|(_, id)| self.records.name(id))
+        self.order.iter().map(|it| self.records.name(it.id))
     }
 
     /// Returns the members with these ranks, the lowest first.
     pub(crate) fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = Scored> {
-        self.order.range(ranks).map(|(_, id)| self.scored(id))
+        self.order.range(ranks).map(|it| self.scored(it.id))
     }
 
     fn scored(&self, id: Id) -> Scored {
@@ -84,19 +91,24 @@ impl SortedSet {
         }
     }
 
+    fn scored_id(&self, id: Id) -> ScoredId {
+        let score = self.score_of(id);
+        ScoredId { score, id }
+    }
+
     fn score_of(&self, id: Id) -> f64 {
         without_negative_zero(f64::from_le_bytes(self.records.head(id)))
     }
 
     fn rank_of(&self, id: Id) -> usize {
-        let sought = (self.score_of(id), id);
+        let sought = self.scored_id(id);
         self.order
             .partition_point(|other| self.compare(other, sought).is_lt())
     }
 
-    fn compare(&self, left: (f64, Id), right: (f64, Id)) -> Ordering {
-        let by_score = left.0.total_cmp(&right.0);
-        by_score.then_with(|| self.records.name(left.1).cmp(self.records.name(right.1)))
+    fn compare(&self, left: ScoredId, right: ScoredId) -> Ordering {
+        let by_score = left.score.total_cmp(&right.score);
+        by_score.then_with(|| self.records.name(left.id).cmp(self.records.name(right.id)))
     }
 }
 
@@ -119,7 +131,7 @@ impl Collection for SortedSet {
     }
 
     fn encode(&self) -> Bytes {
-        self.records.encode(self.order.iter().map(|(_, id)| id))
+        self.records.encode(self.order.iter().map(|it| it.id))
     }
 }
 
@@ -137,8 +149,8 @@ impl Decode for SortedSet {
             records,
             order: Sequence::default(),
         };
-        let mut order: Vec<_> = ids.into_iter().map(|id| (set.score_of(id), id)).collect();
-        if order.iter().any(|(score, _)| score.is_nan()) {
+        let mut order: Vec<_> = ids.into_iter().map(|id| set.scored_id(id)).collect();
+        if order.iter().any(|it| it.score.is_nan()) {
             return None;
         }
 

@@ -51,8 +51,8 @@ pub trait Scan: Sync {
 pub(super) struct ScanRank {
     is_unable: bool,
     is_other_zone: bool,
-    /// How far its id follows that of this node. So a node prefers the same owner for many partitions,
-    /// which saves requests, and different nodes prefer different owners.
+    /// How far its id follows that of this node. So a node prefers the same owner for many
+    /// partitions, which saves requests, and different nodes prefer different owners.
     turn: u64,
 }
 

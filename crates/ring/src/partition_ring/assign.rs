@@ -18,10 +18,12 @@ pub(super) fn assign(
     if copies == 0 {
         return owners;
     }
+
     let candidates = Candidates::cheapest(rendezvous, CANDIDATES_PER_COPY * copies, bits);
     let mut replicas = Loads::with_slack(shares, 1, slack_percent(bits));
     let mut primaries = Loads::with_slack(shares, copies as u64, SLACK_PERCENT);
     let mut picks = Picks::new(spread);
+
     for partition in order(bits) {
         picks.clear();
         candidates.pick(partition, &mut picks, &replicas);
@@ -31,10 +33,13 @@ pub(super) fn assign(
         for &owner in list.iter() {
             replicas.add(owner);
         }
+
+        // The first owner that is not yet the primary of too many partitions moves to the front.
         let first = primaries.first_with_room(list);
         list[..=first].rotate_right(1);
         primaries.add(list[0]);
     }
+
     owners
 }
 
@@ -57,16 +62,19 @@ pub(super) fn fill(
             loads.add(owner);
         }
     }
+
     // The result does not depend on the candidates. They are worth their cost only if there are
     // many vacancies.
     let candidates = (vacancies > owners.len() / PREPARED_PART)
         .then(|| Candidates::cheapest(rendezvous, CANDIDATES_PER_COPY * copies, bits));
+
     let mut picks = Picks::new(spread);
     for partition in order(bits) {
         let list = &mut owners[partition as usize * copies..][..copies];
         if !list.contains(&VACANT) {
             continue;
         }
+
         picks.clear();
         for &owner in list.iter().filter(|&&owner| owner != VACANT) {
             picks.add(owner);
@@ -76,6 +84,7 @@ pub(super) fn fill(
             candidates.pick(partition, &mut picks, &loads);
         }
         complete(&mut picks, rendezvous, partition, &loads);
+
         let vacant = list.iter_mut().filter(|owner| **owner == VACANT);
         for (place, &owner) in vacant.zip(&picks.chosen()[kept..]) {
             *place = owner;

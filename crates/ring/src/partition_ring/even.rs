@@ -158,9 +158,11 @@ impl<'a> Table<'a> {
                 rest[zone as usize].push(member);
             }
         }
+
         let mut from = vec![giver; self.quotas.len()];
         let mut queue = VecDeque::from([giver]);
         while let Some(member) = queue.pop_front() {
+            // Breadth-first: find the members that could take one of this member's replicas.
             let mut reached = Vec::new();
             for at in 0..self.held[member as usize].len() {
                 self.pick_all_but(member, self.held[member as usize][at]);
@@ -172,6 +174,7 @@ impl<'a> Table<'a> {
                     reached.extend(zone.extract_if(.., |member| self.picks.admits(*member)));
                 }
             }
+
             for &other in &reached {
                 from[other as usize] = member;
             }

@@ -79,6 +79,7 @@ impl<'a> Table<'a> {
         for &start in &from {
             reached[start as usize] = true;
         }
+
         let mut queue = VecDeque::from(from);
         while let Some(from) = queue.pop_front() {
             for &partition in &self.firsts[from as usize] {
@@ -91,6 +92,7 @@ impl<'a> Table<'a> {
                         from,
                         to,
                     });
+
                     if is_end(to) {
                         let step_before = |step: &Step| step_to[step.from as usize];
                         return Some(

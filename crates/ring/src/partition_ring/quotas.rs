@@ -14,6 +14,8 @@ pub(super) fn quotas(shares: &[u64], held: &[u32], spread: &Spread, bits: u32) -
     for (member, &zone) in spread.zone_of.iter().enumerate() {
         zones[zone as usize].push(member);
     }
+
+    // Round the shares of the zones, and then those of the members within each zone.
     let parties: Vec<Party> = zones
         .iter()
         .zip(&spread.sizes)
@@ -24,6 +26,7 @@ pub(super) fn quotas(shares: &[u64], held: &[u32], spread: &Spread, bits: u32) -
             most: size.min(spread.even + 1) << bits,
         })
         .collect();
+
     let mut quotas = vec![0; shares.len()];
     let totals = round(&parties, (spread.copies as u32) << bits);
     for (zone, total) in zones.iter().zip(totals) {

@@ -51,7 +51,7 @@ impl<'a, S: Snapshot + ?Sized> Backwards<'a, S> {
             while self.last.len() > PASS_ENTRIES || bytes > PASS_BYTES && self.last.len() > 1 {
                 let before = self.last.pop_front();
                 bytes -= before.as_ref().map_or(0, size);
-                // What is before the last entries is read in the next pass.
+                // The entries before the buffered ones are read in the next pass.
                 self.end = Some(Bound::Unbounded);
             }
         }

@@ -84,7 +84,7 @@ impl<V: Clone> CowMap<V> {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
-        // Copies nothing if there is nothing to remove.
+        // Editing copies shared nodes, which would be wasted if the key is absent.
         self.get(key)?;
         let old = edit(&mut self.root, &mut self.bytes, |root, bytes| {
             root.remove(key, bytes)
@@ -117,7 +117,7 @@ impl<V: Clone> CowMap<V> {
 
 /// Returns the node, or its copy if it is shared, and keeps `bytes` true.
 fn own<'a, V: Clone>(node: &'a mut Arc<Node<V>>, bytes: &mut usize) -> &'a mut Node<V> {
-    // A copy has no spare capacity.
+    // The copy of a shared node has no spare capacity, so its size must be counted anew.
     if Arc::strong_count(node) > 1 {
         *bytes -= node.heap_bytes();
         *bytes += Arc::make_mut(node).heap_bytes();

@@ -118,7 +118,7 @@ impl FaultEngine {
         old.unplugged = true;
         let mut new = found.disk.lock();
         new.damaged = old.damaged.clone();
-        // Reported until a later write is synced.
+        // A loss of synced writes is reported until a later write is synced.
         new.lost_synced = old.lost_synced && old.syncs == 0;
         drop(new);
         found

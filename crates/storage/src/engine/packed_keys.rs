@@ -83,7 +83,7 @@ impl PackedKeys {
             return Err(if is_below { 0 } else { self.slots.len() });
         };
         let head = head_of(suffix);
-        // In order, so that the processor fetches the heads ahead.
+        // A linear search, since it lets the processor prefetch the heads.
         let mut from = self.slots.iter().take_while(|s| s.head < head).count();
         let same = self.slots[from..].iter().take_while(|s| s.head == head);
         let mut to = from + same.count();

@@ -206,10 +206,12 @@ impl RawStore {
                 self.check_key(bound)?;
             }
         }
+
         let limit = limit.clamp(1, self.options.page_entries_max.max(1));
         let snapshot = self.engine().snapshot();
         let mut page = RawPage::default();
         let mut bytes = 0;
+
         for entry in snapshot.range(
             family,
             (
@@ -226,6 +228,7 @@ impl RawStore {
             }
             page.entries.push((key, value));
         }
+
         Ok(page)
     }
 

@@ -81,6 +81,8 @@ pub(crate) fn encode(
         out.put_u64_le(position.counter);
     }
     let state_at = out.len();
+
+    // Append the state. A long one is summed piece by piece, while each is in the CPU cache.
     let (sum, hash) = if state_bytes_max < PIECE_BYTES {
         match bytes {
             Some(bytes) => out.extend_from_slice(bytes),
@@ -108,6 +110,7 @@ pub(crate) fn encode(
         sums.end()
     };
     out[CHECKSUM].copy_from_slice(&sum.to_le_bytes());
+
     // The record may stay in the cache for long, so it must not keep unused capacity. An allocator
     // may not free it when a vector shrinks.
     let spare = out.capacity() - out.len();

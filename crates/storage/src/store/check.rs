@@ -126,7 +126,8 @@ impl ObjectStore {
     pub fn verify(engine: &dyn Engine) -> Result<VerifyReport> {
         let lost_synced_writes = engine.lost_synced_writes();
         let losses = engine.losses();
-        // An opening for writes sets these back to older values, and reports unknown keys.
+        // Lost meta entries count as lost writes: an opening sets them back to older values, and
+        // reports that unknown keys are missing.
         let mut entries = losses.iter().filter_map(|loss| loss.entry.as_ref());
         let has_lost_meta = entries.any(|(family, _)| *family == Family::META);
         let mut report = VerifyReport {
@@ -184,6 +185,7 @@ impl VerifyReport {
             } else {
                 read(key, value).err()
             };
+
             if let Some(damaged) = damaged {
                 self.damaged_records += 1;
                 if self.damaged.len() < DAMAGED_LISTED_MAX {

@@ -63,7 +63,7 @@ impl Run {
 
     fn encode(&self, out: &mut Vec<u8>) {
         for key in [&self.start, &self.end] {
-            // Keys have little more than `KEY_BYTES_MAX`.
+            // The length fits, since an engine key is little longer than `KEY_BYTES_MAX`.
             out.put_u32(key.len() as u32);
             out.put_slice(key);
         }
@@ -180,7 +180,8 @@ impl Runs {
     /// whose values have not expired at `now_ms`, because the clock was set back.
     pub(super) fn next(
         &mut self,
-        (start, end): (&Bytes, &Bytes),
+        start: &Bytes,
+        end: &Bytes,
         reverse: bool,
         now_ms: u64,
     ) -> Option<Run> {

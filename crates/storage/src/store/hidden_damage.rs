@@ -23,7 +23,8 @@ impl ObjectStore {
     pub fn report_damage(&self, engine_key: &Bytes) -> Option<LostRecord> {
         let record = LostRecord::at(engine_key)?;
         if record.is_register {
-            // Its lock is the caller's.
+            // A register is not rewritten here: that needs the acceptor's lock, which the caller
+            // takes.
             return Some(record);
         }
         let _lock = self.stripes.lock(record.key.token());
@@ -31,7 +32,8 @@ impl ObjectStore {
             self.meters.count_damaged();
             let mut batch = Batch::new();
             batch.put(&Family::OBJECTS, engine_key.clone(), cached.record);
-            // A repair would take the cached record for the stored one, and write nothing.
+            // After a failure the record must leave the cache. A repair would take it for the
+            // stored one, and write nothing.
             if self.write(batch).is_err() {
                 self.cache.remove(engine_key);
             }

@@ -70,13 +70,14 @@ impl StoreSnapshot<'_> {
         look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
         let (start, end) = range.engine_keys(of);
-        self.walk_between((&start, &end), range.reverse, look)
+        self.walk_between(&start, &end, range.reverse, look)
     }
 
     /// As [`walk_items`](Self::walk_items), from one engine key to another, which is excluded.
     pub(super) fn walk_between(
         &self,
-        (start, end): (&Bytes, &Bytes),
+        start: &Bytes,
+        end: &Bytes,
         reverse: bool,
         look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
@@ -103,7 +104,8 @@ impl StoreSnapshot<'_> {
         after: Option<&ObjectKey>,
         mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<()> {
-        // No key equals the cursor behind all items.
+        // After an item, the walk skips all items of its key. No record has that cursor as its key,
+        // so continuing after it misses none.
         let behind = |key: &ObjectKey| match key.sort() {
             Some(_) => Cursor(successor(&key.items_prefix()).into()),
             None => Cursor(key.encode()),

@@ -36,7 +36,8 @@ struct StagedJoin {
     staged: Option<Staged>,
     change: Change,
     /// Before and after.
-    usage: (Usage, Usage),
+    usage_before: Usage,
+    usage_after: Usage,
     claim: Claim,
     changed: bool,
     hash: StateHash,
@@ -66,7 +67,7 @@ impl ObjectStore {
         markers(batch.set_claim(join.claim));
         let seq = self.note_written(join.staged, self.write_some(batch))?;
         self.notify_observer(join.change);
-        self.notify_resized(key, join.usage);
+        self.notify_resized(key, join.usage_before, join.usage_after);
         Ok(Joined {
             changed: join.changed,
             hash: join.hash,
@@ -114,7 +115,8 @@ impl ObjectStore {
         for (key, incoming) in entries {
             let mut values = incoming.state.values();
             if values.any(|(_, value)| value.is_tombstone()) {
-                // The sender learns of the refusal, and sends all entries again.
+                // The result is not needed: the whole call fails, so the sender sends all entries
+                // again.
                 let _ = self.join(key, *incoming, |_| {});
             }
         }
@@ -135,7 +137,7 @@ impl ObjectStore {
         let seq = self.note_written(staged, self.write_some(batch))?;
         for ((key, _), join) in entries.iter().zip(&joins) {
             self.notify_observer(join.change);
-            self.notify_resized(key, join.usage);
+            self.notify_resized(key, join.usage_before, join.usage_after);
         }
         Ok(seq)
     }
@@ -155,6 +157,8 @@ impl ObjectStore {
         if replaced_damaged {
             self.replaced_damage.add(key, batch);
         }
+
+        // Keep the position from which this node numbers its writes, unless the join outdates it.
         let position = self.valid_position(stored.position).filter(|position| {
             position.survives(
                 self.options.node,
@@ -162,6 +166,8 @@ impl ObjectStore {
                 incoming.state.context(),
             )
         });
+
+        // Join the states.
         let indexed = Indexed::of(&stored.state);
         let engine_entries = stored.entries(indexed);
         let usage_before = Usage::of(key, &stored.state);
@@ -170,6 +176,8 @@ impl ObjectStore {
         let changed = join_states(&mut state, incoming.state);
         let claim = Removal::claim(removal, &engine_key, &state);
         self.admit(&engine_key, engine_entries, &state)?;
+
+        // Write the record if it has changed, or if a failed deletion may yet remove it.
         let (staged, hash) = match previous {
             Some(hash) if !changed && !self.drops_in_doubt.load(Ordering::Acquire) => (None, hash),
             _ => {
@@ -185,6 +193,7 @@ impl ObjectStore {
                 (Some(staged), hash)
             }
         };
+
         Ok(StagedJoin {
             staged,
             change: Change {
@@ -192,7 +201,8 @@ impl ObjectStore {
                 old: previous,
                 new: Some(hash),
             },
-            usage: (usage_before, Usage::of(key, &state)),
+            usage_before,
+            usage_after: Usage::of(key, &state),
             claim,
             changed,
             hash,

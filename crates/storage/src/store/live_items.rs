@@ -39,16 +39,18 @@ impl ObjectStore {
             floor: (!range.reverse).then(|| start.clone()),
             ..Found::default()
         };
+
         let mut damaged = 0;
         let mut flow = ControlFlow::Continue(());
         while start < end {
-            let known = runs().next((&start, &end), range.reverse, now_ms);
-            let before = match &known {
+            // Walk up to the next known run of dead items, and note new runs on the way.
+            let known = runs().next(&start, &end, range.reverse, now_ms);
+            let (from, to) = match &known {
                 Some(run) if range.reverse => (&run.end, &end),
                 Some(run) => (&start, &run.start),
                 None => (&start, &end),
             };
-            damaged += snapshot.walk_between(before, range.reverse, |record| {
+            damaged += snapshot.walk_between(from, to, range.reverse, |record| {
                 match lives_until(&record.state) {
                     until_ms if until_ms > now_ms.saturating_sub(EXPIRED_MS_MIN) => found.end_run(),
                     until_ms => found.extend(Run::of_record(record.key.encode(), until_ms)),
@@ -56,6 +58,8 @@ impl ObjectStore {
                 flow = look(record);
                 flow
             })?;
+
+            // Skip the known run.
             let Some(run) = known.filter(|_| flow.is_continue()) else {
                 break;
             };
@@ -66,8 +70,9 @@ impl ObjectStore {
             }
             found.pass(run);
         }
+
         found.end_run();
-        // A damaged record may be a live item.
+        // After damage no run is learned: a damaged record may be a live item, which it would hide.
         if damaged == 0 {
             runs().learn(found.runs, &watch);
         }

@@ -120,6 +120,7 @@ impl Iterator for Records<'_> {
         if let Some(ready) = self.ready.pop_front() {
             return Some(ready);
         }
+
         let mut damaged = 0;
         let next = self.entries.find(|entry| {
             let is_damaged = matches!(entry, Err(Error::Corrupted { .. }));
@@ -131,12 +132,15 @@ impl Iterator for Records<'_> {
             Some(Err(_)) => return next,
             None => self.end.clone(),
         };
+
         if damaged == 0 {
             if next.is_some() {
                 self.start = next_key;
             }
             return next;
         }
+
+        // Yield the keys that were lost before the next readable entry, with empty values.
         let gap = (
             std::mem::replace(&mut self.start, next_key.clone()),
             next_key,

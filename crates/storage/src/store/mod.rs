@@ -156,12 +156,15 @@ impl ObjectStore {
         {
             return Err(Error::UnknownFamily { family });
         }
+
+        // Record this start durably, before anything else is written.
         let sync = GroupCommit::new(engine, options.durability, options.sync_mode)?;
         let mut batch = Batch::new();
         let identity = identity::advance(sync.engine().as_ref(), options.node, &mut batch)?;
         let dead_runs = DeadRuns::open(sync.engine().as_ref(), &identity, &mut batch);
         sync.write(batch)?;
         sync.sync_now()?;
+
         let epochs = Epochs::open(&sync, options.random_seed)?;
         let replaced_damage = ReplacedDamage::load(sync.engine().as_ref())?;
         let has_expiry = index::has_expiry(sync.engine().as_ref())?;
@@ -171,6 +174,7 @@ impl ObjectStore {
             opened = ?identity.opened,
             "store opened"
         );
+
         Ok(Arc::new(Self {
             cache: RecordCache::new(options.cache_bytes),
             dead_runs,
@@ -487,7 +491,8 @@ impl ObjectStore {
         if self.in_doubt() {
             identity::stage_incarnation(&mut batch, self.incarnation.load(Ordering::Acquire) + 1);
         }
-        // A failed write may be visible after the next opening, in the middle of a run.
+        // After a failed write the runs of dead items are not saved: the write may be visible after
+        // the next opening, and a run would hide it.
         if !self.has_failed_writes() {
             self.dead_runs.save(self.generation + 1, &mut batch);
         }
@@ -506,7 +511,7 @@ impl ObjectStore {
         }
     }
 
-    fn notify_resized(&self, key: &ObjectKey, (before, after): (Usage, Usage)) {
+    fn notify_resized(&self, key: &ObjectKey, before: Usage, after: Usage) {
         if let Some(observer) = &self.observer
             && before != after
         {

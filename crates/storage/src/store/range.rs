@@ -114,6 +114,8 @@ impl ObjectStore {
         let range = Bounds::of(range);
         let range = range.after(after);
         self.refuse_if_closed()?;
+
+        // Look without locks first, so that a page with nothing to purge holds up no writer.
         if let (found, next) = self.records_of(&is_purged, range, limit_records)?
             && found.is_empty()
         {
@@ -124,10 +126,12 @@ impl ObjectStore {
                 seq,
             });
         }
+
         let _all = self.stripes.lock_all();
         self.refuse_if_closed()?;
         // Read again: writers may have changed them.
         let (found, next) = self.records_of(&is_purged, range, limit_records)?;
+
         let mut batch = Batch::new();
         let mut dropped = Vec::new();
         let records = found.len() as u64;
@@ -147,6 +151,7 @@ impl ObjectStore {
             }
             batch.delete(&Family::OBJECTS, engine_key);
         }
+
         self.cache.clear();
         let seq = self.drop_records(batch)?;
         dropped

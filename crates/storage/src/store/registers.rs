@@ -138,10 +138,12 @@ impl ObjectStore {
     ) -> Result<Option<(usize, RegisterSpan)>> {
         let snapshot = self.engine().snapshot();
         let start = after.map(|key| successor(&key.with_encoded(engine_key)));
+
         for (index, range) in ranges.into_iter().enumerate() {
             let RegisterSpan { first, mut end } = range.into();
             let first = first.max(start.clone().unwrap_or_default());
             let bounds = (Bound::Included(&*first), Bound::Excluded(&*end));
+
             let mut last = None;
             let mut is_damaged = false;
             for entry in snapshot.range(&Family::OBJECTS, bounds)? {
@@ -150,6 +152,8 @@ impl ObjectStore {
                     Err(Error::Corrupted { .. }) => None,
                     Err(error) => return Err(error),
                 };
+
+                // A damaged span reaches from the last intact record to the next one.
                 let Some((at, (key, record))) = intact else {
                     is_damaged = true;
                     continue;
@@ -163,6 +167,7 @@ impl ObjectStore {
                 }
                 last = Some(at);
             }
+
             if is_damaged {
                 self.meters.count_damaged();
                 let first = last.map_or(first, |last| successor(&last));
@@ -216,7 +221,7 @@ impl ObjectStore {
     }
 
     fn cache_register(&self, engine_key: &[u8], record: Bytes) {
-        // Registers are compared by their ballots.
+        // Registers need no hash, since they are compared by their ballots.
         let hash = StateHash(0);
         self.cache.put(engine_key, Cached { record, hash });
     }

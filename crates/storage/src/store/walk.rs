@@ -102,7 +102,8 @@ impl StoreSnapshot<'_> {
                     let bytes = engine_key.len() + stored.len();
                     let read = check::read_hashed(&engine_key, &stored).ok();
                     if read.is_none() {
-                        // A repair would take a cached record for the stored one.
+                        // If the record stayed cached, a repair would take it for the stored one,
+                        // and write nothing.
                         self.store.cache.remove(&engine_key);
                     }
                     read.map(|read| (read, bytes))
@@ -115,6 +116,7 @@ impl StoreSnapshot<'_> {
                 damaged += 1;
                 continue;
             };
+
             let walked = ScannedRecord {
                 key,
                 state,

@@ -142,6 +142,8 @@ impl ObjectStore {
             client
         };
         self.check_value(&value)?;
+
+        // Load the record under the key's lock, and check the write against it.
         let engine_key = key.encode();
         let _lock = self.lock_for_dot(key).map_err(Error::before_the_write)?;
         check()?;
@@ -157,6 +159,8 @@ impl ObjectStore {
         let engine_entries = stored.entries(indexed);
         let usage_before = Usage::of(key, &stored.state);
         let entries_before = stored.state.context().len();
+
+        // Issue the dot.
         #[cfg(feature = "planted-bugs")]
         let mut lowest = (0..).map(dynamokv_vclock::Epoch);
         let (dot, position) = issue_dot(
@@ -174,6 +178,8 @@ impl ObjectStore {
                 drawn.map_err(Error::before_the_write)
             },
         )?;
+
+        // Join the write into the state, and check the limits of the result.
         let delta = placed.into_delta(dot);
         let removal = Removal::of(&stored.state, &delta);
         let mut state = stored.state;
@@ -181,6 +187,7 @@ impl ObjectStore {
         self.check_context(key, entries_before, state.context())?;
         self.admit(&engine_key, engine_entries, &state)?;
 
+        // Stage the record and its markers. The delta shares the record's bytes if it is all of it.
         let mut batch = Batch::new();
         batch.set_claim(Removal::claim(removal, &engine_key, &state));
         let staged = self
@@ -204,18 +211,22 @@ impl ObjectStore {
         if stored.damage.is_some() {
             self.replaced_damage.add(key, &mut batch);
         }
+
+        // Write the batch. A failed write may reappear, so its dot must not be issued again.
         self.sync.admit(&batch)?;
         let written = self
             .sync
             .write(batch)
             .inspect_err(|_| self.dots_in_doubt.store(true, Ordering::Release));
         let seq = self.note_written([staged], written)?;
+
         self.notify_observer(Change {
             token: key.token(),
             old: previous,
             new: Some(hash),
         });
-        self.notify_resized(key, (usage_before, Usage::of(key, &state)));
+        self.notify_resized(key, usage_before, Usage::of(key, &state));
+
         Ok(Applied {
             dot,
             delta,
@@ -250,12 +261,16 @@ impl ObjectStore {
                 reason,
             });
         }
+
         let mut update = LockedUpdate::default();
         if is_deleted(&stored.state) {
             update.batch.set_claim(Claim::Tombstone);
         }
         let hash = stored.hash(key);
         let output = decide(hash.map(|hash| (&stored.state, hash)), &mut update);
+
+        // Stage the deletion of the record. Or write it again, if the update relies on it and an
+        // earlier deletion that failed may yet take effect.
         let dropped = hash.filter(|_| update.drops_record);
         if dropped.is_some() {
             Indexed::of(&stored.state).stage_removal(&mut update.batch, &engine_key);
@@ -271,10 +286,12 @@ impl ObjectStore {
             let state = (&stored.state).into();
             self.stage(&mut batch, key, engine_key, position, state, indexed)?;
             batch.set_claim(update.batch.claim().min(Claim::Deletion));
-            // Last, or the record's empty index entry would replace a confirmation.
+            // The update comes last, or the record's empty index entry would replace a tombstone's
+            // confirmation in it.
             batch.append(update.batch);
             update.batch = batch;
         }
+
         if dropped.is_some() {
             key.with_encoded(|engine_key| self.cache.remove(engine_key));
         }
@@ -284,6 +301,7 @@ impl ObjectStore {
                 self.drops_in_doubt.store(true, Ordering::Release);
             }
         })?;
+
         if dropped.is_some() {
             self.notify_observer(Change {
                 token: key.token(),
@@ -343,8 +361,11 @@ impl ObjectStore {
         let state = whole.state;
         let encoded = record::encode(key, &engine_key, stamped, whole);
         self.meters.see(state.len(), state.context().len());
+
         let indexed = Indexed::of(state);
         indexed.stage(batch, &engine_key, before);
+
+        // Raise the format before the first record that earlier releases could not read.
         if indexed.expires_ms.is_some() {
             self.format.raise(identity::EXPIRY_FORMAT, &self.sync)?;
             self.has_expiry.store(true, Ordering::Release);
@@ -355,6 +376,7 @@ impl ObjectStore {
         if key.sort().is_some() {
             self.format.raise(identity::ITEMS_FORMAT, &self.sync)?;
         }
+
         let key_copy = EngineKey::from_slice(&engine_key);
         batch.put(&Family::OBJECTS, engine_key, encoded.bytes.clone());
         if let Some(observer) = self.observer.as_ref().filter(|_| indexed.is_deleted) {
@@ -448,6 +470,7 @@ impl ObjectStore {
                 bytes += body_bytes(sibling);
             }
         }
+
         let limit = self.options.sibling_limit_hard;
         if kept >= limit && kept == state.len() {
             self.meters.count_refused();
@@ -457,6 +480,7 @@ impl ObjectStore {
                 limit,
             });
         }
+
         let limit_bytes = self.options.sibling_bytes_max;
         let limit_bytes = limit_bytes.max(self.options.value_bytes_max);
         if bytes > limit_bytes && bytes > bytes_before {
@@ -467,6 +491,7 @@ impl ObjectStore {
                 limit: limit_bytes,
             });
         }
+
         if kept >= self.options.sibling_limit_soft {
             tracing::warn!(%key, siblings = kept + 1, limit, "many siblings for one key");
         }

@@ -90,6 +90,7 @@ impl GroupCommit {
             queue: Mutex::new(Queue::default()),
             wake: Condvar::new(),
         });
+
         let worker = if threaded {
             let shared = Arc::clone(&shared);
             let interval = durability.interval();
@@ -101,6 +102,7 @@ impl GroupCommit {
         } else {
             None
         };
+
         Ok(Self {
             shared,
             durability,
@@ -127,7 +129,7 @@ impl GroupCommit {
         self.shared.refuse_if_poisoned()?;
         let written = self.shared.engine.write(batch);
         let was_full = self.shared.full.load(Ordering::Relaxed);
-        // A delete succeeds on a disk that is still full.
+        // A success does not show that there is room again, since deletes succeed on a full disk.
         let full = matches!(written, Err(Error::DiskFull { .. }))
             || (was_full && self.shared.engine.check_room().is_err());
         if full != was_full {
@@ -315,15 +317,18 @@ impl Shared {
         let mut queue = self.queue.lock();
         let mut window = BatchingWindow::default();
         let mut elapsed = false;
+
         while !queue.stopping {
             if queue.is_due(elapsed && self.has_unsynced()) {
                 self.wait_for_more_writers(&mut queue, &window);
                 let answered = queue.rounds.waiters();
                 drop(queue);
+
                 let begun = Instant::now();
                 // The waiters get the error, and the store is poisoned.
                 let _ = self.sync();
                 let took = begun.elapsed();
+
                 queue = self.queue.lock();
                 window = BatchingWindow::after(answered, queue.rounds.waiters(), took);
                 elapsed = false;

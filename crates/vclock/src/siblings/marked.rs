@@ -91,7 +91,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
                 attempt_of(dot).is_none_or(|attempt| !marks.is_replaced(attempt))
                     || Some((time_of(value), dot)) == cut
             };
-            // A replaced attempt is no reason to remove another: elsewhere it may be gone already.
+            // The values of replaced requests go only if another value stays. Otherwise two such
+            // values could remove each other, and leave the key with none.
             if values.iter().any(stays) {
                 values.retain(stays);
             }
@@ -99,7 +100,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
             standing.retain(|(dot, attempt)| {
                 let stays = values.binary_search_by_key(&dot, |(at, _)| at).is_ok();
                 if !stays && marks.is_replaced(attempt) {
-                    // It may know that the request was repeated.
+                    // The removed attempt may be the only one to know that its request was
+                    // repeated.
                     marks.replace(attempt);
                 }
                 stays

@@ -74,12 +74,14 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         let mut vector = VersionVector::new();
         let mut beyond = Vec::new();
         let mut dots = 0_u64;
+
         for (actor, known) in self.context.vector().iter() {
             // All dots up to the first value of another part are one entry of the vector. Each
             // later one is a dot of its own.
             let elsewhere = self.first_elsewhere(&actor, values);
             let contiguous = elsewhere.map_or(known, |first| known.min(first - 1));
             vector.advance(Dot::new(actor.clone(), contiguous));
+
             let told = contiguous.max(before.vector().get(&actor));
             let is_short = known.saturating_sub(told) <= DOTS_AHEAD_MAX;
             let due = match end {
@@ -87,16 +89,19 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
                 Some(end) if end.actor == actor && !is_short => known.min(end.counter - 1),
                 _ => known,
             };
+
             dots = dots.saturating_add(due.saturating_sub(told));
             if dots > DOTS_MAX {
                 return None;
             }
             beyond.extend((told + 1..=due).map(|counter| Dot::new(actor.clone(), counter)));
         }
+
         beyond.extend(self.context.gaps());
         let is_value = |dot: &Dot<A>| self.values.binary_search_by_key(&dot, |(at, _)| at).is_ok();
         let is_later = |dot: &Dot<A>| end.is_some_and(|end| dot >= end) && is_value(dot);
         beyond.retain(|dot| !before.covers(dot) && !is_later(dot));
+
         let mut context = CausalContext::from(vector);
         context.extend(beyond);
         Some(context.with_marks_of(&self.context))

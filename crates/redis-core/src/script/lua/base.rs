@@ -117,7 +117,7 @@ pub(super) fn set_environment(mut args: Args) -> Result<MultiValue> {
                     "'setfenv' cannot change level 0; name a function or a level from 1 on",
                 ));
             }
-            // This function is a level too.
+            // The level is moved by one, since this function is on Lua's stack too.
             level => level.saturating_add(level.signum()),
         };
         args.values[0] = Value::Number(level as f64);

@@ -26,6 +26,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
             )
         })
     };
+
     match name {
         "tobit" => unary(|bits| bits),
         "bnot" => unary(|bits| !bits),

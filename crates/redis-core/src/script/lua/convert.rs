@@ -16,6 +16,7 @@ pub(super) fn to_value(lua: &Lua, reply: Reply) -> Result<Value> {
     charge(lua, 50)?;
     let is_3 = Session::of(lua)?.protocol == Protocol::Resp3;
     let string = |bytes: &[u8]| session::string(lua, bytes).map(Value::String);
+
     match reply {
         Reply::Status(text) => tagged(lua, "ok", string(&text)?),
         Reply::Error(text) => tagged(lua, "err", string(&text)?),
@@ -83,6 +84,8 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, depth: usize) -> Result<Reply> 
 fn table_to_reply(lua: &Lua, table: &Table, depth: usize) -> Result<Reply> {
     charge(lua, 700)?;
     let reply = |value: Value| to_reply(lua, &value, depth);
+
+    // A field with a special name makes the table a reply of that type.
     if let Value::String(text) = table.raw_get("err")? {
         return line(lua, &text).map(Reply::Error);
     }
@@ -113,6 +116,8 @@ fn table_to_reply(lua: &Lua, table: &Table, depth: usize) -> Result<Reply> {
         let members = set.pairs::<_, Value>().map(|entry| reply(entry?.0));
         return session::collect(lua, members).map(Reply::Set);
     }
+
+    // Any other table is an array.
     let elements = table.sequence_values().map(|element| reply(element?));
     session::collect(lua, elements).map(Reply::Array)
 }

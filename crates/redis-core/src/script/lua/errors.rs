@@ -63,7 +63,7 @@ pub(super) fn caught(lua: &Lua, error: Value) -> Result<Value> {
                 .rsplit_once("\nstack traceback:")
                 .map_or(&**text, |parts| parts.0)
                 .into_lua(lua),
-            // Such as that `mlua` refers to too many values at once.
+            // Errors of `mlua` itself, as when it refers to too many values at once.
             other => {
                 let message = other.to_string();
                 note_refusal(lua, &message);

@@ -32,6 +32,7 @@ fn list(lua: &Lua, words: &[Bytes]) -> Result<Table> {
 
 fn member(lua: &Lua, name: &str) -> Result<Value> {
     let library = |members: Members| library::create(lua, members).map(Value::Table);
+
     match name {
         "bit" => library(bit::member),
         "cjson" => library(json::member),
@@ -56,7 +57,8 @@ fn member(lua: &Lua, name: &str) -> Result<Value> {
         "unpack" => function(lua, tables::unpack),
         "setfenv" => function(lua, base::set_environment),
         "tonumber" => charged(lua, "_G", name, |args| Ok(args.bytes().saturating_mul(2))),
-        // Redis has these.
+        // Redis has these globals, so their absence is a refusal of this server, not a script's
+        // mistake.
         "coroutine" | "newproxy" | "os" => Err(errors::refuse(lua, nonexistent(name))),
         _ => Err(errors::raise(lua, nonexistent(name))),
     }

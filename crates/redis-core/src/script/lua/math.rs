@@ -15,10 +15,10 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
             Session::of(args.lua)?.random.seed(seed);
             args.give(())
         }),
-        // Lua's own would parse thousands of long strings in one call.
+        // Lua's own `max` and `min` could parse thousands of long strings without being charged.
         "max" => function(lua, |args| extreme(&args, f64::gt)),
         "min" => function(lua, |args| extreme(&args, f64::lt)),
-        // Their time grows with the difference of the exponents.
+        // A remainder costs extra, since its time grows with the difference of the exponents.
         "fmod" | "mod" => charged(lua, "math", name, |args| {
             Ok(args.bytes().saturating_add(1_000))
         }),

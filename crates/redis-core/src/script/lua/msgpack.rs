@@ -125,12 +125,14 @@ fn unpack_from(args: &Args, offset: i64, count_max: i64) -> Result<(i64, MultiVa
             ),
         )
     })?;
+
     let mut reader = Reader { lua, rest };
     let mut values = MultiValue::new();
     while !reader.rest.is_empty() && (values.len() as i64) < count_max {
         args.expect_results(values.len() + 1)?;
         values.push_back(reader.value(0)?);
     }
+
     let left = reader.rest.len();
     Ok((
         if left == 0 {

@@ -80,6 +80,7 @@ impl<'a> Matcher<'a> {
         if depth > DEPTH_MAX {
             return Err(TOO_COMPLEX);
         }
+
         loop {
             self.spend(STEP_WORK)?;
             let (next, tail) = match pattern {
@@ -102,6 +103,7 @@ impl<'a> Matcher<'a> {
                     (class, tail) => (self.accepts(class, at)?.then_some(at + 1), tail),
                 },
             };
+
             let Some(next) = next else { return Ok(None) };
             pattern = tail;
             at = next;

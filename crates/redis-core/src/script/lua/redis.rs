@@ -76,6 +76,7 @@ fn run(lua: &Lua, words: Vec<Bytes>) -> Result<Reply> {
             "ERR Please specify at least one argument for this redis lib call",
         ));
     };
+
     let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
     let mut session = Session::of(lua)?;
     Ok(match arguments {

@@ -140,7 +140,8 @@ pub(super) fn set_hook(lua: &Lua, interval: u32) -> Result<()> {
         Session::of(lua)?.charge(interval as usize * INSTRUCTION_WORK, risk)
     };
 
-    // Lua forgets the instructions since the last call.
+    // Setting a hook resets Lua's count of instructions, so those since the last call are charged
+    // now.
     hook(lua)?;
     let triggers = HookTriggers::new().every_nth_instruction(interval);
     lua.set_global_hook(triggers, move |lua, _| {

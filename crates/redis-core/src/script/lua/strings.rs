@@ -229,6 +229,7 @@ fn substitute(args: Args) -> Result<MultiValue> {
     let count_max = args
         .integer_or(4, i64::MAX)?
         .min(if is_anchored { 1 } else { i64::MAX });
+
     let subject = search.subject.as_bytes();
     let mut out = Vec::new();
     let mut copied = 0;
@@ -241,6 +242,7 @@ fn substitute(args: Args) -> Result<MultiValue> {
         copied = found.range.end;
         from = found.resume();
         count += 1;
+
         let value = match &replacement {
             Value::String(template) => {
                 search.expand(lua, &template.as_bytes(), &found, &mut out)?;
@@ -249,12 +251,15 @@ fn substitute(args: Args) -> Result<MultiValue> {
             Value::Table(table) => table.get(search.values(lua, &found)?.pop_front())?,
             function => errors::call(lua, function, search.values(lua, &found)?)?,
         };
+
+        // A replacement of `false` or `nil` keeps the matched text.
         if is_true(&value) {
             append_value(lua, &mut out, value)?;
         } else {
             copied = found.range.start;
         }
     }
+
     append(lua, &mut out, &subject[copied..])?;
     args.give((session::string(lua, &out)?, count))
 }

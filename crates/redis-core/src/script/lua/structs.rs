@@ -44,6 +44,7 @@ impl Field {
 fn fields(args: &Args) -> Result<Vec<Field>> {
     let format = args.string(1)?.as_bytes();
     charge(args.lua, 100 * format.len())?;
+
     let mut letters = format.iter().copied().peekable();
     let mut fields = Vec::new();
     let mut alignment_max = 1;
@@ -56,6 +57,7 @@ fn fields(args: &Args) -> Result<Vec<Field>> {
                 .reduce(|all, digit| all.saturating_mul(10).saturating_add(digit))
                 .unwrap_or(default) as usize
         };
+
         let integer = if letter.is_ascii_lowercase() {
             Kind::Signed
         } else {
@@ -94,6 +96,7 @@ fn fields(args: &Args) -> Result<Vec<Field>> {
                 continue;
             }
         };
+
         let alignment = if kind == Kind::Chars {
             1
         } else {
@@ -107,6 +110,7 @@ fn fields(args: &Args) -> Result<Vec<Field>> {
             is_big_endian,
         });
     }
+
     Ok(fields)
 }
 
@@ -128,6 +132,7 @@ fn pack(args: Args) -> Result<MultiValue> {
         session::reserve(args.lua, &mut out, 16)?;
         out.resize(field.start(out.len()), 0);
         position += usize::from(field.kind != Kind::Padding);
+
         let bits = match field.kind {
             Kind::Padding => 0,
             Kind::Float if field.size == 4 => (args.number(position)? as f32).to_bits().into(),
@@ -151,11 +156,13 @@ fn pack(args: Args) -> Result<MultiValue> {
                 continue;
             }
         };
+
         match field.is_big_endian {
             true => out.extend(&bits.to_be_bytes()[8 - field.size..]),
             false => out.extend(&bits.to_le_bytes()[..field.size]),
         }
     }
+
     args.give(session::string(args.lua, &out)?)
 }
 
@@ -165,6 +172,7 @@ fn unpack(args: Args) -> Result<MultiValue> {
     let offset = usize::try_from(args.integer_or(3, 1)?.saturating_sub(1));
     let mut offset = offset.map_err(|_| args.bad(3, "offset must be 1 or greater"))?;
     let too_short = || args.bad(2, "data string too short");
+
     let mut values = MultiValue::new();
     for field in fields(&args)? {
         offset = field.start(offset);
@@ -182,6 +190,7 @@ fn unpack(args: Args) -> Result<MultiValue> {
         };
         let bytes = rest.get(..size).ok_or_else(too_short)?;
         offset += size + usize::from(field.kind == Kind::ZeroTerminated);
+
         let shift_in = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
         let bits = || match field.is_big_endian {
             true => bytes.iter().fold(0, shift_in),
@@ -200,6 +209,7 @@ fn unpack(args: Args) -> Result<MultiValue> {
             }
         });
     }
+
     values.push_back(lua.pack(offset + 1)?);
     Ok(values)
 }

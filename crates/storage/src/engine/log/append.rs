@@ -92,9 +92,9 @@ impl Core {
         let waiting: usize = head.complete.iter().map(|each| each.steps.len()).sum();
         let is_behind = head.complete.len() > 1 && waiting > UNINDEXED_BYTES_MAX;
         drop(head);
-        // A checkpoint may hold the lock for long.
+        // The wait is bounded, since a checkpoint may hold the lock for long.
         if is_behind && let Some(_upkeep) = self.upkeep.try_lock_for(UPKEEP_WAIT_MAX) {
-            // The thread tries again, and reports a failure.
+            // After a failure the upkeep thread tries again, and reports it.
             let _ = self.write_indexes();
         }
     }
@@ -170,9 +170,13 @@ impl Core {
     /// Makes all earlier writes durable.
     pub(super) fn sync(&self) -> Result<()> {
         self.flush()?;
-        // Linux reports a failed write to only one of two syncs, so the other must see it here.
+
+        // Syncs run one at a time. Linux reports a failed write to only one of two concurrent
+        // syncs, and the other would acknowledge lost data.
         let synced_file = self.syncing.lock();
         self.refuse_if_failed()?;
+
+        // Find the segments with unsynced writes.
         let mut head = self.head.lock();
         let target = head.handed_over();
         let files_made = head.files_made;
@@ -188,6 +192,8 @@ impl Core {
         let is_named = head.files_named >= files_made;
         head.begin_sync();
         drop(head);
+
+        // Sync them without the lock of the head, and the folder too if it has new files.
         let name = || self.descriptors.open(|files| files.sync());
         let synced = segments
             .iter()
@@ -199,12 +205,15 @@ impl Core {
             failure => self.must_reopen(failure),
         })?;
         self.counters.log_syncs.fetch_add(1, Ordering::Relaxed);
+
+        // Record how far the log is durable.
         let mut head = self.head.lock();
         head.synced = target;
         head.files_named = files_made;
         drop(head);
         let complete = segments.iter().filter(|s| s.number < target.segment);
         complete.for_each(Segment::release);
+
         let noted = synced_file
             .as_deref()
             .map(|file| synced::note(file, target));
@@ -284,7 +293,8 @@ impl Core {
     pub(super) fn sync_folder(&self) -> Result<()> {
         let syncing = self.syncing.lock();
         self.refuse_if_failed()?;
-        // This may get the only report of a failure that concerns the name of a segment.
+        // This sync may get the only report that the name of a segment was not written, so a
+        // failure must stop the log, as that of any other sync does.
         match self.descriptors.open(|files| files.sync()) {
             Ok(()) => {}
             Err(error) if descriptors::is_exhausted(&error) => return Err(self.failed(&error)),

@@ -48,6 +48,8 @@ impl Core {
                 linked.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
             }
         }
+
+        // The new segment begins with a mark that all before it is synced.
         let start = Position {
             segment: next,
             offset: 0,
@@ -58,6 +60,8 @@ impl Core {
             oldest,
         };
         record::write(&mut records, start, [mark].into_iter(), Encoding::Long);
+
+        // Make it durable, with the folder and the folder's own name.
         let copy = Folder::open(path)?;
         let file = copy.create(&segment::log_name(next))?;
         file.write_at(&records, 0)?;

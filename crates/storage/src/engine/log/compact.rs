@@ -37,25 +37,32 @@ const NOTE_BYTES: u64 = 64;
 impl Core {
     /// Runs one step of a compaction. Returns whether there was one to run.
     pub(super) fn compact(&self, under_way: &mut Option<Compaction>) -> Result<bool> {
-        // A copy is a write. As the first one after a recorded loss, it would end the report of the
-        // loss.
+        // Compaction waits for the first write after a recorded loss. Its copies are writes too,
+        // and would keep later openings from reporting the loss.
         if self.has_lost && self.counters.written.load(Ordering::Relaxed) == 0 {
             return Ok(false);
         }
-        // Nothing is added to records that the disk has no room for.
+        // Records that wait for room on the disk are written first, or copies would pile up behind
+        // them.
         if self.head.lock().leaving.is_some() {
             self.flush()?;
         }
+
+        // Continue with the segment that is being emptied.
         if let Some(mut compaction) = under_way.take() {
             self.copy(&mut compaction.walk)?;
             *under_way = (!compaction.walk.entries.is_empty()).then_some(compaction);
             return Ok(true);
         }
+
+        // Otherwise choose what to do next.
         let mut survey = self.survey(self.free_space.free_bytes());
         let needed = &self.free_space.compaction_bytes;
         needed.store(survey.retire_bytes, Ordering::Relaxed);
-        // A full disk matters more than the way back to an earlier release.
+        // Earlier releases can open the log only if its segments are deleted in order. That is
+        // given up if it would leave the disk full.
         survey.is_in_order = survey.is_in_order && !matches!(survey.choose(), Choice::NoRoomFor(_));
+
         match survey.choose() {
             Choice::Nothing => return Ok(false),
             Choice::Retire => self.retire(&survey)?,
@@ -83,6 +90,7 @@ impl Core {
         let unindexed = head.first_unindexed();
         let is_old = !head.has_format_8;
         drop(head);
+
         let segment_bytes = self.segment_bytes().into();
         let index = self.index.read();
         let usage = &index.usage;
@@ -100,6 +108,7 @@ impl Core {
             }
         });
         let candidates: Vec<Candidate> = candidates.collect();
+
         // A file that fails must not stop all later ones, whatever the format.
         let fails = |segment: &Candidate| segment.is_condemned || segment.is_unreadable;
         // Each note is in the segment and in its index file.
@@ -124,7 +133,11 @@ impl Core {
             walk.entries.clear();
             return Ok(());
         };
+
         let (values, read) = self.read_on(&segment, walk, STEP_ENTRIES, STEP_BYTES)?;
+
+        // The head stays locked from the check that a value is alive until its copy is appended.
+        // Otherwise the copy could undo a newer write.
         let mut head = self.head.lock();
         let index = self.index.read();
         let copies = values.iter().filter_map(|(entry, value)| {
@@ -143,11 +156,13 @@ impl Core {
         });
         let copies: Vec<_> = copies.collect();
         drop(index);
+
         let copied = match copies.as_slice() {
             [] => 0,
             copies => self.append(&mut head, copies.iter().copied()),
         };
         drop(head);
+
         let counters = &self.counters;
         counters.compacted.fetch_add(read, Ordering::Relaxed);
         counters.copied.fetch_add(copied, Ordering::Relaxed);
@@ -157,6 +172,8 @@ impl Core {
     /// Deletes the segments without live data, once their copies and a manifest are durable.
     pub(super) fn retire(&self, survey: &Survey) -> Result<()> {
         let retired: Vec<u32> = survey.retirable().map(|segment| segment.number).collect();
+
+        // Sync the copies, with a manifest unless only the oldest segments go.
         let mut head = self.head.lock();
         let oldest = match retired.last() {
             Some(last) if survey.is_in_order && !head.has_format_8 => last + 1,
@@ -170,6 +187,8 @@ impl Core {
         if !planted::is(Bug::LogRemovedEarly) {
             self.sync()?;
         }
+
+        // Only then sync the marks that give the segments up.
         let mut head = self.head.lock();
         head.oldest = oldest;
         (0..NOTES).for_each(|_| head.mark());
@@ -177,7 +196,9 @@ impl Core {
         if !planted::is(Bug::LogRemovedEarly) {
             self.sync()?;
         }
-        // Until here, so that no file is deleted under the lock.
+
+        // This reference keeps the files until the end, so that none is deleted under the lock of
+        // the index.
         let segments = Arc::clone(&self.index.read().view.segments);
         for segment in retired.iter().filter_map(|number| segments.get(number)) {
             segment.retire();

@@ -75,7 +75,7 @@ impl Core {
             (false, false) => Ok(()),
         };
         let indexed = marked.and_then(|()| self.write_indexes());
-        // If that lacks room, compaction may make some.
+        // Compaction runs even if the index files have failed, since it may make room for them.
         match self.compact(&mut work.compaction) {
             Ok(false) => indexed.map(|()| false),
             compacted => compacted,
@@ -162,8 +162,11 @@ impl State {
         let mut seen = 0;
         let mut seen_at = Instant::now();
         let mut is_stopping = self.is_stopping.lock();
+
         while !*is_stopping {
             drop(is_stopping);
+
+            // Run one step of upkeep, and tell it whether writes have paused.
             let written = core.counters.written.load(Ordering::Relaxed);
             if written != seen {
                 seen = written;
@@ -172,10 +175,13 @@ impl State {
             let quiet = seen_at.elapsed();
             let outcome = core.run_upkeep(quiet >= QUIET);
             let is_urgent = core.upkeep.lock().is_urgent();
+
             is_stopping = self.is_stopping.lock();
             if *is_stopping {
                 return;
             }
+
+            // Wait for the next step, unless it is urgent.
             let pause = match outcome {
                 Ok(true) if is_urgent => continue,
                 Ok(true) => PAUSE,

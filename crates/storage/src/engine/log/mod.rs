@@ -271,7 +271,7 @@ impl Engine for LogEngine {
             return Ok(None);
         }
         let page = self.core.scrub(from, limit_bytes);
-        // It may have set a file aside.
+        // The scrub may have condemned a segment, which compaction must now empty.
         self.wake_keeper();
         page.map(Some)
     }
@@ -318,7 +318,7 @@ impl LogEngine {
 
 impl Drop for LogEngine {
     fn drop(&mut self) {
-        // Stops the thread first.
+        // The upkeep thread stops first, or it could write after the log is closed.
         self.keeper = None;
         if let Err(error) = self.core.stop() {
             tracing::debug!(%error, "closing the log failed");

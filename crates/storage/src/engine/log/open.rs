@@ -111,9 +111,11 @@ impl LogEngine {
                 family: foreign.as_str().into(),
             });
         }
+
         let opened = synced::keep(files.as_ref())
             .and_then(|synced| Ok((synced, put_in_order(files.as_ref(), &mut found)?)));
         let (synced, head) = opened.map_err(|error| failed(&path, &error))?;
+
         let is_damaged = found.replay.is_damaged();
         let has_holes = !found.replay.holes.is_empty();
         let unreadable = std::mem::take(&mut found.replay.unreadable);
@@ -122,6 +124,7 @@ impl LogEngine {
         if is_damaged {
             core.record_losses(&unreadable, has_holes)?;
         }
+
         let core = Arc::new(core);
         let keeper = match options.upkeep {
             Upkeep::Thread => Some(Keeper::start(Arc::clone(&core))?),
@@ -147,6 +150,7 @@ impl Core {
             let reason = "records that an earlier start found synced writes missing";
             holes.push(Loss::new(&segment::log_name(segment), reason, None));
         }
+
         Self {
             free_space: FreeSpaceGuard::new(NAME, &path, options.room_bytes_min, move || {
                 disk.free_bytes()
@@ -191,6 +195,7 @@ fn lock(path: &Path) -> Result<File> {
 /// Deletes obsolete files, makes the rest durable, and finds the segment in which the log
 /// continues.
 fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
+    // Segments without an index file may have writes that were never synced.
     for scan in &found.unindexed {
         let name = segment::log_name(scan.number);
         if scan.is_missing {
@@ -199,9 +204,12 @@ fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
             make_durable(files.open(&name)?.as_ref(), scan, found.synced)?;
         }
     }
+
     for name in &found.useless {
         files.remove(name)?;
     }
+
+    // Continue the last segment if it is open and the log is intact, or else begin a new one.
     let mut complete = std::mem::take(&mut found.unindexed);
     let goes_on = |scan: &mut Scan| scan.number + 1 == found.next && !scan.is_complete();
     let last = complete.pop_if(|scan| !found.replay.is_damaged() && goes_on(scan));
@@ -216,6 +224,7 @@ fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
         }
     };
     files.sync()?;
+
     let segment = Segment::new(&found.descriptors, number, Some(file), end);
     found.replay.index.add(Arc::clone(&segment));
     let mut head = Head::new(segment, steps, found);

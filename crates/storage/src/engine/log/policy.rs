@@ -86,7 +86,8 @@ impl Survey {
         let is_condemned = self.retirable().any(|segment| segment.is_condemned);
         let is_due = self.excess_bytes() > 0;
         let next = self.next(is_due);
-        // Not whenever room is short: a manifest for each segment could take more than that gains.
+        // Segments are retired early only if compaction cannot go on otherwise. Each retirement
+        // writes a manifest, which could take more room than one segment frees.
         let is_needed = is_due && next.is_none_or(|segment| !self.fits(segment));
         let is_first = self.is_in_order && self.retirable().next().is_some();
         let factor = if is_needed { 1 } else { RETIRE_FACTOR };

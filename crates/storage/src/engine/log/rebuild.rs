@@ -24,6 +24,8 @@ impl Core {
         mut has_holes: bool,
     ) -> Result<()> {
         self.has_lost = true;
+
+        // A lost meta entry goes back to its older value, if that is readable.
         let snapshot = LogSnapshot::of(self);
         let older = values.iter().map(|((family, key), (_, older))| {
             let older = older.filter(|_| *family == Family::META)?;
@@ -31,6 +33,8 @@ impl Core {
         });
         let older: Vec<Option<Bytes>> = older.collect();
         drop(snapshot);
+
+        // Make a step for each lost value. A lost meta entry also counts as a hole.
         let mut steps = Vec::new();
         for (((family, key), (place, _)), older) in values.iter().zip(&older) {
             let is_meta = *family == Family::META;
@@ -52,6 +56,8 @@ impl Core {
         }
         self.holes.dedup_by(|one, other| one.file == other.file);
         steps.extend(has_holes.then_some(Step::Loss));
+
+        // Write the steps, and make them durable.
         let mut head = self.head.lock();
         self.append(&mut head, steps.into_iter());
         let has_format_8 = head.has_format_8;
@@ -61,6 +67,7 @@ impl Core {
             self.retire(&self.survey(u64::MAX))?;
         }
         self.sync()?;
+
         // The damaged segments get an index file of their readable records.
         self.write_indexes()?;
         self.sync_folder()

@@ -68,6 +68,7 @@ impl Found {
         let newest = |open: &[Scan]| newest_mark(files, open, complete());
         let (marked, mut oldest) = newest(&open)?.unwrap_or((Position::default(), first));
         let synced = marked.max(synced::read(files)?);
+
         // Deleted segments may still have a name. But the mark that deleted them must be valid
         // itself.
         while cut(&mut open, oldest, synced) {
@@ -78,6 +79,8 @@ impl Found {
             }
         }
         open.retain(|scan| scan.number >= oldest);
+
+        // Replay the segments in order: from their index files, and then the open ones.
         let mut found = Self {
             descriptors,
             replay: Replay::new(families),
@@ -101,6 +104,8 @@ impl Found {
         for source in sources {
             found.take(files, source?, None)?;
         }
+
+        // Report a log that ends before the position that was synced.
         match end {
             Some(end) if end.segment < synced.segment && end.offset > 0 => {
                 found.replay.report(end.segment + 1, "is missing");
@@ -112,6 +117,8 @@ impl Found {
             _ => {}
         }
         found.replay.finish();
+
+        // List the files that the log no longer needs.
         let needed = |name: &String| {
             let number = segment::number_of_log(name).or(segment::number_of_index(name));
             let segments = &found.replay.index.view.segments;

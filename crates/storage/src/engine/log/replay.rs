@@ -124,6 +124,7 @@ impl Replay {
 
     /// Applies the next segment, whose file has this `length`. `dead` is what a manifest says of it.
     pub(super) fn apply(&mut self, source: &Source, length: Option<u32>, dead: Option<Dead<'_>>) {
+        // The manifest names puts by their numbers, which are reliable only below `counted`.
         let counted = match source {
             Source::Scan(scan) if source.has_holes() => self.report_holes(scan),
             // Earlier releases left the puts of damaged values out of an index file.
@@ -135,6 +136,7 @@ impl Replay {
             }
             _ => u32::MAX,
         };
+
         for step in source.steps().flatten() {
             match step {
                 Step::Put { key, value, .. }
@@ -148,6 +150,8 @@ impl Replay {
                 Step::Format => self.has_format_8 = true,
                 other => drop(self.index.apply_step(other)),
             }
+
+            // A recorded loss is reported until an ordinary write follows it.
             self.recorded = match step {
                 _ if dead.is_some() => Recorded::Nothing,
                 Step::Loss => Recorded::Keys(source.number()),

@@ -32,6 +32,8 @@ impl Core {
         if from == 0 || scrub.last == 0 {
             scrub.last = newest.number;
         }
+
+        // Find the next segment. Those that were begun during this pass are left to the next one.
         let at = Position::from(from);
         let segments = self.index.read().view.segments.clone();
         let next = segments.range(at.segment..).next();
@@ -39,6 +41,8 @@ impl Core {
         let Some((&number, segment)) = next else {
             return Ok(ScrubPage::default());
         };
+
+        // Continue the walk of the last call, or begin one at the position.
         let mut walk = match scrub.walk.take() {
             Some((position, walk)) if position == from && walk.segment == number => walk,
             _ => {
@@ -50,6 +54,8 @@ impl Core {
                 walk
             }
         };
+
+        // Read a page, and keep the walk if the segment has more.
         let (values, bytes) = self.read_on(segment, &mut walk, STEP_ENTRIES, limit_bytes)?;
         let next = match walk.entries.front() {
             Some(entry) => {
@@ -61,6 +67,7 @@ impl Core {
             }
             None => (number < scrub.last).then(|| u64::from(number + 1) << 32),
         };
+
         let entries = values.into_iter();
         let entries = entries.map(|(entry, value)| (entry.family, entry.key, value.ok()));
         Ok(ScrubPage {

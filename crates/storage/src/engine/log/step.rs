@@ -365,12 +365,14 @@ impl<'a> Steps<'a> {
             ..0x10 => (first, Encoding::Long, NAMED),
             _ => (first >> 4, Encoding::Short, first & NAMED),
         };
+
         let family = if family == NAMED {
             let length = self.take(1)?[0];
             std::str::from_utf8(self.take(length.into())?).ok()?
         } else {
             FAMILIES.get(usize::from(family))?
         };
+
         let key = self.counted(encoding)?;
         let (offset, length, checksum) = match (kind, encoding) {
             (DELETE, _) => return Some(Step::Delete { family, key }),
@@ -387,6 +389,7 @@ impl<'a> Steps<'a> {
             (LOST, _) => (0, 0, self.number()?),
             _ => return None,
         };
+
         if family == FORMAT_FAMILY {
             return Some(Step::Format);
         }

@@ -34,7 +34,7 @@ impl Walk {
     fn read(&mut self, segment: &Arc<Segment>, from: u32, length: usize) -> Option<Bytes> {
         let last = std::mem::take(&mut self.buffer);
         let fitting = last.try_into_mut().ok().filter(|last| last.len() >= length);
-        // The steps of a walk differ a little in length.
+        // The size is rounded up so that the next read, which may be a little longer, fits too.
         let mut buffer =
             fitting.unwrap_or_else(|| BytesMut::zeroed(length.next_multiple_of(16 << 10)));
         let file = segment.file().ok()?;
@@ -143,6 +143,7 @@ impl Core {
         count: usize,
         limit_bytes: usize,
     ) -> Result<Stretch> {
+        // Take the entries, and find the span of the file that has their values.
         let mut entries = Vec::new();
         let mut span = None;
         while entries.len() < count
@@ -157,18 +158,21 @@ impl Core {
             }
             entries.extend(walk.entries.pop_front());
         }
+
         let read = span.and_then(|(from, to)| {
             let length = to.saturating_sub(from) as usize;
             Some((from, walk.read(segment, from, length)?))
         });
         let (from, bytes) = read.unwrap_or_default();
+
+        // Check each value, and note damage or its end.
         let was_unreadable = self.index.read().is_unreadable(segment.number);
         let mut values = Vec::with_capacity(entries.len());
         for entry in entries {
             let found = entry.place.within(from, &bytes);
             let value = match found.filter(|found| !found.is_empty()) {
                 Some(found) => Ok(bytes.slice_ref(found)),
-                // A read of its own tells why.
+                // Reading the value alone tells whether it is damaged or unreadable.
                 None => self.fetch(segment, entry.place),
             };
             match &value {
@@ -181,6 +185,7 @@ impl Core {
             }
             values.push((entry, value));
         }
+
         Ok((values, bytes.len() as u64))
     }
 }

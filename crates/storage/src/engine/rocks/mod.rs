@@ -517,6 +517,7 @@ fn explain(path: &Path, error: &rocksdb::Error) -> Error {
     let text = error.to_string();
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
     let reason = text.as_str().into();
+
     if is_lack_of_room(&text) {
         Error::DiskFull {
             engine: "rocksdb",

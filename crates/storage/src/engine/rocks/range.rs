@@ -54,7 +54,10 @@ impl<'a> Entries<'a> {
         while readable - damaged > 1 {
             let middle = damaged + (readable - damaged) / 2;
             match self.readable_from(middle) {
-                Some(nearer) => (readable, cursor) = (middle, nearer),
+                Some(nearer) => {
+                    readable = middle;
+                    cursor = nearer;
+                }
                 None => damaged = middle,
             }
         }

@@ -50,10 +50,12 @@ impl Reclaimer {
             free_space,
             written: AtomicU64::new(0),
         });
+
         // The last process may have deleted data.
         if work.sizes(properties::LIVE_SST_FILES_SIZE).sum::<u64>() > 0 {
             work.written.store(WORTH_BYTES, Ordering::Relaxed);
         }
+
         let (stop, stopped) = mpsc::channel();
         let shared = Arc::clone(&work);
         let thread = std::thread::Builder::new().name("dynamokv-reclaim".into());
@@ -65,6 +67,7 @@ impl Reclaimer {
         let thread = thread.map_err(|error| Error::Thread {
             reason: error.to_string().into(),
         })?;
+
         Ok(Self {
             work,
             stop,

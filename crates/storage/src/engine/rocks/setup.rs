@@ -138,6 +138,7 @@ fn database(options: &RocksOptions, write_buffers: &WriteBufferManager) -> Optio
     if let Some(tables) = options.tables_open_max {
         database.set_max_open_files(i32::try_from(tables).unwrap_or(i32::MAX));
     }
+
     database.set_max_total_wal_size(options.log_bytes_max);
     // The log is passed to the operating system by a flush, not by each write.
     database.set_manual_wal_flush(true);
@@ -153,6 +154,7 @@ fn database(options: &RocksOptions, write_buffers: &WriteBufferManager) -> Optio
     // few writes, and damage there would keep the database from opening, because tables of other
     // families would be newer.
     database.set_atomic_flush(true);
+
     // Spreads the writing of new tables, so that a flush does not delay the fsync of the log. Not
     // by direct I/O (`use_direct_io_for_flush_and_compaction`), since the page cache answers reads
     // that miss the block cache.
@@ -166,6 +168,7 @@ fn database(options: &RocksOptions, write_buffers: &WriteBufferManager) -> Optio
     database.set_max_background_jobs(cores.clamp(2, 8) as i32);
     // Files are deleted in the background, not by the reader that used them last.
     database.set_avoid_unnecessary_blocking_io(true);
+
     // RocksDB's own log: four files of at most 16 MiB.
     database.set_keep_log_file_num(4);
     database.set_max_log_file_size(16 << 20);

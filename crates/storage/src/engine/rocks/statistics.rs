@@ -8,6 +8,7 @@ use crate::engine::EngineStatistics;
 pub(super) fn read(engine: &RocksEngine) -> Result<EngineStatistics> {
     let db = &engine.db;
     let setup = &engine.setup;
+
     let count = |ticker| setup.database.get_ticker_count(ticker);
     let total = |property: &rocksdb::properties::PropName| -> Result<u64> {
         let mut total = 0;
@@ -22,6 +23,7 @@ pub(super) fn read(engine: &RocksEngine) -> Result<EngineStatistics> {
         let value = db.property_int_value(property);
         Ok(value.map_err(|error| engine.explain(&error))?.unwrap_or(0))
     };
+
     Ok(EngineStatistics {
         cache_hits: count(Ticker::BlockCacheHit),
         cache_misses: count(Ticker::BlockCacheMiss),

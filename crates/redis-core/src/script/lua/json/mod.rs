@@ -54,6 +54,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
             results
         })
     };
+
     match name {
         "null" => Ok(Value::NULL),
         "encode" => function(lua, |args| {
