@@ -1,5 +1,5 @@
 //! Former names and traits, for programs that still use them.
-#![allow(missing_docs)]
+#![allow(deprecated, missing_docs)]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,6 @@ macro_rules! call {
     };
 }
 
-#[allow(deprecated)]
 impl<T: Transport> dynamokv_rpc::KvService for Service<T> {
     async fn get(&self, request: GetRequest) -> Result<GetReply, RequestError> {
         call!(self, Call::Get(request) => Get)

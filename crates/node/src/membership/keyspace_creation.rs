@@ -1,13 +1,21 @@
 //! Creates keyspaces that must be empty at first: linearizable ones, and those with a longest ttl.
 //!
-//! While one is pending, each member refuses requests for it and looks for its keys. A member that
-//! finds one withdraws the creation. The keyspace opens when all members have found none.
+//! 1. The catalog has the keyspace as pending, so each member that knows it refuses requests.
+//! 2. Each member searches its store at once, so that a keyspace in use is not blocked for long.
+//!    It then reports the keyspace as *refused*.
+//! 3. When all members have, each searches again, and reports the keyspace as *empty*.
+//! 4. When all members have, the one that proposes membership changes opens the keyspace.
+//!
+//! A member that finds a key withdraws the creation.
+//!
+//! Invariant: a keyspace opens without keys. The second search begins after all members refuse
+//! writes; if a member is skipped, the keyspace opens in an incarnation that has never had a write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::{Membership, View};
 use dynamokv_gossip::{ClusterFacts, KeyspaceSettings, Status};
 use dynamokv_handoff::Backoff;
 use dynamokv_ring::{NodeId, TokenRange};
@@ -19,7 +27,7 @@ use crate::base::Base;
 use crate::base::keyspaces::Defined;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::{Creations, Entry, Proposer, Question, reachable};
-use crate::cluster::settings::{Metadata, ORDER_WAIT};
+use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata};
 use crate::registers::{Registers, catch_up};
 
 /// Records read in one step.
@@ -45,10 +53,16 @@ pub(crate) async fn run(
         if !base.keyspaces.has_pending() {
             *metadata.creations.lock() = Default::default();
             looks = u32::MAX;
-        } else if metadata.catalog.is_on() {
-            step(base, metadata, registers, worker).await?;
         } else {
-            super::gossiped_creation::step(base, metadata, registers, &mut searched).await?;
+            let gossiped = metadata.gossiped(base);
+            let in_use = |keyspaces| in_use(base, keyspaces);
+            let is_voter = |view: &View| catch_up::behind(registers, view).is_empty();
+            if !gossiped
+                .step_creations(&mut searched, in_use, is_voter)
+                .await?
+            {
+                step(base, metadata, registers, worker).await?;
+            }
         }
 
         let _idle = worker.resting();
@@ -60,8 +74,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The store is searched at once, so that a keyspace in use is not blocked for long, and again when
-/// all members refuse writes to it.
+/// Takes the steps that are due for all pending keyspaces.
 async fn step(
     base: &Base,
     metadata: &Metadata,
@@ -74,109 +87,131 @@ async fn step(
         .filter(|defined| defined.settings.is_some_and(|settings| settings.pending))
         .collect();
     pending.sort_by_key(|defined| &defined.keyspace);
-    let has = |list: &BTreeMap<String, u64>, defined: &Defined| {
-        list.get(defined.keyspace.as_str()) == Some(&defined.version)
-    };
-    let mut own = metadata.creations.lock().0.clone();
 
-    let new = pending
-        .iter()
-        .copied()
-        .filter(|defined| !has(&own.refused, defined));
-    let refused = search(base, metadata, new.collect(), worker).await?;
-    own.refused.extend(refused);
-    metadata.creations.lock().0 = own.clone();
+    // The first search.
+    let mut own = metadata.creations.lock().own.clone();
+    let mut new = pending.clone();
+    new.retain(|defined| !Report::Refused.is_in(&own, defined));
+    own.refused
+        .extend(search(base, metadata, new, worker).await?);
+    metadata.creations.lock().own = own.clone();
 
     let mut members = ask_others(base).await;
-    let waits_for = |members: &BTreeMap<NodeId, Creations>,
-                     defined: &Defined,
-                     list: fn(&Creations) -> &BTreeMap<String, u64>| {
-        missing(base, defined, |node| {
-            members
-                .get(&node)
-                .is_some_and(|theirs| has(list(theirs), defined))
-        })
-    };
     members.insert(base.me, own.clone());
-    // Voters come first, so that the new keyspace survives the loss of a node from its first moment.
+
+    // The second search waits until this node votes on all its linearizable keys. Otherwise the new
+    // keyspace might not survive the loss of one node in its first moments.
     if catch_up::unusable(registers, &base.cluster.view()).is_empty() {
-        let due = pending.iter().copied().filter(|defined| {
-            !has(&own.empty, defined)
-                && waits_for(&members, defined, |theirs| &theirs.refused)
+        let mut due = pending.clone();
+        due.retain(|defined| {
+            !Report::Empty.is_in(&own, defined)
+                && missing(base, &members, defined, Report::Refused)
                     .awaited
                     .is_empty()
         });
-        let empty = search(base, metadata, due.collect(), worker).await?;
-        own.empty.extend(empty);
+        own.empty.extend(search(base, metadata, due, worker).await?);
         members.insert(base.me, own.clone());
     }
 
-    let mut waiting = BTreeMap::new();
+    // Open the keyspaces that wait for no member.
+    let mut waits_for = BTreeMap::new();
     let leads = base.cluster.gossip().with(|gossip| gossip.is_proposer());
     for defined in pending {
-        let mut missing = waits_for(&members, defined, |theirs| &theirs.refused);
-        if missing.awaited.is_empty() {
-            missing = waits_for(&members, defined, |theirs| &theirs.empty);
+        let mut absent = missing(base, &members, defined, Report::Refused);
+        if absent.awaited.is_empty() {
+            absent = missing(base, &members, defined, Report::Empty);
         }
-        if leads && missing.awaited.is_empty() {
-            let mut opened = defined.settings.unwrap_or_default();
-            opened.pending = false;
-            finish(
-                base,
-                metadata,
-                defined,
-                Some((opened, missing.skips_any)),
-                worker,
-            )
-            .await;
+
+        if leads && absent.awaited.is_empty() {
+            let outcome = Outcome::Opened {
+                in_next_incarnation: absent.skips_any,
+            };
+            finish(base, metadata, defined, outcome, worker).await;
         }
-        waiting.insert(defined.keyspace.to_string(), missing.awaited);
+        waits_for.insert(defined.keyspace.to_string(), absent.awaited);
     }
-    *metadata.creations.lock() = (own, waiting);
+
+    *metadata.creations.lock() = CreationProgress { own, waits_for };
     Ok(())
 }
 
-/// The members that have not taken a step of a creation.
+/// What a member reports of a pending keyspace after its first and its second search.
+#[derive(Clone, Copy)]
+enum Report {
+    Refused,
+    Empty,
+}
+
+impl Report {
+    /// Returns whether a member has made this report. One on an earlier entry of the keyspace does
+    /// not count, since keys may have been written in between.
+    fn is_in(self, creations: &Creations, defined: &Defined) -> bool {
+        let versions = match self {
+            Self::Refused => &creations.refused,
+            Self::Empty => &creations.empty,
+        };
+        versions.get(defined.keyspace.as_str()) == Some(&defined.version)
+    }
+}
+
+/// How a creation ends.
+#[derive(Clone, Copy)]
+enum Outcome {
+    Withdrawn,
+    Opened { in_next_incarnation: bool },
+}
+
+/// The members that have not made a report.
 struct Missing {
     awaited: Vec<NodeId>,
-    /// Whether there are others. The keyspace then opens in its next incarnation, so that what only
-    /// they have is discarded.
+    /// Whether further members are missing, but not awaited. The keyspace then opens in its next
+    /// incarnation, which discards the keys that only they have.
     skips_any: bool,
 }
 
-/// A name that was dropped or cleared must be usable while a member is down. Fewer than W can have no
-/// usual write alone, so they are not waited for.
-fn missing(base: &Base, defined: &Defined, is_done: impl Fn(NodeId) -> bool) -> Missing {
+fn missing(
+    base: &Base,
+    reports: &BTreeMap<NodeId, Creations>,
+    defined: &Defined,
+    report: Report,
+) -> Missing {
     let live = reachable(base);
     let mut missing = base.cluster.gossip().with(|gossip| {
         let mut members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
-        // These may still deliver data.
+        // A node that has left the ring may still deliver keys of the keyspace.
         let leaving = gossip
             .members()
             .filter(|state| state.profile.status == Status::Leaving);
         members.extend(leaving.map(|state| state.id).filter(|id| live.contains(id)));
         members
     });
-    missing.retain(|node| !is_done(*node));
+    missing.retain(|node| {
+        !reports
+            .get(node)
+            .is_some_and(|theirs| report.is_in(theirs, defined))
+    });
+
+    // A name that was dropped or cleared must be usable again while a member is down. Fewer than W
+    // members can be skipped: a write with W copies has one on another member, which finds it.
     let down = missing.difference(&live).count();
     let skips_any =
         defined.keyspace.incarnation() > 0 && (1..base.write_quorum().get()).contains(&down);
     missing.retain(|node| !skips_any || live.contains(node));
+
     let awaited = missing.into_iter().collect();
     Missing { awaited, skips_any }
 }
 
+/// Returns the reports of the other members that answer.
 async fn ask_others(base: &Base) -> BTreeMap<NodeId, Creations> {
     let others = reachable(base).into_iter().filter(|node| *node != base.me);
     let ask = |node| async move {
-        Some((
-            node,
-            Question::Creations(())
-                .ask(base, node, ORDER_WAIT / 2)
-                .await
-                .ok()?,
-        ))
+        let answer = Question::Creations(())
+            .ask(base, node, COMMAND_WAIT / 2)
+            .await;
+        Some((node, answer.ok()?))
     };
+
     join_all(others.map(ask))
         .await
         .into_iter()
@@ -190,66 +225,77 @@ async fn search(
     metadata: &Metadata,
     pending: Vec<&Defined>,
     worker: &Worker,
-) -> Result<Vec<(String, u64)>, Error> {
+) -> Result<BTreeMap<String, u64>, Error> {
     let keyspaces = pending
         .iter()
         .map(|defined| defined.keyspace.clone())
         .collect();
-    let used = in_use(base, &keyspaces).await?;
-    let mut empty = Vec::new();
+    let used = in_use(base, keyspaces).await?;
+
+    let mut empty = BTreeMap::new();
     for defined in pending {
         if used.contains(&defined.keyspace) {
             tracing::warn!(keyspace = %defined.keyspace, "keyspace not created: it has keys");
-            finish(base, metadata, defined, None, worker).await;
+            finish(base, metadata, defined, Outcome::Withdrawn, worker).await;
         } else {
-            empty.push((defined.keyspace.to_string(), defined.version));
+            empty.insert(defined.keyspace.to_string(), defined.version);
         }
     }
     Ok(empty)
 }
 
-/// Withdraws a creation, or opens the keyspace with its settings and perhaps in its next incarnation.
-/// Does nothing if another order has come in between.
+/// Ends a creation, unless another command has changed the keyspace meanwhile.
 async fn finish(
     base: &Base,
     metadata: &Metadata,
     defined: &Defined,
-    opened: Option<(KeyspaceSettings, bool)>,
+    outcome: Outcome,
     worker: &Worker,
 ) {
     let name = KeyspaceSettings::name_of(defined.keyspace.as_str());
     let next = |entry: &Entry| {
-        let next = opened.map_or((entry.rank, None), |(settings, is_next)| {
-            (entry.rank + u64::from(is_next), Some(settings.to_string()))
-        });
+        let next = match outcome {
+            Outcome::Withdrawn => (entry.rank, None),
+            Outcome::Opened {
+                in_next_incarnation,
+            } => {
+                let mut settings = defined.settings.unwrap_or_default();
+                settings.pending = false;
+                let incarnation = entry.rank + u64::from(in_next_incarnation);
+                (incarnation, Some(settings.to_string()))
+            }
+        };
         Ok((entry.version == defined.version).then_some(next))
     };
-    let mut order = Proposer::new(base, &metadata.catalog, ORDER_WAIT);
+
+    let mut proposer = Proposer::new(base, &metadata.catalog, COMMAND_WAIT);
     let finished = async {
-        order.decide(&name, next).await?;
-        order.confirm(&name, |_, _| true).await
+        proposer.decide(&name, next).await?;
+        proposer.confirm(&name, |_, _| true).await
     };
     if let Err(error) = finished.await {
         worker.note(error);
     }
 }
 
-/// Returns those of the keyspaces of which this node has a value, once earlier operations have ended.
-/// With a longest ttl a tombstone counts too: it may cover a value that never expires. O(data).
-pub(super) async fn in_use(
-    base: &Base,
-    keyspaces: &BTreeSet<Keyspace>,
-) -> Result<BTreeSet<Keyspace>, Error> {
+/// Returns those of the keyspaces of which this node has a value, once earlier operations have
+/// ended. With a longest ttl a tombstone counts too: it may cover a value that never expires.
+/// O(data).
+async fn in_use(base: &Base, keyspaces: BTreeSet<Keyspace>) -> Result<BTreeSet<Keyspace>, Error> {
     let mut found = BTreeSet::new();
     if keyspaces.is_empty() {
         return Ok(found);
     }
+
+    // A write that was admitted before the keyspace became pending may still store its value.
     base.coordinator
         .drain()
         .ended_before(base.cluster.refresh())
         .await;
+
+    // Walk in steps, which end between two tokens, so that other tasks run meanwhile.
     let mut rest = Some(TokenRange::ALL);
-    while let Some(range) = rest.take().filter(|_| found != *keyspaces) {
+    while let Some(range) = rest.take().filter(|_| found != keyspaces) {
         let mut read = 0;
         base.store.snapshot().walk(range, |record| {
             let first = record.key.token();
@@ -259,6 +305,7 @@ pub(super) async fn in_use(
                 rest = Some(TokenRange { first, ..range });
                 return ControlFlow::Break(());
             }
+
             if keyspaces.contains(keyspace)
                 && (!base.keyspaces.get(keyspace).linearizable
                     || !visible_values(&record.state).is_empty())

@@ -1,8 +1,10 @@
 //! Deletes the data of incarnations that a drop or a clear has ended.
 //!
 //! Nothing waits for this: no request reads such data, and no member takes it from another one.
-//! A write that began before the order can still store its own copy until its timeout ends, so a
+//! A write that began before the command can still store its own copy until its timeout ends, so a
 //! second pass follows after the longest timeout.
+//!
+//! Invariant: the end of an incarnation is durable on this node before its data is deleted.
 
 use std::time::Duration;
 
@@ -16,12 +18,19 @@ use crate::base::workers::{Ended, Worker};
 use crate::cluster::settings::Metadata;
 use crate::registers::{Registers, local};
 
-/// The sum of all incarnations before the last second pass. It grows with each drop and clear.
+/// The number of ended incarnations, of all keyspaces together, that have had both passes.
 const PURGED: &str = "catalog/purged";
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
 /// Longest interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// A first pass that this process has finished.
+struct FirstPass {
+    /// The number of incarnations that had ended before it.
+    ended: u64,
+    at: Instant,
+}
 
 /// Deletes for as long as the node runs.
 pub(crate) async fn run(
@@ -31,72 +40,93 @@ pub(crate) async fn run(
     worker: &Worker,
 ) -> Ended {
     let mut changes = base.cluster.changes();
-    while !metadata.catalog.is_on() {
-        super::gossiped_drops::carry_out(base, metadata, registers, worker).await?;
+    let purge_one = |keyspace: Keyspace| purge(registers, move |other| *other == keyspace, worker);
+    while metadata
+        .gossiped(base)
+        .step_drops(purge_one, worker)
+        .await?
+    {
         worker.rest_until(changes.changed(), LOOK_EVERY).await;
     }
-    let mut first_pass: Option<(u64, Instant)> = None;
+
+    let mut first_pass: Option<FirstPass> = None;
     loop {
-        let table = base.keyspaces.table();
-        let ended: u64 = table
-            .by_name
-            .values()
-            .map(|defined| defined.keyspace.incarnation())
-            .sum();
-        let purged = base
-            .store
-            .meta_get(PURGED)
-            .ok()
-            .flatten()
-            .unwrap_or_default();
-        let since_first = first_pass
-            .filter(|(sum, _)| *sum == ended)
-            .map(|(_, at)| at.elapsed());
-        let is_due = since_first.is_none_or(|since| since >= base.config.operations_ended_after());
-        if ended > 0 && purged != ended.to_string() && is_due {
-            // Copies that were let in just before the order arrive meanwhile, and orders in quick
-            // succession share a pass.
-            worker.pause(base.config.gossip_interval()).await;
-            let table = base.keyspaces.table();
-            // Otherwise an ended incarnation could return with a restart, without its data.
-            metadata.catalog.sync().await?;
-            base.coordinator
-                .drain()
-                .ended_before(base.cluster.refresh())
-                .await;
-            let has_ended = |keyspace: &Keyspace| {
-                let defined = table.by_name.get(keyspace.as_str());
-                defined.is_some_and(|now| keyspace.incarnation() < now.keyspace.incarnation())
-            };
-            let records = purge(registers, has_ended, worker).await?;
-            if since_first.is_none() {
-                first_pass = Some((ended, Instant::now()));
-                tracing::info!(records, "data of dropped keyspaces deleted");
-            } else {
-                // Synced after the deletions, so it covers them.
-                let mut batch = Batch::new();
-                ObjectStore::stage_meta(&mut batch, PURGED, ended.to_string());
-                base.store.wait_fsync(base.store.write(batch)?).await?;
+        if let Some(ended) = unpurged(base) {
+            // Each further drop or clear needs both passes again.
+            match first_pass.as_ref().filter(|first| first.ended == ended) {
+                None => {
+                    let records = pass(base, metadata, registers, worker).await?;
+                    let at = Instant::now();
+                    first_pass = Some(FirstPass { ended, at });
+                    tracing::info!(records, "data of dropped keyspaces deleted");
+                }
+                Some(first) if first.at.elapsed() >= base.config.operations_ended_after() => {
+                    pass(base, metadata, registers, worker).await?;
+
+                    // The sync of the number makes the deletions before it durable too.
+                    let mut batch = Batch::new();
+                    ObjectStore::stage_meta(&mut batch, PURGED, ended.to_string());
+                    base.store.wait_fsync(base.store.write(batch)?).await?;
+                }
+                Some(_) => {}
             }
         }
+
         worker
             .rest_until(metadata.purge_now.notified(), LOOK_EVERY)
             .await;
     }
 }
 
+/// Returns the number of all ended incarnations; `None` if they all have had both passes.
+fn unpurged(base: &Base) -> Option<u64> {
+    let table = base.keyspaces.table();
+    let defined = table.by_name.values();
+    let ended: u64 = defined.map(|defined| defined.keyspace.incarnation()).sum();
+
+    // If the saved number cannot be read, the passes are only repeated.
+    let purged = base.store.meta_get(PURGED).ok().flatten();
+    (ended > 0 && purged.unwrap_or_default() != ended.to_string()).then_some(ended)
+}
+
+/// Deletes the records of all ended incarnations, and returns their number.
+async fn pass(
+    base: &Base,
+    metadata: &Metadata,
+    registers: &Registers,
+    worker: &Worker,
+) -> Result<u64, Error> {
+    // During this pause the copies arrive that were admitted just before the command, and further
+    // commands join the pass.
+    worker.pause(base.config.gossip_interval()).await;
+    let table = base.keyspaces.table();
+
+    // Without the sync, an ended incarnation could return with a restart, and lack its data.
+    metadata.catalog.sync().await?;
+    let drain = base.coordinator.drain();
+    drain.ended_before(base.cluster.refresh()).await;
+
+    let has_ended = |keyspace: &Keyspace| {
+        let defined = table.by_name.get(keyspace.as_str());
+        defined.is_some_and(|now| keyspace.incarnation() < now.keyspace.incarnation())
+    };
+    purge(registers, has_ended, worker).await
+}
+
 /// Deletes all records of some keyspaces, and returns their number. Hints without a record are
 /// deleted by the next delivery. O(data).
-pub(super) async fn purge(
+async fn purge(
     registers: &Registers,
     is_purged: impl Fn(&Keyspace) -> bool,
     worker: &Worker,
 ) -> Result<u64, Error> {
-    // Writes that began before they were refused.
+    // A write that is in progress in the store could otherwise land behind the deletion.
     registers.store.barrier();
+
     let mut records = local::purge(registers, &is_purged).await?;
-    let mut after = None;
     worker.did(records, "records");
+
+    let mut after = None;
     loop {
         let step = registers.store.purge_keyspaces(
             TokenRange::ALL,
@@ -106,6 +136,7 @@ pub(super) async fn purge(
         )?;
         worker.did(step.records, "records");
         records += step.records;
+
         after = step.next;
         if after.is_none() {
             return Ok(records);

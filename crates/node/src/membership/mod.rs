@@ -16,8 +16,6 @@ mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod change_executor;
 pub(crate) mod gossip_events;
-mod gossiped_creation;
-mod gossiped_drops;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;
 pub(crate) mod rebalance;

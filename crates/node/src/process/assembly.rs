@@ -140,7 +140,6 @@ pub(super) fn assemble(
         tombstone_gc,
         health,
         activity: Default::default(),
-        drops: Default::default(),
         tickets: Default::default(),
         expired: 0.into(),
         workers: Default::default(),

@@ -4,6 +4,7 @@ use dynamokv_objects::{Reply, version_dot};
 
 /// When a write to a linearizable keyspace is applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[deprecated(note = "use `dynamokv_api::Write`")]
 pub struct Condition {
     /// The version that the key must have; 0 if it must not exist.
     pub if_version: Option<u64>,

@@ -4,7 +4,7 @@
 use dynamokv_rpc::AdminError;
 
 use super::names::Name;
-use super::{Metadata, ORDER_WAIT};
+use super::{COMMAND_WAIT, Metadata};
 use crate::base::Base;
 use crate::cluster::catalog::{CatalogRecord, Entry, fetch};
 
@@ -13,11 +13,21 @@ const NAME_BYTES_MAX: usize = 256;
 const CHECKPOINT_BYTES_MAX: usize = 1 << 20;
 const CHECKPOINT_KEPT_S: u64 = 30 * 24 * 3_600;
 
-/// Returns the name of the last complete backup of all keyspaces, and when it began, in milliseconds
-/// since the Unix epoch.
-pub(crate) fn last(metadata: &Metadata) -> Option<(String, u64)> {
+/// A complete backup of all keyspaces.
+#[derive(Default)]
+pub(crate) struct Backup {
+    pub(crate) name: String,
+    /// In milliseconds since the Unix epoch.
+    pub(crate) began_ms: u64,
+}
+
+/// Returns the backup that began last.
+pub(crate) fn last(metadata: &Metadata) -> Option<Backup> {
     let entry = metadata.catalog.entry(&LAST.to_string());
-    entry.value.map(|name| (name, entry.rank))
+    Some(Backup {
+        name: entry.value?,
+        began_ms: entry.rank,
+    })
 }
 
 /// Records a complete backup, which began `age_ms` ago.
@@ -45,10 +55,11 @@ pub(crate) async fn checkpoint(
 ) -> Result<String, AdminError> {
     let name = Name::Backup(&format!("restore-{restore:016x}")).to_string();
     let Some(text) = text else {
-        require_catalog(metadata)?;
+        metadata.gossiped(base).require_catalog()?;
         fetch::catch_up(base, &metadata.catalog).await;
         return Ok(metadata.catalog.entry(&name).value.unwrap_or_default());
     };
+
     check_length("text", &text, CHECKPOINT_BYTES_MAX)?;
     let now_ms = base.clock.now_ms();
     let entry = Entry {
@@ -66,18 +77,11 @@ async fn publish(
     name: &str,
     entry: Entry,
 ) -> Result<(), AdminError> {
-    let mut order = metadata.order(base, ORDER_WAIT).await?;
-    require_catalog(metadata)?;
-    order.declare(CatalogRecord::of(name, entry));
-    order.confirm(name, |_, _| true).await
-}
+    let mut proposer = metadata.proposer(base, COMMAND_WAIT).await?;
+    metadata.gossiped(base).require_catalog()?;
 
-pub(super) fn require_catalog(metadata: &Metadata) -> Result<(), AdminError> {
-    let reason = "the cluster has no catalog yet; run `dynamokv settings catalog=on`";
-    match metadata.catalog.is_on() {
-        true => Ok(()),
-        false => Err(AdminError::Precondition(reason.to_owned())),
-    }
+    proposer.declare(CatalogRecord::of(name, entry));
+    proposer.confirm(name, |_, _| true).await
 }
 
 fn check_length(field: &str, text: &str, limit: usize) -> Result<(), AdminError> {

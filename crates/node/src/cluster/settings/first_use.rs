@@ -1,4 +1,7 @@
 //! The keyspaces of the databases of Redis. The first write to each creates it.
+//!
+//! That write proposes the keyspace as a linearizable one, and is itself refused as not applied:
+//! its sender repeats it. A node makes one such attempt at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,25 +10,33 @@ use dynamokv_api::{Failure, NodeId};
 use dynamokv_coordinator::{Error, ErrorKind, Membership, View};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_redis::database_number;
-use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 use tokio::time::Instant;
 
+use super::Metadata;
+use super::commands::{self, CommandError};
 use super::names::Name;
-use super::{Metadata, orders};
+use super::rules::Change;
 use crate::base::Base;
 use crate::base::keyspaces::Keyspaces;
 use crate::base::relayed::reported;
 
 const CHANGE: &str = "create linearizable";
-/// Less than the time after which a gateway gives up an attempt.
+/// Longest wait for a creation: less than the time after which a gateway gives up an attempt.
 const WAIT: Duration = Duration::from_millis(800);
-/// Each attempt searches all data, and stops the requests of the keyspace meanwhile.
+/// Pause after an attempt that found keys. Each one searches all data, and stops the requests of
+/// the keyspace meanwhile.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Held during an attempt. By name, it has the last ones that found keys: their time, and the
-/// incarnation of the keys.
-pub(super) type Attempts = tokio::sync::Mutex<BTreeMap<String, (Instant, u64)>>;
+/// The last failed creation of each keyspace that has keys. The lock is held during an attempt.
+pub(super) type Attempts = tokio::sync::Mutex<BTreeMap<String, KeysFound>>;
+
+/// An attempt that failed because the keyspace has keys.
+pub(super) struct KeysFound {
+    at: Instant,
+    /// The incarnation of those keys. After a drop or a clear, another attempt can succeed.
+    incarnation: u64,
+}
 
 /// Returns the error for a keyspace of such a name which was used without being created.
 pub(crate) fn has_keys(node: NodeId, keyspace: &str) -> Error {
@@ -53,12 +64,13 @@ pub(crate) fn member_down(view: &View) -> Option<NodeId> {
     members.find(|id| *id != view.me && !view.live.contains(id))
 }
 
-/// Orders the keyspace, and returns the error for the write that needs it: usually that it must be
+/// Creates the keyspace, and returns the error for the write that needs it: usually that it must be
 /// sent again.
 pub(crate) async fn create(base: &Base, metadata: &Metadata, keyspace: &str) -> Error {
     let Ok(mut refused) = metadata.first_use.try_lock() else {
         return Error::KeyspacePending;
     };
+
     let incarnation = || {
         let table = base.keyspaces.table();
         let defined = table.by_name.get(keyspace);
@@ -66,21 +78,23 @@ pub(crate) async fn create(base: &Base, metadata: &Metadata, keyspace: &str) -> 
     };
     if refused
         .get(keyspace)
-        .is_some_and(|&(at, of)| at.elapsed() < PAUSE && of == incarnation())
+        .is_some_and(|found| found.at.elapsed() < PAUSE && found.incarnation == incarnation())
     {
         return has_keys(base.me, keyspace);
     }
+
     let failed = |cause| Error::Relayed {
         node: base.me,
         kind: ErrorKind::NotApplied,
         message: format!("the keyspace {keyspace} cannot be created now: {cause}"),
     };
-    // While it waited for a member, the keyspace would refuse reads too.
+    // A creation would stay pending until that member returns, and refuse even reads meanwhile.
     if let Some(down) = member_down(&base.cluster.view()) {
         return failed(format!("that needs all members, and {down} is down"));
     }
+
     let name = KeyspaceSettings::name_of(keyspace);
-    // Before the order, which may outlast this request.
+    // The audit line comes first: the creation goes on even if this request is cancelled.
     tracing::info!(
         target: "dynamokv::audit",
         identity = "-",
@@ -92,13 +106,22 @@ pub(crate) async fn create(base: &Base, metadata: &Metadata, keyspace: &str) -> 
         outcome = "proposed",
         "request",
     );
-    match orders::change(base, metadata, &[(&name, Some(CHANGE))], WAIT).await {
+
+    let change = Change {
+        name: &name,
+        value: Some(CHANGE),
+    };
+    match commands::change(base, metadata, &[change], WAIT).await {
         Ok(_) => Error::KeyspacePending,
         Err(_) if base.keyspaces.is_created(keyspace) => Error::KeyspacePending,
-        Err(AdminError::Precondition(reason)) if reason.contains(orders::HAS_KEYS) => {
-            refused.insert(keyspace.to_owned(), (Instant::now(), incarnation()));
+        Err(CommandError::CreationWithdrawn { .. }) => {
+            let found = KeysFound {
+                at: Instant::now(),
+                incarnation: incarnation(),
+            };
+            refused.insert(keyspace.to_owned(), found);
             has_keys(base.me, keyspace)
         }
-        Err(error) => failed(error.to_string()),
+        Err(CommandError::Other(error)) => failed(error.to_string()),
     }
 }

@@ -1,4 +1,10 @@
-//! Puts the entries of the catalog, or the gossiped record before it, in force on this node.
+//! Puts the entries of the catalog in force on this node.
+//!
+//! The catalog reports each change of entries. Tokens go to the table that authenticates callers,
+//! keyspaces to the table that requests look up, and settings to atomic switches and to gossip.
+//!
+//! Invariant: a change is applied before the catalog acknowledges it, so a confirmed command holds
+//! for every later request to the members that it reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,11 +30,12 @@ pub(crate) struct InForce {
     receipts: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
-    /// The meters of their quotas.
+    /// The meters of the quotas of the keyspaces.
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) tokens: ClusterTokens,
-    /// Wake the two workers after a change of keyspaces.
+    /// Wakes the worker that creates keyspaces.
     pub(crate) create_now: Notify,
+    /// Wakes the worker that deletes the data of dropped keyspaces.
     pub(crate) purge_now: Notify,
     gossip: GossipHandle,
     listed: Mutex<Listed>,
@@ -40,6 +47,17 @@ struct Listed {
     origin: ClusterSettings,
     settings: BTreeMap<String, String>,
     denied: BTreeSet<String>,
+}
+
+/// A change of the table of keyspaces.
+pub(super) struct TableUpdate {
+    pub(super) changed: Vec<Defined>,
+    /// Whether `changed` replaces the whole table.
+    pub(super) is_all: bool,
+    /// Whether the table then has all keyspaces of the cluster.
+    pub(super) is_known: bool,
+    /// Whether keyspaces that were not created are refused.
+    pub(super) requires_creation: bool,
 }
 
 impl InForce {
@@ -77,27 +95,11 @@ impl InForce {
         self.listed.lock().denied.clone()
     }
 
-    /// Applies and gossips a record from before the catalog, which is durable.
-    pub(super) fn apply_record(&self, record: &ClusterSettings) {
-        let defined = record
-            .keyspaces()
-            .into_iter()
-            .filter_map(|(name, settings)| {
-                let keyspace = Keyspace::new(&name).ok()?;
-                let settings = Some(settings);
-                Some(Defined {
-                    keyspace,
-                    settings,
-                    version: 0,
-                })
-            });
-        self.define(defined.collect(), true, true, false);
-        self.publish(record);
-    }
-
     /// Applies changes of the catalog.
     pub(super) fn apply(&self, changes: &Changes<'_>) {
         let mut listed = self.listed.lock();
+
+        // Sort the entries by their kind.
         let mut defined = Vec::new();
         let mut tokens = Vec::new();
         let mut has_denials = false;
@@ -121,6 +123,8 @@ impl InForce {
                 }
             }
         }
+
+        // Apply tokens and denials.
         let cluster = self
             .gossip
             .with(|gossip| gossip.facts().map_or(0, |facts| facts.cluster_id));
@@ -129,6 +133,8 @@ impl InForce {
         if has_denials {
             self.tokens.valid.deny(listed.denied.iter().cloned());
         }
+
+        // Apply keyspaces and settings. That copies their table, which a mere token must not cost.
         if are_all_tokens {
             return;
         }
@@ -136,47 +142,52 @@ impl InForce {
             .settings
             .get(ClusterSettings::REQUIRE_KEYSPACES)
             .is_some_and(|value| value == ON);
-        self.define(defined, changes.is_all, changes.has_copy, requires_creation);
+        self.define(TableUpdate {
+            changed: defined,
+            is_all: changes.is_all,
+            is_known: changes.has_copy,
+            requires_creation,
+        });
+        self.publish(&self.record_of(&listed));
+    }
 
-        // Membership changes depend on some settings, and must not depend on the catalog.
-        let Listed {
-            origin, settings, ..
-        } = &*listed;
-        let mut values = settings.clone();
-        values.extend(
-            origin
-                .iter()
-                .map(|(name, value)| (name.to_owned(), value.to_owned())),
-        );
+    /// Returns the settings as a record for gossip, which plans membership changes by them and
+    /// knows nothing of the catalog.
+    fn record_of(&self, listed: &Listed) -> ClusterSettings {
+        let origin = &listed.origin;
+        let mut values = listed.settings.clone();
+        for (name, value) in origin.iter() {
+            values.insert(name.to_owned(), value.to_owned());
+        }
+
         values.insert(Feature::Catalog.name().to_owned(), ON.to_owned());
         if self.keyspaces.serves_linearizable() {
             values.insert(ClusterSettings::HAS_LINEARIZABLE.to_owned(), ON.to_owned());
         }
-        self.publish(&ClusterSettings::new(
-            origin.version(),
-            origin.writer(),
-            values,
-        ));
+        ClusterSettings::new(origin.version(), origin.writer(), values)
     }
 
-    fn define(&self, changed: Vec<Defined>, is_all: bool, is_known: bool, requires_creation: bool) {
+    /// Updates the table of keyspaces and their quotas, and wakes the workers that follow them.
+    pub(super) fn define(&self, update: TableUpdate) {
         let has_quota =
             |defined: &Defined| defined.settings.as_ref().is_some_and(Quotas::are_needed);
-        let mut changes_quotas = is_all;
+        let mut changes_quotas = update.is_all;
+
         self.keyspaces.change(|table| {
-            if is_all {
+            if update.is_all {
                 table.by_name.clear();
             }
-            for defined in changed {
+            for defined in update.changed {
                 changes_quotas |= has_quota(&defined);
                 let before = table
                     .by_name
                     .insert(defined.keyspace.as_str().into(), defined.into());
                 changes_quotas |= before.is_some_and(|before| has_quota(&before));
             }
-            table.is_known = is_known;
-            table.requires_creation = requires_creation;
+            table.is_known = update.is_known;
+            table.requires_creation = update.requires_creation;
         });
+
         if changes_quotas {
             self.quotas.apply(self.keyspaces.table().created());
         }
@@ -184,18 +195,21 @@ impl InForce {
         self.purge_now.notify_one();
     }
 
-    fn publish(&self, record: &ClusterSettings) {
-        // After a failure, the first write with marks does the same.
+    /// Sets the switches by a record, and gossips it.
+    pub(super) fn publish(&self, record: &ClusterSettings) {
+        // If the data format is not raised here, the first write with marks raises it.
         if record.is_on(Feature::WriteOrder)
             && let Err(error) = self.store.begin_marks()
         {
             tracing::warn!(%error, "data format not raised");
         }
+
         for feature in Feature::KNOWN {
             if let Some(switch) = self.switch(*feature) {
                 switch.store(record.is_on(*feature), Ordering::Release);
             }
         }
+
         if let Err(error) = self.gossip.with(|gossip| gossip.set_settings(record)) {
             tracing::error!(%error, "cluster settings not gossiped");
         }

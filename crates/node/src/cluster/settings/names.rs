@@ -13,6 +13,8 @@ const BACKUP: &str = "backup/";
 const DATABASE: &str = "backup/database/";
 /// The value of a certificate.
 pub(crate) const DENIED: &str = "denied";
+/// The value that revokes a token.
+pub(super) const REVOKED: &str = "revoked";
 
 /// What an entry is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,10 @@
-//! Tokens in the catalog. They need no vote: each has a random id, and a revocation outranks all else.
+//! Tokens in the catalog. They need no vote: each has a random id, and a revocation outranks all
+//! else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dynamokv_rpc::AdminError;
 use dynamokv_security::{TokenRecord, Tokens};
 use parking_lot::Mutex;
 
@@ -63,6 +65,11 @@ pub(super) fn record_of(token: &TokenRecord) -> CatalogRecord {
         ..Entry::default()
     };
     CatalogRecord::of(Name::Token(token.id).to_string(), entry)
+}
+
+/// Returns the error of a command for a token that does not exist.
+pub(super) fn unknown(id: u64) -> AdminError {
+    AdminError::InvalidArgument(format!("id: there is no token {id:016x}"))
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ impl AdminService for Services {
         let me = self.core.me.to_string();
         if let Some(own) = members.iter_mut().find(|member| member.node == me) {
             own.details
-                .extend(admin_settings::progress(&self.core, &self.drops));
+                .extend(self.core.metadata.gossiped(&self.core).imitated_keys());
         }
         Ok(pb::MembersResponse { members })
     }
@@ -264,7 +264,7 @@ impl AdminService for Services {
     ) -> Result<pb::SettingsResponse, AdminError> {
         self.core
             .blocking
-            .run(admin_settings::change(&self.core, &self.drops, request))
+            .run(admin_settings::change(&self.core, request))
             .await
     }
 

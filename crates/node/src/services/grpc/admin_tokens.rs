@@ -7,7 +7,8 @@ use dynamokv_security::{Grant, Identity};
 
 use super::admin_format::names;
 use super::admin_settings::wait;
-use crate::cluster::settings::{ORDER_WAIT, token_orders};
+use crate::cluster::settings::COMMAND_WAIT;
+use crate::cluster::settings::token_commands::{self, Created};
 use crate::requests::data_path::DataPath;
 
 pub(super) async fn create(
@@ -30,10 +31,11 @@ pub(super) async fn create(
     let identity = Identity::new(&request.name, roles.map_err(wrong("roles"))?);
     let identity = identity.map_err(wrong("name"))?;
     let valid_for = Duration::from_secs(request.valid_for_s);
-    let (token, lacking) = token_orders::create(
+    let Created { token, lacking } = token_commands::create(
         core,
         &core.metadata,
-        (identity, valid_for),
+        identity,
+        valid_for,
         wait(request.wait_ms),
     )
     .await?;
@@ -52,7 +54,7 @@ pub(super) fn list(core: &DataPath, request: pb::TokensRequest) -> pb::TokensRes
         request.limit as usize
     };
     let mut records =
-        token_orders::list(core, &core.metadata, request.first, limit.saturating_add(1));
+        token_commands::list(core, &core.metadata, request.first, limit.saturating_add(1));
     let next = records.get(limit).map(|record| record.id);
     records.truncate(limit);
     let tokens = records.into_iter().map(|record| pb::TokenInfo {
@@ -79,7 +81,7 @@ pub(super) async fn revoke(
 ) -> Result<pb::RevokeTokenResponse, AdminError> {
     let id = u64::from_str_radix(id, 16)
         .map_err(|_| AdminError::InvalidArgument("id: must be 16 hexadecimal digits".to_owned()))?;
-    token_orders::revoke(core, &core.metadata, id, ORDER_WAIT).await?;
+    token_commands::revoke(core, &core.metadata, id, COMMAND_WAIT).await?;
     Ok(pb::RevokeTokenResponse {})
 }
 

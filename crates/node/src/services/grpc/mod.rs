@@ -50,7 +50,6 @@ pub(crate) struct Services {
     pub(crate) tombstone_gc: TombstoneGc,
     pub(crate) health: HealthChecks,
     pub(crate) activity: Activity,
-    pub(crate) drops: admin_settings::RecentDrops,
     pub(crate) cursors: Mutex<cursors::Cursors>,
     /// Held while the restart ticket of another node is read and changed.
     pub(crate) tickets: Mutex<()>,

@@ -20,7 +20,7 @@ impl MonitorService for Services {
         let activity = &self.activity;
         let mut transfers = transfers(self.streaming.borrow().as_ref(), &core.config.transfer());
         transfers.streams.clear();
-        let (backup, backup_began_ms) = backups::last(&core.metadata).unwrap_or_default();
+        let backup = backups::last(&core.metadata).unwrap_or_default();
         let hints = activity.hints.lock().clone().into_iter();
         let samples = activity
             .history
@@ -39,8 +39,8 @@ impl MonitorService for Services {
             samples,
             events: activity.journal.after(request.events_after),
             transfers: Some(transfers).filter(|transfers| transfers.running),
-            backup,
-            backup_began_ms,
+            backup: backup.name,
+            backup_began_ms: backup.began_ms,
         }
     }
 

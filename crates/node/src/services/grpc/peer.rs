@@ -102,7 +102,7 @@ impl PeerService for Services {
                     .await?
                     .encode_to_vec(),
                 Question::Fetch(fetch) => catalog.answer_fetch(core, fence, &fetch).encode_to_vec(),
-                Question::Creations(()) => metadata.creations.lock().0.encode_to_vec(),
+                Question::Creations(()) => metadata.creations.lock().own.encode_to_vec(),
                 Question::Usage(()) => metadata.quotas.reports.lock().encode_to_vec(),
                 Question::Count(cursor) => keyspace_count::count_own(core, cursor)
                     .await?

@@ -11,9 +11,9 @@ use futures_util::future::join_all;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Services;
-use crate::cluster::catalog::{Question, fetch};
-use crate::cluster::settings::orders::has_most_owners;
-use crate::cluster::settings::{ORDER_WAIT, backups, token_orders};
+use crate::cluster::catalog::Question;
+use crate::cluster::settings::commands::has_most_owners;
+use crate::cluster::settings::{COMMAND_WAIT, backups, token_commands};
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::requests::records::{self, Mode};
 
@@ -83,11 +83,11 @@ impl RecordService for Services {
         let core = &self.core;
         let metadata = &self.core.metadata;
         // A revocation that this node has missed would be missing in the backup.
-        if metadata.catalog.is_on() && !fetch::catch_up(core, &metadata.catalog).await {
+        if !metadata.fetch_catalog(core).await {
             let reason = "this node reaches too few members to know all revocations";
             return Err(AdminError::Unavailable(reason.to_owned()));
         }
-        let tokens = token_orders::list(core, metadata, request.first, PAGE_TOKENS + 1);
+        let tokens = token_commands::list(core, metadata, request.first, PAGE_TOKENS + 1);
         Ok(pb::ReadTokensResponse {
             next: tokens.get(PAGE_TOKENS).map(|token| token.id),
             tokens: tokens
@@ -111,7 +111,7 @@ impl RecordService for Services {
         }
         for line in &request.tokens {
             let token = line.parse().map_err(|error| invalid(format!("{error}")))?;
-            token_orders::restore(&self.core, &self.core.metadata, &token).await?;
+            token_commands::restore(&self.core, &self.core.metadata, &token).await?;
         }
         Ok(pb::RestoreTokensResponse {})
     }
@@ -130,7 +130,7 @@ impl RecordService for Services {
             let is_raised = match node == core.me {
                 true => restore::raise_floor(&core.registers, floor).await.is_ok(),
                 false => Question::Floor(floor)
-                    .ask::<()>(core, node, ORDER_WAIT)
+                    .ask::<()>(core, node, COMMAND_WAIT)
                     .await
                     .is_ok(),
             };

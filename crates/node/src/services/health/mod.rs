@@ -33,7 +33,7 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::probes::reach;
 use crate::cluster::settings::Metadata;
-use crate::cluster::settings::orders::KEYSPACES_MAX;
+use crate::cluster::settings::rules::KEYSPACES_MAX;
 use crate::cluster::settings::tokens::TOKENS_MAX;
 use crate::local::memory::MemoryLimit;
 use crate::local::problems::{Effect, Kind, Problem};

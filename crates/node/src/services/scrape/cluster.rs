@@ -22,8 +22,8 @@ pub(super) fn write(page: &mut Page<'_>, service: &Services) -> fmt::Result {
     gossip(page, base)?;
     wall_clock(page, base)?;
     ring(page, base)?;
-    let age_ms =
-        backups::last(&base.metadata).map(|(_, ms)| base.clock.now_ms().saturating_sub(ms));
+    let age_ms = backups::last(&base.metadata)
+        .map(|backup| base.clock.now_ms().saturating_sub(backup.began_ms));
     page.gauges(
         &metric::BACKUP_AGE,
         age_ms.map(|ms| ([], ms as f64 / 1_000.0)),

@@ -1,13 +1,13 @@
-//! What an operator's order makes of a keyspace.
+//! What an operator's command makes of a keyspace.
 
 use std::collections::BTreeMap;
 
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_rpc::AdminError;
 
-/// An order for a keyspace, with the text of its settings.
+/// A command for a keyspace, with the text of its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum KeyspaceOrder<'a> {
+pub(super) enum KeyspaceCommand<'a> {
     /// Replaces the settings; `None` takes them away.
     Set(Option<&'a str>),
     Create(&'a str),
@@ -16,19 +16,24 @@ pub(super) enum KeyspaceOrder<'a> {
     Clear,
 }
 
-impl<'a> KeyspaceOrder<'a> {
+impl<'a> KeyspaceCommand<'a> {
     pub(super) fn of(value: Option<&'a str>) -> Self {
         match value.map(|value| value.split_once(' ').unwrap_or((value, ""))) {
             Some(("create", settings)) => Self::Create(settings),
             Some(("update", settings)) => Self::Update(settings),
-            // Exactly these words: the check of roles knows no other form.
+            // Any other spelling of these two would pass the check of roles as a lesser command.
             _ if value == Some(KeyspaceSettings::DROP) => Self::Drop,
             _ if value == Some("clear") => Self::Clear,
             _ => Self::Set(value),
         }
     }
 
-    /// Returns the order as the gossiped record takes it: all settings, or [`KeyspaceSettings::DROP`].
+    /// Returns whether the command deletes all keys, by beginning the next incarnation.
+    pub(super) fn ends_incarnation(self) -> bool {
+        matches!(self, Self::Drop | Self::Clear)
+    }
+
+    /// Returns the command as a record takes it: all settings, or [`KeyspaceSettings::DROP`].
     ///
     /// # Errors
     /// Why a keyspace with the settings `before` cannot take it.
@@ -42,6 +47,7 @@ impl<'a> KeyspaceOrder<'a> {
                 "keyspace {name:?} {reason}"
             )))
         };
+
         match (self, before) {
             (Self::Create(_), Some(before)) if before.pending => refused(
                 "is being created; `dynamokv keyspace list` shows what that waits for, and a drop cancels it",
@@ -70,6 +76,7 @@ fn updated(before: KeyspaceSettings, changes: &str) -> Result<String, AdminError
         .split_whitespace()
         .map(|word| (name_of(word), word))
         .collect();
+
     for change in changes.split_whitespace() {
         match change.strip_prefix('-') {
             Some(name) if REMOVABLE.contains(&name) => words.remove(name),
@@ -81,6 +88,7 @@ fn updated(before: KeyspaceSettings, changes: &str) -> Result<String, AdminError
             None => words.insert(name_of(change), change),
         };
     }
+
     let words: Vec<&str> = words.into_values().collect();
     Ok(words
         .join(" ")
@@ -107,14 +115,14 @@ const REMOVABLE: [&str; 10] = [
 mod tests {
     use super::*;
 
-    fn value(order: &str, before: Option<&str>) -> Result<Option<String>, AdminError> {
-        KeyspaceOrder::of(Some(order)).value("k", before.map(|text| text.parse().unwrap()))
+    fn value(command: &str, before: Option<&str>) -> Result<Option<String>, AdminError> {
+        KeyspaceCommand::of(Some(command)).value("k", before.map(|text| text.parse().unwrap()))
     }
 
     #[test]
     fn an_update_changes_only_what_it_names() {
         let before = Some("keys-max=1 last-writer ttl-s=60");
-        for (order, after) in [
+        for (command, after) in [
             ("update", "keys-max=1 last-writer ttl-s=60"),
             (
                 "update strict keys-max=2",
@@ -123,7 +131,11 @@ mod tests {
             ("update -ttl-s -last-writer -strict", "keys-max=1"),
             ("keys-max=2", "keys-max=2"),
         ] {
-            assert_eq!(value(order, before), Ok(Some(after.to_owned())), "{order}");
+            assert_eq!(
+                value(command, before),
+                Ok(Some(after.to_owned())),
+                "{command}"
+            );
         }
         for wrong in [
             "update -ttl",
@@ -141,10 +153,10 @@ mod tests {
     #[test]
     fn only_a_new_keyspace_is_created_and_only_a_created_one_updated() {
         assert_eq!(value("create", None), Ok(Some(String::new())));
-        for (order, before) in [("create strict", Some("")), ("update strict", None)] {
+        for (command, before) in [("create strict", Some("")), ("update strict", None)] {
             assert!(
-                matches!(value(order, before), Err(AdminError::Precondition(_))),
-                "{order}"
+                matches!(value(command, before), Err(AdminError::Precondition(_))),
+                "{command}"
             );
         }
     }

@@ -1,0 +1,291 @@
+//! Carries out the commands of operators.
+//!
+//! 1. All changes of a command are checked, so that a mistyped one stops it before any effect.
+//! 2. One change after the other, a majority decides the new entry by the [`rules`].
+//! 3. The entry is confirmed. A new keyspace that must be empty also waits until it is open.
+//!
+//! Invariant: after a successful command, its entries are durable on a majority, and in force on
+//! all members that can be reached. A command of several changes is not atomic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dynamokv_coordinator::View;
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminError;
+use dynamokv_security::serial_number;
+
+use super::in_force::settings_in;
+use super::keyspace_command::KeyspaceCommand;
+use super::names::{DENIED, Name, ON};
+use super::rules::{self, Change, invalid};
+use super::{Metadata, token_commands};
+use crate::base::Base;
+use crate::cluster::catalog::{Entry, Proposer, fetch, reachable};
+
+/// The result of confirmed changes.
+#[derive(Debug, Default)]
+pub(crate) struct Changed {
+    /// The values that they have replaced, by name.
+    pub(crate) replaced: BTreeMap<String, String>,
+    /// The members that have not acknowledged one of them.
+    pub(crate) lacking: BTreeSet<NodeId>,
+}
+
+/// Why a command failed.
+#[derive(Debug)]
+pub(crate) enum CommandError {
+    /// The keyspace was pending, and did not open.
+    CreationWithdrawn {
+        keyspace: String,
+    },
+    Other(AdminError),
+}
+
+impl From<AdminError> for CommandError {
+    fn from(error: AdminError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<CommandError> for AdminError {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::CreationWithdrawn { keyspace } => Self::Precondition(format!(
+                "keyspace {keyspace:?} was not created: it has keys, or was dropped meanwhile; use another name, or drop it first"
+            )),
+            CommandError::Other(error) => error,
+        }
+    }
+}
+
+/// Changes settings, keyspaces, certificates or tokens.
+pub(crate) async fn change(
+    base: &Base,
+    metadata: &Metadata,
+    changes: &[Change<'_>],
+    within: Duration,
+) -> Result<Changed, CommandError> {
+    let mut proposer = metadata.proposer(base, within).await?;
+    if let Some(changed) = metadata
+        .gossiped(base)
+        .change(changes, &mut proposer)
+        .await?
+    {
+        return Ok(changed);
+    }
+
+    // Cluster settings come first, since a keyspace of the same command may need them.
+    let names = check(base, metadata, changes)?;
+    let mut changes: Vec<_> = std::iter::zip(&names, changes)
+        .map(|(name, change)| Change { name, ..*change })
+        .collect();
+    changes.sort_by_key(|change| !is_of_setting(change));
+
+    let mut replaced = BTreeMap::new();
+    for (done, change) in changes.into_iter().enumerate() {
+        let name = change.name;
+        match carry_out(base, metadata, change, &mut proposer).await {
+            Ok(before) => replaced.extend(before.map(|value| (name.to_owned(), value))),
+            Err(error) if done == 0 => return Err(error),
+            Err(error) => {
+                let error = AdminError::from(error);
+                let reason = format!("{name}: {error}; the {done} changes before it hold");
+                return Err(AdminError::Unknown(reason).into());
+            }
+        }
+    }
+
+    let lacking = std::mem::take(&mut proposer.lacking);
+    Ok(Changed { replaced, lacking })
+}
+
+/// Refuses a command with an invalid change. Returns the name of each change as the catalog has it.
+fn check(
+    base: &Base,
+    metadata: &Metadata,
+    changes: &[Change<'_>],
+) -> Result<Vec<String>, AdminError> {
+    let settings: Vec<_> = changes.iter().copied().filter(is_of_setting).collect();
+    let mut names = Vec::new();
+
+    for &Change { name, value } in changes {
+        let name = match Name::of(name) {
+            Name::Certificate(text) => {
+                Name::Certificate(&serial_number(text).map_err(invalid)?).to_string()
+            }
+            _ => name.to_owned(),
+        };
+
+        // This node's entry may be stale, so a failed precondition counts only in the vote.
+        let entry = metadata.catalog.entry(&name);
+        let checked = rules::next(base, &settings, Change { name: &name, value }, &entry);
+        if let Err(error @ AdminError::InvalidArgument(_)) = checked {
+            return Err(error);
+        }
+        names.push(name);
+    }
+    Ok(names)
+}
+
+fn is_of_setting(change: &Change<'_>) -> bool {
+    matches!(Name::of(change.name), Name::Setting(_))
+}
+
+/// Decides and confirms one change. Returns the value that it has replaced.
+async fn carry_out(
+    base: &Base,
+    metadata: &Metadata,
+    change: Change<'_>,
+    proposer: &mut Proposer<'_>,
+) -> Result<Option<String>, CommandError> {
+    match Name::of(change.name) {
+        Name::Keyspace(keyspace) => {
+            change_keyspace(base, metadata, keyspace, change, proposer).await
+        }
+        Name::Token(id) => {
+            token_commands::revoke_by(base, metadata, id, proposer).await?;
+            Ok(None)
+        }
+        Name::Certificate(_) if change.value.is_some() => {
+            deny(metadata, change.name, proposer).await?;
+            Ok(None)
+        }
+        _ => {
+            let next = |entry: &Entry| rules::next(base, &[], change, entry);
+            let before = proposer.decide(change.name, next).await?;
+            proposer.confirm(change.name, |_, _| true).await?;
+
+            // A setting such as `replicas` can begin a membership change.
+            base.cluster.refresh();
+            base.cluster.gossip().gossip_now();
+            Ok(before.value)
+        }
+    }
+}
+
+/// As [`carry_out`], for a keyspace.
+async fn change_keyspace(
+    base: &Base,
+    metadata: &Metadata,
+    keyspace: &str,
+    change: Change<'_>,
+    proposer: &mut Proposer<'_>,
+) -> Result<Option<String>, CommandError> {
+    mark_database(base, metadata, keyspace, proposer).await?;
+
+    let mut proposed = None;
+    let next = |entry: &Entry| {
+        rules::next(base, &[], change, entry).inspect(|next| proposed.clone_from(next))
+    };
+    let before = proposer.decide(change.name, next).await?;
+    let was = settings_in(&before);
+
+    // The end of linearizable keys must reach a majority of the owners of each, or these could go
+    // on deciding the old keys. That includes an earlier drop, which may never have been confirmed.
+    let ends_incarnation = KeyspaceCommand::of(change.value).ends_incarnation();
+    let ends_registers =
+        was.is_some_and(|was| was.linearizable && (ends_incarnation || was.dropped.is_some()));
+    let suffice = |view: &View, reached: &_| !ends_registers || has_most_owners(view, reached);
+    proposer.confirm(change.name, suffice).await?;
+
+    let after = proposed.map_or(was, |(_, value)| value?.parse().ok());
+    if after.is_some_and(|after| after.pending) {
+        await_creation(base, metadata, keyspace, proposer).await?;
+    }
+
+    let was_created = was.is_some_and(|was| was.dropped.is_none());
+    Ok(before.value.filter(|_| was_created))
+}
+
+/// Marks a keyspace with the name of a database as one, unless it exists already. The mark comes
+/// before the keyspace, so that no interrupted command leaves a database without it.
+async fn mark_database(
+    base: &Base,
+    metadata: &Metadata,
+    keyspace: &str,
+    proposer: &mut Proposer<'_>,
+) -> Result<(), AdminError> {
+    let Some(mark) = Name::database(keyspace).map(|mark| mark.to_string()) else {
+        return Ok(());
+    };
+
+    if metadata.catalog.entry(&mark).value.is_none() {
+        // A stale copy could lack a keyspace of this name, which must not get the mark.
+        while !fetch::catch_up(base, &metadata.catalog).await {
+            proposer.wait_for(Vec::new()).await?;
+        }
+        if base.keyspaces.is_created(keyspace) {
+            return Ok(());
+        }
+        proposer.declare_next(&mark, (1, Some(ON.to_owned())));
+    }
+
+    proposer.confirm(&mark, |_, _| true).await
+}
+
+/// Denies a certificate. Like a revocation it needs no vote, and so takes effect in a minority too:
+/// it has an odd rank, above that of any command that allows the certificate at the same time.
+async fn deny(
+    metadata: &Metadata,
+    name: &str,
+    proposer: &mut Proposer<'_>,
+) -> Result<(), AdminError> {
+    loop {
+        let rank = (metadata.catalog.entry(name).rank + 1) | 1;
+        proposer.declare_next(name, (rank, Some(DENIED.to_owned())));
+        proposer.confirm(name, |_, _| true).await.map_err(|error| {
+            AdminError::Unknown(format!(
+                "the certificate is denied on the members that this node reaches; {error}"
+            ))
+        })?;
+
+        // A member may have answered with an entry of a higher rank, which allows the certificate.
+        if metadata.catalog.entry(name).value.is_some() {
+            return Ok(());
+        }
+        proposer.wait_for(Vec::new()).await?;
+    }
+}
+
+/// Waits until a pending keyspace is open on all members that can be reached. It stays pending if
+/// they all take part, and only need longer to search their data.
+async fn await_creation(
+    base: &Base,
+    metadata: &Metadata,
+    keyspace: &str,
+    proposer: &mut Proposer<'_>,
+) -> Result<(), CommandError> {
+    let name = KeyspaceSettings::name_of(keyspace);
+    let now = || settings_in(&metadata.catalog.entry(&name));
+
+    while now().is_some_and(|now| now.pending) {
+        let members = metadata.creation_waits_for(keyspace);
+        let is_only_slow = reachable(base).is_superset(&members.iter().copied().collect());
+        match proposer.wait_for(members).await {
+            Err(_) if is_only_slow => return Ok(()),
+            waited => waited?,
+        }
+    }
+
+    proposer.confirm(&name, |_, _| true).await?;
+    if now().is_some_and(|now| now.dropped.is_none() && now.needs_new_keyspace()) {
+        return Ok(());
+    }
+    let keyspace = keyspace.to_owned();
+    Err(CommandError::CreationWithdrawn { keyspace })
+}
+
+/// Returns whether the nodes are a majority of the owners of each partition, in both rings.
+pub(crate) fn has_most_owners(view: &View, nodes: &BTreeSet<NodeId>) -> bool {
+    [Some(&view.current), view.next.as_ref()]
+        .into_iter()
+        .flatten()
+        .all(|ring| {
+            let mut lists = ring.partition_ids().map(|id| ring.owners_of(id));
+            lists.all(|owners| {
+                owners.iter().filter(|owner| nodes.contains(owner)).count() * 2 > owners.len()
+            })
+        })
+}

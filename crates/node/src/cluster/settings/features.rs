@@ -1,0 +1,110 @@
+//! Rolls out features in an upgraded cluster.
+//!
+//! Each node gossips the features that it supports. Once all members support one, the member that
+//! proposes membership changes switches it on. A feature that excludes earlier releases first waits
+//! for `feature-delay-s`, so that the upgrade can still be rolled back.
+//!
+//! Invariant: a switch that an operator has set, on or off, is left as it is.
+
+use std::collections::BTreeMap;
+
+use dynamokv_gossip::{Feature, Gossip, KEY_FEATURES};
+use dynamokv_rpc::AdminError;
+use tokio::time::Instant;
+
+use super::added::ADDED;
+use super::names::ON;
+use super::{COMMAND_WAIT, Metadata};
+use crate::Error;
+use crate::base::Base;
+use crate::base::workers::Worker;
+use crate::cluster::catalog::{Entry, Proposer};
+
+/// Tells gossip which features and settings this node supports.
+pub(super) fn announce(base: &Base) -> Result<(), Error> {
+    let carries_catalog = base.transport.carries_catalog();
+    let mut supported: Vec<&str> = Feature::KNOWN
+        .iter()
+        .filter(|feature| carries_catalog || !feature.needs_catalog())
+        .map(|feature| feature.name())
+        .collect();
+    if carries_catalog {
+        supported.extend(ADDED.iter().map(|setting| setting.name));
+    }
+
+    base.cluster.gossip().with(|gossip| {
+        gossip.define_settings(ADDED);
+        gossip.set_kv(KEY_FEATURES, supported.join(","))
+    })?;
+    Ok(())
+}
+
+/// The switches that wait to be turned on.
+#[derive(Default)]
+pub(super) struct Rollout {
+    /// By name, since when all members have supported the switch without a break.
+    supported_since: BTreeMap<&'static str, Instant>,
+}
+
+/// A switch that was never set, and that all members support.
+struct Switch {
+    name: &'static str,
+    waits_for_delay: bool,
+}
+
+impl Rollout {
+    /// Turns on the switches that are due.
+    pub(super) async fn step(&mut self, base: &Base, metadata: &Metadata, worker: &Worker) {
+        let (coming, delay_s, leads) = base.cluster.gossip().with(|gossip| {
+            let delay_s = gossip.settings().feature_delay_s();
+            (switches_to_come(gossip), delay_s, gossip.is_proposer())
+        });
+        self.supported_since
+            .retain(|name, _| coming.iter().any(|switch| switch.name == *name));
+
+        for switch in coming {
+            // Every member keeps the time, since any of them can become the leader.
+            let name = switch.name;
+            let since = self
+                .supported_since
+                .entry(name)
+                .or_insert_with(Instant::now);
+            let is_due = delay_s.is_some_and(|delay_s| {
+                !switch.waits_for_delay || since.elapsed().as_secs() >= delay_s
+            });
+
+            if leads && is_due && base.keyspaces.is_known() && !base.cluster.is_quarantined() {
+                match switch_on(base, metadata, name).await {
+                    Ok(()) => tracing::info!(name, "cluster feature switched on"),
+                    Err(error) => worker.note(format_args!("{name} not switched on: {error}")),
+                }
+            }
+        }
+    }
+}
+
+fn switches_to_come(gossip: &Gossip) -> Vec<Switch> {
+    let known = gossip.features_to_come().into_iter().map(|feature| Switch {
+        name: feature.name(),
+        waits_for_delay: feature.excludes_earlier_releases(),
+    });
+    // Each added switch excludes the releases before it.
+    let added = gossip.added_switches_to_come().into_iter();
+    let added = added.map(|name| Switch {
+        name,
+        waits_for_delay: true,
+    });
+    known.chain(added).collect()
+}
+
+async fn switch_on(base: &Base, metadata: &Metadata, name: &str) -> Result<(), AdminError> {
+    if metadata.gossiped(base).switch_on(name).await? {
+        return Ok(());
+    }
+
+    // An operator may have set the switch meanwhile.
+    let on_if_unset = |entry: &Entry| Ok(entry.value.is_none().then(|| (0, Some(ON.to_owned()))));
+    let mut proposer = Proposer::new(base, &metadata.catalog, COMMAND_WAIT);
+    proposer.decide(name, on_if_unset).await?;
+    proposer.confirm(name, |_, _| true).await
+}

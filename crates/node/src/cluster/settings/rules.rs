@@ -1,0 +1,180 @@
+//! What a change makes of an entry of the catalog, or why it is refused.
+//!
+//! Nothing here has an effect, so a proposer may ask again whenever it finds a later entry. The
+//! rank of a keyspace's entry is its incarnation: a drop or a clear raises it.
+
+use std::collections::BTreeMap;
+
+use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KeyspaceSettings};
+use dynamokv_rpc::AdminError;
+use dynamokv_storage::Keyspace;
+
+use super::in_force::settings_in;
+use super::keyspace_command::KeyspaceCommand;
+use super::names::{DENIED, Name, REVOKED};
+use crate::base::Base;
+use crate::cluster::catalog::{Entry, Next};
+
+/// Greatest number of keyspaces that were created and not dropped.
+pub(crate) const KEYSPACES_MAX: usize = 10_000;
+
+/// One part of a command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Change<'a> {
+    /// The [name](Name) of an entry.
+    pub(crate) name: &'a str,
+    /// `None` resets the entry.
+    pub(crate) value: Option<&'a str>,
+}
+
+/// Returns what a change makes of an entry, as if the `assumed` changes of cluster settings were in
+/// force; `None` if there is nothing to vote on.
+pub(super) fn next(
+    base: &Base,
+    assumed: &[Change<'_>],
+    change: Change<'_>,
+    entry: &Entry,
+) -> Result<Option<Next>, AdminError> {
+    let Change { name, value } = change;
+    match (Name::of(name), value) {
+        (Name::Keyspace(keyspace), _) => next_keyspace(base, assumed, keyspace, value, entry),
+
+        // Denials and revocations are declared without a vote.
+        (Name::Certificate(_), Some(DENIED)) | (Name::Token(_), Some(REVOKED)) => Ok(None),
+        (Name::Certificate(_), None) => Ok(entry.value.as_ref().map(|_| (entry.rank + 1, None))),
+        (Name::Certificate(_), _) => Err(invalid(format!("{name}: must be `{DENIED}`, or unset"))),
+        (Name::Token(_), _) => Err(invalid(format!("{name}: must be `{REVOKED}`"))),
+
+        (Name::Origin | Name::Backup(_) | Name::Database(_) | Name::Setting(_), _) => {
+            let value = next_setting(base, assumed, change)?;
+            // The switch `catalog` has no entry of its own: it is on wherever there are entries.
+            let is_changed = value != entry.value && name != Feature::Catalog.name();
+            Ok(is_changed.then_some((entry.rank, value)))
+        }
+    }
+}
+
+/// Returns the new value of a cluster setting, if all keyspaces can follow it.
+fn next_setting(
+    base: &Base,
+    assumed: &[Change<'_>],
+    change: Change<'_>,
+) -> Result<Option<String>, AdminError> {
+    // Keyspaces with the same settings allow the same changes, so one of each kind is checked.
+    let table = base.keyspaces.table();
+    let kinds: BTreeMap<String, &str> = table
+        .created()
+        .map(|(name, settings)| (without_quotas(*settings).to_string(), name.as_str()))
+        .collect();
+
+    base.cluster.gossip().with(|gossip| {
+        for (kind, keyspace) in kinds {
+            let keyspaces = BTreeMap::from([(KeyspaceSettings::name_of(keyspace), kind)]);
+            checked_value(gossip, keyspaces, assumed, change)?;
+        }
+        checked_value(gossip, BTreeMap::new(), assumed, change)
+    })
+}
+
+/// Sets each quota to 1: the rules ask only whether a keyspace has it.
+fn without_quotas(mut settings: KeyspaceSettings) -> KeyspaceSettings {
+    for quota in [
+        &mut settings.keys_max,
+        &mut settings.bytes_max,
+        &mut settings.requests_per_second,
+    ] {
+        *quota = quota.and(Some(std::num::NonZeroU64::MIN));
+    }
+    settings
+}
+
+fn next_keyspace(
+    base: &Base,
+    assumed: &[Change<'_>],
+    keyspace: &str,
+    value: Option<&str>,
+    entry: &Entry,
+) -> Result<Option<Next>, AdminError> {
+    Keyspace::new(keyspace).map_err(invalid)?;
+    let command = KeyspaceCommand::of(value);
+    let saved = settings_in(entry);
+    let before = saved.filter(|settings| settings.dropped.is_none());
+
+    let name = &KeyspaceSettings::name_of(keyspace);
+    let check = |value: Option<&str>| {
+        let keyspaces =
+            BTreeMap::from_iter(before.map(|before| (name.clone(), before.to_string())));
+        let gossip = base.cluster.gossip();
+        gossip.with(|gossip| checked_value(gossip, keyspaces, assumed, Change { name, value }))
+    };
+
+    if command.ends_incarnation() {
+        check(Some(KeyspaceSettings::DROP))?;
+        let incarnation = entry.rank + 1;
+        if command == KeyspaceCommand::Clear {
+            return Ok(Some((incarnation, entry.value.clone())));
+        }
+
+        // The entry keeps the kind, which tells a later command how many members must confirm it.
+        let mut dropped = KeyspaceSettings::default();
+        dropped.dropped = Some(incarnation);
+        dropped.linearizable = saved.is_some_and(|saved| saved.linearizable);
+        return Ok(Some((incarnation, Some(dropped.to_string()))));
+    }
+
+    let value = command.value(keyspace, before)?;
+    let value = check(value.as_deref())?;
+    if value == before.map(|before| before.to_string()) {
+        return Ok(None);
+    }
+
+    if before.is_none() && base.keyspaces.table().created().count() >= KEYSPACES_MAX {
+        return Err(AdminError::Precondition(format!(
+            "the cluster has {KEYSPACES_MAX} keyspaces, which is the limit; drop one first"
+        )));
+    }
+    Ok(Some((entry.rank, value)))
+}
+
+/// Returns the value that a change leaves in a record of the cluster settings and of `keyspaces`.
+/// A record checks each change, but has no room for all keyspaces of a catalog.
+fn checked_value(
+    gossip: &Gossip,
+    keyspaces: BTreeMap<String, String>,
+    assumed: &[Change<'_>],
+    change: Change<'_>,
+) -> Result<Option<String>, AdminError> {
+    // Left in the record, these could be reset by an operator.
+    let kept_by_nodes = [
+        ClusterSettings::HAS_LINEARIZABLE,
+        ClusterSettings::LAST_DROP,
+    ];
+    let record = gossip.settings();
+    let values = record
+        .iter()
+        .filter(|(name, _)| !kept_by_nodes.contains(name))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .chain(keyspaces)
+        .collect();
+    let known = ClusterSettings::new(record.version(), record.writer(), values);
+
+    let changes = assumed.iter().copied().chain([change]);
+    let changed = gossip
+        .order_settings_on(&known, changes.map(|change| (change.name, change.value)))
+        .map_err(refusal)?;
+    Ok(changed.get(change.name).map(str::to_owned))
+}
+
+pub(super) fn refusal(error: dynamokv_gossip::Error) -> AdminError {
+    match error {
+        dynamokv_gossip::Error::FeatureUnknown { .. } => AdminError::Precondition(error.to_string()),
+        dynamokv_gossip::Error::TooLong { .. } => AdminError::Precondition(
+            "there are too many keyspaces for a cluster without the catalog; run `dynamokv settings catalog=on`".to_owned(),
+        ),
+        error => invalid(error),
+    }
+}
+
+pub(super) fn invalid(reason: impl ToString) -> AdminError {
+    AdminError::InvalidArgument(reason.to_string())
+}
