@@ -27,12 +27,12 @@ use crate::{ChangeId, Error, Result};
 /// | `SingleNew`  | `ReadNew`     | new writes use the next ring, older ones ended  | next      | next       |
 /// | `Finished`   | `SingleNew`   | the next ring is durable as the current one     | next      | next       |
 ///
-/// A new node enters `Announced` after all needed members of the current ring, which decide between
-/// competing changes.
+/// A joining node enters `Announced` only after all needed members of the current ring have. Until
+/// then, a competing change whose proposer has a lower id may still win.
 ///
-/// Two nodes are never more than one stage apart. So whatever ring one of them reads from, all
-/// others write to it (a test below checks the table for this). After `Finished`, a cleanup sends
-/// data that a node no longer owns to its owners and deletes it.
+/// Two needed nodes are never more than one stage apart. So whatever ring one of them reads from,
+/// all others write to it (a test below checks the table for this). After `Finished`, a cleanup
+/// sends data that a node no longer owns to its owners and deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
     /// The node knows the change and has acknowledged it.

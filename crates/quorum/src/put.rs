@@ -34,8 +34,8 @@ pub enum PutAction {
         /// The replica that the receiver stands in for; `None` if it is an owner.
         hint_for: Option<NodeId>,
     },
-    /// No node is left to hold the copy for `target`: write a hint marker on this node. It does not
-    /// count.
+    /// No node is left to hold the copy for `target`: store the value on this node, with a hint. It
+    /// does not count towards W.
     KeepMarker {
         /// The replica that lacks the write.
         target: NodeId,
@@ -110,13 +110,14 @@ fn may_count(mode: QuorumMode, node: NodeId, owner: NodeId) -> bool {
     mode == QuorumMode::Sloppy || node == owner
 }
 
-/// One write, from the local apply, which issues the dot, to the last slot.
+/// One write, from the local apply, which issues the write's id (its *dot*), to the last slot.
 ///
 /// Call [`start`](Self::start), then report every reply. After each call, carry out the actions of
 /// [`poll_action`](Self::poll_action) until there is none. O(N) for each event.
 #[derive(Debug, Clone)]
 pub struct PutOp {
     me: NodeId,
+    /// Whether this node is itself a stand-in, and for which owner.
     local: LocalRole,
     mode: QuorumMode,
     /// The number of copies that each of `sets` needs.
@@ -169,8 +170,8 @@ impl PutOp {
         }
     }
 
-    /// Sets a W for each ring, as [`WritePlan::of`] has them. Must be called before
-    /// [`start`](Self::start).
+    /// Sets a W for each ring, since a membership change may alter N. `quorums` is the list that
+    /// was passed to [`WritePlan::of`]. Must be called before [`start`](Self::start).
     #[must_use]
     pub fn needing(mut self, quorums: &[usize]) -> Self {
         self.needed = needed(quorums, self.sets.len());
@@ -284,8 +285,8 @@ impl PutOp {
         self.responded
     }
 
-    /// Returns whether the write is finished: the client has its answer, and every slot has a copy
-    /// or a marker.
+    /// Returns whether the write is finished: the client has its answer, and every slot has a copy,
+    /// a marker, or no open request.
     pub fn is_finished(&self) -> bool {
         self.ended
             || (self.responded

@@ -8,9 +8,9 @@
 //! 3. When the last node has answered, or at the deadline, it repairs the owners whose answers lack
 //!    a part of the merge.
 //!
-//! A read that may [degrade](Degrade) also counts stand-ins without a hint. It counts stand-ins
-//! only when no more owners can answer: each has failed, counts as down, or was silent until the
-//! caller has stopped waiting.
+//! A read that may [degrade](Degrade) also counts stand-ins without a hint, and may then miss any
+//! write. It counts stand-ins only when no more owners can answer: each has failed, counts as down,
+//! or was silent until the call of `stop_waiting`.
 //!
 //! Invariant: a successful read has merged the answers of at least R different nodes. A strict read
 //! with R + W > N therefore sees every acknowledged strict write.
@@ -62,7 +62,7 @@ impl<V> From<Option<V>> for Found<V> {
 pub enum ReadAction<V> {
     /// Read the node's own copy.
     Ask {
-        /// The node to state.
+        /// The node to ask.
         node: NodeId,
         /// Whether it is asked as a stand-in, for a copy that it may hold for another node.
         as_fallback: bool,
@@ -210,6 +210,8 @@ impl<V: Merge> ReadOp<V> {
         }
     }
 
+    /// Reports that nodes are still silent; for each tick of the caller's timer, the first one too.
+    ///
     /// As [`on_slow`](Self::on_slow), but a read that may be degraded prepares for a network
     /// partition: it asks all live owners, and N more stand-ins. If R nodes have answered without
     /// making a quorum, and the silent ones all count as down, it fails.
@@ -398,8 +400,8 @@ impl<V: Merge> ReadOp<V> {
     fn counted(&self) -> usize {
         let owners = self.owners_answered();
 
-        // A stand-in replaces one missing owner. If more of them counted than owners are
-        // missing, the copy of one owner could count twice.
+        // A stand-in replaces one missing owner, so at most N answers count. Two stand-ins count as
+        // two even if their hints are for the same owner.
         let holders = match self.mode {
             QuorumMode::Strict => 0,
             QuorumMode::Sloppy => self

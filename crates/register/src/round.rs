@@ -1,6 +1,9 @@
 //! The step between the two phases of CASPaxos: turns the value that phase 1 has found into the
 //! value that phase 2 proposes. It sends and stores nothing.
 //!
+//! A *receipt* is the answer to a write, which the register keeps in the caller's *slot*. It
+//! answers repeats of the write, which may come for the time of a *window* (`Now::window_ms`).
+//!
 //! 1. [`Round::new`] forgets old receipts, and deletes the value if its ttl is over.
 //! 2. [`Round::apply`] takes one command after another. A repeat gets the answer from its receipt.
 //!    Any other command runs its function on the value so far; a write leaves a receipt.
@@ -31,6 +34,7 @@ pub struct Round {
     content: Content,
     now: Now,
     next_version: u64,
+    /// Whether the ttl may be over, but the time of day is not confirmed. Reads are refused then.
     is_expiry_in_doubt: bool,
     is_changed: bool,
     /// Equal reads in a row share one answer, which may be as large as the value.
@@ -92,6 +96,7 @@ impl Round {
             .map(|ms| watch.lease_state(ms, content.lease, &now));
         let is_changed = lease_state == Some(LeaseState::Over);
         if is_changed {
+            // `u64::MAX` skips the check of the time, which `lease_state` has made.
             register.expire(u64::MAX);
             content.lease = None;
         }
@@ -111,8 +116,8 @@ impl Round {
         })
     }
 
-    /// Number of commands that the round may apply. Owners that know no receipts promise only one
-    /// version.
+    /// Number of commands that the round may apply. Owners that know no receipts promise only
+    /// `ballot + 1` when they accept, so a later round could reuse the version of a second write.
     pub fn commands_max(&self) -> usize {
         self.content.receipts.as_ref().map_or(1, |_| 256)
     }
@@ -148,12 +153,14 @@ impl Round {
         if let Some(known) = receipts.find(command, proposed.is_some(), &self.now)
             && !planted::is(Bug::OwnWriteOverlooked)
         {
+            // Mark the receipt, so that eviction spares it: the first attempt may still arrive.
             self.is_changed |= command.is_repeat && receipts.note_repeat(command);
             return known;
         }
 
         // Run the function. A refusal needs a receipt only if another attempt may arrive, which
-        // could otherwise be applied after the caller was told "not applied".
+        // could otherwise be applied after the caller was told "not applied". A refusal that is due
+        // to this proposer, such as `NoTime`, gets none: another proposer may succeed.
         let outcome = self.run(command, functions);
         let is_kept = match outcome.verdict() {
             Verdict::Applied => true,
@@ -187,7 +194,7 @@ impl Round {
         self.content.pack()
     }
 
-    /// Answers a command that has no slot.
+    /// Answers a read, which has no slot and leaves no receipt.
     fn read(&mut self, command: &Command, functions: &mut Functions<'_>) -> Outcome {
         if self.is_expiry_in_doubt {
             return Outcome::new(Verdict::ExpiryInDoubt, 0);
@@ -333,8 +340,9 @@ fn forgotten_before(register: &Register, now: &Now) -> u64 {
     match (register.version, register.horizon) {
         // The key was never written.
         (0, 0) => 0,
-        // The key has no record, but its partition has a floor, so it may have been deleted and
-        // forgotten. That happens more than a window after its last write.
+        // The key has no record, but its partition has a floor (a ballot above those of all
+        // forgotten registers), so the key may have been deleted and forgotten. That happens more
+        // than a window after its last write.
         (0, _) => now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| {
             latest_ms.saturating_sub(now.window_ms)
         }),

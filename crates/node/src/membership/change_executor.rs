@@ -11,8 +11,9 @@
 //! 6. `Finished`: the next ring is its current one.
 //!
 //! [`ChangeProgress`] decides when a stage may be entered; this worker does the I/O. It also
-//! proposes the next change when it is this node's turn, and resumes a stage that the disk has
-//! lost.
+//! proposes the next change if this node has the lowest id of the live members that are not being
+//! removed, and resumes a stage that the disk has lost. The *facts* are the cluster's identity, its
+//! current ring and the open change.
 //!
 //! Invariant: a stage is gossiped only after its work is done, the requests that were routed by the
 //! earlier rules have ended, and the stage is durable. So nodes are at most one stage apart, also
@@ -122,8 +123,8 @@ impl ChangeExecutor {
         if let Some(facts) = due {
             let old = std::mem::take(&mut self.saved);
             self.saved = bootstrap_cluster(&self.base.store, old, &facts, bootstrap)?;
-            // The settings come before the facts. Otherwise a worker could see the new cluster
-            // without settings.
+            // Create the first settings before the facts are published. Otherwise a worker could
+            // see the new cluster without settings.
             self.metadata.found(&self.base)?;
             self.base.cluster.bootstrap_cluster(facts)?;
         }
@@ -139,8 +140,9 @@ impl ChangeExecutor {
         let being_removed = self.is_being_removed();
         self.save_changes().await?;
 
-        // The open change may have replaced another one with the same id, which withdraws this
-        // node's stage from gossip. Gossip it again, for the change that is saved now.
+        // A proposer with an old disk may give two changes the same id. If one replaces the other,
+        // that withdraws this node's stage from gossip. Gossip it again, for the change that is
+        // saved now.
         if let (Some(mark), Some(open)) = (self.saved.mark, self.saved_change())
             && mark.change == open.id()
         {
@@ -377,6 +379,7 @@ impl ChangeExecutor {
     /// refuse to refill a node that does not know their latest change.
     fn may_have_forgotten_a_change(&self) -> bool {
         let view = self.base.cluster.view();
+        // `forgotten` has the partitions whose refill has not ended.
         let mut refilled = view.forgotten.iter();
         refilled.any(|partition| view.current.owns(view.me, *partition))
     }
@@ -453,7 +456,8 @@ impl ChangeExecutor {
                 // Release the registers of partitions that this node has given away. If the change
                 // returns such a partition, their outdated state must not count as a vote.
                 let released = registers::local::release_unowned(&self.registers);
-                // A node that joins must know the linearizable keyspaces.
+                // A node that joins must know the linearizable keyspaces. An incomplete catalog
+                // (`Ok(false)`) is enough here: `stream` waits for the rest.
                 let followed = settings::catch_up(&self.base, &self.metadata).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     self.worker
@@ -473,9 +477,9 @@ impl ChangeExecutor {
         let unavailable = self.base.cluster.given_up();
         let gains = self.gains(facts, &unavailable)?;
 
-        // The plan is outdated if the change is superseded, a source is given up, or this node
-        // turns out to have lost a stage. Replacements are requested here too: if this node is the
-        // proposer, the transfer would otherwise wait for ever for a dead source.
+        // The plan is outdated if the change is superseded, the members give up a source as dead,
+        // or this node turns out to have lost a stage. Replacements are requested here too: if this
+        // node is the proposer, the transfer would otherwise wait for ever for a dead source.
         let mut changes = self.base.cluster.changes();
         let superseded = async {
             let open = || self.with_gossip(|gossip| gossip.facts().and_then(ClusterFacts::open_id));

@@ -1,5 +1,5 @@
 //! Quarantine after a start: a member of a ring serves no requests until all members that it can
-//! reach have accepted the start.
+//! reach have accepted the start. In a large cluster, some of them are enough.
 //!
 //! A data directory may be an old copy, a clone or emptied, and a node cannot see that by itself.
 //! It would answer "not found" for acknowledged writes, and reuse the numbers of its writes. So the
@@ -12,7 +12,8 @@
 //! 1. [`begin`] closes the node to requests, and stops its heartbeats.
 //! 2. The node introduces itself to the members, until all that it reaches accept its counters. If
 //!    it reaches none, it goes on alone.
-//! 3. It fetches the catalog, and redeems its [restart ticket](restart_ticket).
+//! 3. It fetches the catalog, and redeems its [restart ticket](restart_ticket): a number for one
+//!    use, which its last clean stop has left with another member, the *keeper*.
 //! 4. It saves a *liveness record*, with the time and a limit for its heartbeats, and serves.
 //!    [`run`] renews the record for as long as the node runs.
 //!
@@ -233,8 +234,9 @@ pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
     let view = quarantine.cluster.view();
 
     // A snapshot that was restored, and started only after the grace time, would bring deleted keys
-    // back. A refill after a power loss is exempt: a node syncs a tombstone before it agrees to its
-    // collection, whatever `durability` says.
+    // back. The sign of a restore is that all partitions await a refill. A refill after a power
+    // loss is exempt: a node syncs a tombstone before it agrees to its collection, whatever
+    // `durability` says.
     let in_doubt = view.forgotten.len() == view.current.partitions() as usize
         && !saved_state::lacks_only_latest(&quarantine.store)?;
     let was_away = quarantine.before_start(quarantine.last.at_ms, quarantine.clock.machine_ms());
@@ -414,8 +416,9 @@ pub(crate) fn adopt_later_start(
     }
     quarantine.cluster.set_quarantined(true);
 
-    // Refuse a disk that is older than the grace time. That is final, so a wrong local clock must
-    // not cause it: the decision waits until other clocks agree.
+    // Refuse a disk that is older than the grace time. Its age counts from when a member last
+    // confirmed it as the newest. The refusal is final, so a wrong local clock must not cause it:
+    // the decision waits until other clocks agree. `heard` includes this node's clock.
     let newest_at_ms = quarantine.last.newest_at_ms;
     let age = quarantine.before_start(newest_at_ms, quarantine.clock.machine_ms());
     if quarantine.has_age && age > quarantine.grace {
@@ -444,9 +447,9 @@ pub(crate) fn adopt_later_start(
         "data directory was emptied or is an older copy: all partitions are refilled"
     );
 
-    // Give up the votes, the copies and the numbering of writes. The need for a refill is saved
-    // before the generation: after a crash in between, the members would otherwise accept a stale
-    // disk as complete.
+    // Give up the votes, the copies and the numbering of writes (the *positions*). The need for a
+    // refill is saved before the generation: after a crash in between, the members would otherwise
+    // accept a stale disk as complete.
     quarantine.registers.acceptor.demote_all();
     quarantine.metadata.catalog.demote();
     saved_state::save_full_refill(&quarantine.store)?;

@@ -9,6 +9,9 @@
 //! prepare. And commands that change nothing need neither phase if a quorum reports the same
 //! accepted ballot.
 //!
+//! An owner's *slot* has its promised ballot and accepted value for the key. An owner that may lack
+//! earlier votes is a *learner* until it has caught up; the others are *voters*.
+//!
 //! Invariant: every outcome, a refusal too, rests on a value that was chosen, and was the latest at
 //! some time after the command arrived. A value that only a minority has accepted may yet be lost.
 
@@ -50,6 +53,7 @@ pub(super) struct Promise {
 /// Identifies the quorums of one stage of a membership change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Quorums {
+    /// Grows twice in a change: when the next ring begins to vote, and when it has all values.
     epoch: u64,
     writes: WriteRings,
 }
@@ -134,7 +138,8 @@ impl<'a> Proposer<'a> {
         }
     }
 
-    /// Decides the first commands of the queue, and returns their outcomes by their numbers.
+    /// Decides the first commands of the queue, and returns their outcomes, each with the arrival
+    /// number of its command.
     pub(super) async fn serve(&mut self, queue: &Queue) -> Result<Vec<QueuedOutcome>, Error> {
         let registers = self.electorate.registers;
         let mut promise = self.turn(queue).await?;
@@ -309,10 +314,10 @@ impl<'a> Proposer<'a> {
 
     /// Asks the owners, and returns their votes if they are a quorum.
     ///
-    /// Voters that have not caught up since their start are *unproven*. They count as a last
-    /// resort, when the other owners have failed or are slow; otherwise one restart while another
-    /// owner is down would stop the key. They never do with `require-catch-up`, or for
-    /// [`Reach::All`].
+    /// Voters that have not caught up since their start are *unproven*: their disk may be an old
+    /// copy, whose vote could undo a write. They count as a last resort, when the other owners have
+    /// failed or are slow; otherwise one restart while another owner is down would stop the key.
+    /// They never do with `require-catch-up`, or for [`Reach::All`].
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
         let electorate = &self.electorate;
         let deadline = self.deadline;

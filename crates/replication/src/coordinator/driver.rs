@@ -7,7 +7,8 @@
 //!
 //! An operation gives its caller a *verdict* as soon as its quorum is decided. It may then go on in
 //! the background, for the remaining replicas: it exchanges its foreground permit for a background
-//! permit, or ends as at its deadline if there is none.
+//! permit, or ends as at its deadline if there is none. Permits limit how many operations of each
+//! kind run on this node.
 //!
 //! Invariant: each operation gives exactly one verdict, by its deadline. The batch holds a
 //! [`DrainGuard`] until all its work has ended, so a membership change waits for it.
@@ -39,7 +40,8 @@ const LIST_CAPACITY_MAX: usize = 32;
 /// The answers of a node to a list of requests, each with its index in the list.
 pub(super) type Answers<'a, A> = BoxStream<'a, (usize, Result<A, ReplicaError>)>;
 
-/// A state machine of `dynamokv-quorum`, with what its actions need.
+/// A state machine of `dynamokv-quorum`, with what its actions need. `S`, `M` and `T` are the
+/// store, the membership and the transport.
 pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
     /// What it asks of a node.
     type Request: Send;
@@ -86,7 +88,8 @@ pub(super) struct Batch<S, M, T, O> {
     pub(super) shared: Arc<Shared<S, M, T>>,
     /// `None` when the operation is finished.
     slots: Vec<Option<Slot<O>>>,
-    /// A foreground permit for each operation without a verdict. A repeated attempt has none.
+    /// A foreground permit for each operation without a verdict. A retry after a missed quorum runs
+    /// without one: the verdict of the first attempt has released it.
     permits: Option<OwnedSemaphorePermit>,
     /// Dropped last, so that a stop that waits for it finds the stores released.
     guard: DrainGuard,
@@ -204,7 +207,8 @@ where
                 timer.as_mut().reset(next);
             }
 
-            // Release what finished operations have held, and advance the chores.
+            // Release what finished operations have held, and advance the chores. `count_as` only
+            // updates the reported number of operations; the guard stays held.
             self.guard.count_as(driver.unfinished);
             driver.foreground.release();
             driver.background.release();

@@ -1,4 +1,5 @@
-//! The Paxos proposer of the catalog: carries out a command that changes the entry of a name.
+//! The Paxos proposer of the catalog: carries out a command that changes the entry of a name, such
+//! as a keyspace, a token or a setting. Messages to operators call a command an *order*.
 //!
 //! 1. **Prepare.** It sends a new ballot to all members. A majority must promise it. Their answers
 //!    are merged into the local record, which then has the latest entry and proposal.
@@ -42,7 +43,8 @@ const PAUSES: Backoff = Backoff {
 /// Interval at which a live member is asked again that does not use the catalog yet.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-/// The rank and the value that a command gives an entry.
+/// The rank and the value that a command gives an entry. The rank counts steps that are never
+/// undone, such as a revocation. An entry with a higher rank wins, whatever its ballot.
 pub(crate) type Next = (u64, Option<String>);
 
 /// Carries out one command of an operator, or one step that the cluster takes by itself.
@@ -61,7 +63,7 @@ struct Broadcast {
     members: Members,
     /// The nodes that have synced the record without reporting a higher ballot.
     reached: BTreeSet<NodeId>,
-    /// The standing of each of these nodes.
+    /// The standing of each of these nodes, which decides whether its answer counts as a vote.
     answers: Answers,
 }
 
@@ -121,7 +123,8 @@ impl<'a> Proposer<'a> {
             }
 
             // A rival may have completed the proposal of an earlier attempt. Proposing the command
-            // again would apply it twice.
+            // again would apply it twice. An entry lists only its last commands, so it may no
+            // longer tell.
             if let Some(before) = &predecessor {
                 match entry.includes(command, before.version + 1) {
                     Some(true) => return Ok(before.clone()),
@@ -166,13 +169,13 @@ impl<'a> Proposer<'a> {
     }
 
     /// Applies an entry on this node without a vote. No other command may be able to conflict with
-    /// it.
-    /// [`confirm`](Self::confirm) must follow.
+    /// it. [`confirm`](Self::confirm) must follow.
     pub(crate) fn declare(&self, record: CatalogRecord) {
         self.catalog.merge([record]);
     }
 
-    /// As [`declare`](Self::declare), for the successor of this node's entry. Its rank must be higher.
+    /// As [`declare`](Self::declare), for the successor of this node's entry. Its rank must be
+    /// higher, since it gets no new ballot to win by.
     pub(crate) fn declare_next(&self, name: &str, (rank, value): Next) {
         let entry = self.catalog.entry(name);
         let next = entry.after(self.id, self.base.me.0, rank, value);
@@ -229,8 +232,8 @@ impl<'a> Proposer<'a> {
         Ok(is_granted)
     }
 
-    /// Merges a record into all nodes that can be reached. With a ballot, waits only until a majority
-    /// has granted it or a member has refused it.
+    /// Merges a record into all nodes that can be reached. With a ballot, waits only until a
+    /// majority has granted it or a member has refused it.
     async fn broadcast(&self, record: &CatalogRecord, ballot: Option<Ballot>) -> Broadcast {
         let cluster = &self.base.cluster;
         let until = self.deadline.min(Instant::now() + ANSWER_MAX);

@@ -190,6 +190,7 @@ impl Period<'_> {
         let removed = self.remove(&due.removal).await;
 
         // Tombstones that did not advance are tried again in the next period, also after an error.
+        // A hash covers the key too, so it identifies its tombstone.
         let done: BTreeSet<_> = confirmed.iter().chain(&removed).flatten().collect();
         let asked = due.confirmation.iter().chain(&due.removal);
         for (key, hash) in asked.filter(|(_, hash)| !done.contains(hash)) {
@@ -242,8 +243,8 @@ impl Period<'_> {
     }
 
     /// Asks all members, saves a confirmation for each tombstone to which all agree, and returns
-    /// these tombstones. The confirmation follows its tombstone in the log, so no crash leaves it
-    /// alone.
+    /// these tombstones. The confirmation follows its tombstone in the log, so it cannot survive a
+    /// crash that loses the tombstone.
     async fn confirm(
         &mut self,
         tombstones: &[Found],
@@ -264,7 +265,8 @@ impl Period<'_> {
     }
 
     /// Asks all members again, deletes the tombstones to which all agree, and returns them. The
-    /// other owners delete first.
+    /// other owners delete first. If only some do, a retry succeeds once anti-entropy has returned
+    /// the tombstone to them.
     async fn remove(&mut self, tombstones: &[Found]) -> Result<Vec<StateHash>, crate::Error> {
         let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
         let gone = self.ask(CollectStep::Drop, agreed).await?;
@@ -390,8 +392,8 @@ impl Period<'_> {
 }
 
 /// Answers the first owner of a partition. Agrees only under the same ring, without an open change,
-/// and not within a minute after a pause of this process. An owner must have exactly the tombstone,
-/// any other node that or nothing.
+/// and not within a minute after a pause of this process. To confirm, an owner must have exactly
+/// the tombstone, any other node that or nothing.
 ///
 /// # Errors
 /// A refusal, with nothing done, or a failure of the store.
@@ -400,7 +402,8 @@ pub(crate) async fn answer(
     fence: Fence,
     request: CollectRequest,
 ) -> Result<Vec<bool>, ReplicaError> {
-    // The collector must have asked the members of the ring that this node knows.
+    // The collector must have asked the members of the ring that this node knows. A fence names a
+    // node's ring, and the latest change that it has acknowledged.
     let (_guard, view) = gc.coordinator.begin();
     view.fence.admit(&fence, view.required)?;
     if view.fence != fence || view.next.is_some() {
