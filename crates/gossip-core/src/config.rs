@@ -100,6 +100,7 @@ impl Config {
                 Err(Error::Config { field, limit })
             }
         };
+
         let name = self.cluster_name.len();
         within(
             (1..=TEXT_BYTES_MAX).contains(&name),
@@ -109,6 +110,7 @@ impl Config {
         let interval = self.interval;
         let sane = (Duration::from_millis(10)..=Duration::from_secs(3600)).contains(&interval);
         within(sane, "interval", "10 ms..=1 h")?;
+
         within(
             (1.0..=100.0).contains(&self.phi_threshold),
             "phi_threshold",
@@ -126,6 +128,7 @@ impl Config {
         )?;
         within(self.probe_helpers <= 64, "probe_helpers", "0..=64")?;
         within(self.grace >= interval, "grace", ">= interval")?;
+
         within(
             (MESSAGE_BYTES_MIN..=16 << 20).contains(&self.max_message_bytes),
             "max_message_bytes",
@@ -137,6 +140,7 @@ impl Config {
             "kick_fanout",
             "1..=64",
         )?;
+
         within(
             self.left_lifetime >= interval * 10,
             "left_lifetime",

@@ -88,6 +88,7 @@ impl PeerLiveness {
         if counts {
             self.delay.learn(age, usual, SAMPLES_OF_ONE);
         }
+
         self.heartbeat = heartbeat;
         self.has_advanced = true;
         self.received_at = now;

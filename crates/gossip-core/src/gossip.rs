@@ -60,7 +60,7 @@ pub struct Gossip {
     seeds: Vec<String>,
     /// Number of seeds that were contacted once.
     seeds_tried: usize,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerEntry>,
     /// Nodes known from before this start that have not been heard from since.
     unmet: BTreeMap<NodeId, RememberedNode>,
     /// Liveness of every node, including this one.
@@ -103,7 +103,7 @@ pub struct Gossip {
     /// The second address of a node id, and when it was last claimed.
     conflicts: BTreeMap<(NodeId, String), Timestamp>,
     clocks: Clocks,
-    /// By address.
+    /// The outcome of the latest exchange with each address.
     contacts: BTreeMap<String, Contact>,
     /// The latest node that sent a `Syn` from an address where this one does not know it.
     unknown_sender: Option<(NodeId, String)>,
@@ -111,7 +111,7 @@ pub struct Gossip {
 }
 
 #[derive(Debug)]
-struct Peer {
+struct PeerEntry {
     state: Arc<NodeState>,
     /// When the latest part of the state was received.
     learned: Timestamp,
@@ -142,9 +142,11 @@ impl Gossip {
         if seeds.len() > SEEDS_MAX {
             return Err(too_long("seeds", seeds.len(), SEEDS_MAX));
         }
+
         let mut rng = ChaCha8Rng::seed_from_u64(rng_seed);
         let first_heartbeat = heartbeats::first(local.heartbeats_before);
         let local = NodeState::new(local)?;
+
         let began = Timestamp::after(Duration::ZERO);
         let mut nodes = NodeTable::default();
         let liveness = PeerLiveness::new(began, first_heartbeat, Some(began));
@@ -154,6 +156,7 @@ impl Gossip {
             local.version,
             liveness,
         ));
+
         Ok(Gossip {
             usual_delay: HeartbeatDelay::assumed(config.interval),
             deviations: deviations_at(config.phi_threshold),

@@ -88,7 +88,8 @@ impl NodeState {
     pub(crate) fn set_stage(&mut self, mark: StageMark, open: Option<&Change>) -> Result<bool> {
         let open = open.filter(|open| open.id() == mark.change);
         let fingerprint = open.map(|open| format_fingerprint(open.fingerprint()));
-        // In this order, since a peer may get the first without the second.
+        // The fingerprint is set first. A peer may get only the earlier of the two keys, and must
+        // not take the stage for one in a change with another fingerprint.
         let other = self.set(
             KEY_CHANGE_FINGERPRINT.to_owned(),
             fingerprint.unwrap_or_default(),
@@ -130,6 +131,7 @@ impl NodeState {
         if known.map_or("", |known| &known.value) == value {
             return Ok(false);
         }
+
         if known.is_none() && self.kv.len() >= KEYS_MAX {
             // The collection needs a key too.
             let stays = |(key, entry): &(&String, &Versioned)| {
@@ -140,6 +142,7 @@ impl NodeState {
             }
             self.collect(self.version);
         }
+
         self.version += 1;
         let version = self.version;
         self.kv.insert(key, Versioned { value, version });
@@ -159,10 +162,11 @@ impl NodeState {
                 changed = true;
             }
         }
+
         if changed {
             self.drop_collected();
         }
-        // Only a faulty peer sends more.
+        // Only a faulty peer sends more keys than the limit.
         while self.kv.len() > KEYS_MAX
             && let Some(key) = added.pop()
         {

@@ -54,6 +54,7 @@ impl Message {
     pub fn decode(bytes: &[u8]) -> Result<Message> {
         let mut reader = Reader::new(bytes);
         let header = read_header(&mut reader)?;
+
         Ok(match reader.varint("kind")? {
             1 => Message::Syn(Syn {
                 header,
@@ -126,6 +127,7 @@ fn write_item(sink: &mut impl Sink, key: &str, value: &Versioned) {
 
 fn write_message(sink: &mut impl Sink, message: &Message) {
     write_header(sink, message.header());
+
     match message {
         Message::Syn(syn) => {
             sink.varint(1);
@@ -206,6 +208,7 @@ fn read_header(reader: &mut Reader<'_>) -> Result<Header> {
             theirs: format,
         });
     }
+
     Ok(Header {
         format,
         cluster_name: reader.text("cluster_name")?,
@@ -317,6 +320,7 @@ fn read_delta(reader: &mut Reader<'_>) -> Result<Delta> {
     let generation = reader.varint("delta.generation")?;
     let heartbeat = reader.varint("delta.heartbeat")?;
     let [age] = reader.array("delta.age")?;
+
     let news = if reader.flag("delta.left")? {
         News::Left {
             remember: Duration::from_millis(reader.varint("delta.remember")?),
@@ -337,6 +341,7 @@ fn read_delta(reader: &mut Reader<'_>) -> Result<Delta> {
             })?,
         }
     };
+
     Ok(Delta {
         id,
         generation,

@@ -155,7 +155,7 @@ fn respond(handle: &GossipHandle, from: SocketAddr, bytes: &[u8]) -> io::Result<
             let refusal = str::from_utf8(name).ok().and_then(Refusal::from_name);
             let refusal = refusal.ok_or(io::ErrorKind::InvalidData)?;
             handle.with(|gossip| {
-                // It may be meant for an earlier node at this address.
+                // The refusal may be meant for an earlier node at this address.
                 if gossip.id() == NodeId(u64::from_le_bytes(*id)) {
                     gossip.refused(&from.to_string(), refusal);
                 }

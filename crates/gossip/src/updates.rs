@@ -112,6 +112,7 @@ impl Reader {
             if let Some(update) = self.pending.pop_front() {
                 return Some(update);
             }
+
             let event = tokio::select! {
                 // A waiting event may show that a problem has passed.
                 biased;
@@ -122,9 +123,11 @@ impl Reader {
                     continue;
                 }
             };
+
             match event {
                 Ok(event @ (Event::TableFull { .. } | Event::Refused { .. })) => {
-                    // Otherwise a steady flow of problems would hide all changes.
+                    // Changes are reported first. Otherwise a steady flow of problems would hide
+                    // them all.
                     self.compare();
                     let diagnosis = &mut self.diagnosis;
                     let now = Instant::now();

@@ -87,9 +87,11 @@ impl Gossip {
         let low = ms.get().saturating_mul(1_000);
         let round_trip = micros(now.saturating_duration_since(sent));
         let high = low.saturating_add(round_trip).saturating_add(ROUNDING_US);
+
         let known = self.clocks.measured.get(&response.from);
         let bounds = match known.map(|known| known.bounds_at(at)) {
-            // A slow response takes nothing from what a fast one has shown.
+            // Both intervals contain the clock, so their intersection does. A slow response thus
+            // never widens the bounds that a fast one has given.
             Some(known) if known.low <= high && low <= known.high => Bounds {
                 low: low.max(known.low),
                 high: high.min(known.high),

@@ -29,6 +29,7 @@ impl Gossip {
         }
         let start = self.random_below(different.len());
         different.rotate_left(start);
+
         let mut spans = Vec::new();
         let mut digests = Vec::new();
         let mut left = budget;
@@ -48,6 +49,7 @@ impl Gossip {
             spans.push(span);
             digests.extend(found);
         }
+
         (spans, digests)
     }
 
@@ -63,6 +65,7 @@ impl Gossip {
             .skip(window * size)
             .take(size)
             .collect();
+
         // The parts together cover all keys, including those of nodes that are unknown here.
         let first = chosen.first().filter(|_| window > 0).map(|id| key_of(*id));
         let next = known

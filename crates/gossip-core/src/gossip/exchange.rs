@@ -1,4 +1,8 @@
 //! Handles received messages: checks the sender, and builds the response.
+//!
+//! An exchange is a scuttlebutt reconciliation. The `Syn` has hashes of the sender's view, by
+//! bucket. The `SynAck` has the versions of the nodes in the buckets that differ. The `Ack` has the
+//! states that the peer lacks, and asks for those that the sender lacks, which a last `Ack` brings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,15 +33,18 @@ impl Gossip {
             Ok(true) => {}
             Ok(false) => return Ok(None),
             Err(error) => {
-                // The response of that node is refused too, and must cause no further message.
+                // Only a `Syn` gets the clock. The stale node's response to that is refused too,
+                // and answering it again would never end.
                 if error.refusal() == Refusal::LostMemory && matches!(message, Message::Syn(_)) {
                     self.send_clock(message.header());
                 }
                 return Err(error);
             }
         }
+
         let heard_before = self.known_heartbeat(message.header());
         self.record_sender(message.header());
+
         let answer = match message {
             Message::Syn(syn) => {
                 self.note_unknown_sender(&syn.header);
@@ -60,6 +67,7 @@ impl Gossip {
                 None
             }
         };
+
         Ok(answer.filter(|_| !self.is_removed && !self.silent))
     }
 
@@ -93,6 +101,7 @@ impl Gossip {
                 theirs: header.format,
             });
         }
+
         if header.cluster_name != self.config.cluster_name {
             return Err(Error::WrongClusterName {
                 ours: self.config.cluster_name.clone(),
@@ -106,9 +115,12 @@ impl Gossip {
             self.note_other_cluster(header);
             return Err(Error::WrongClusterId { ours, theirs });
         }
+
         if self.left.contains_key(&header.from) {
             return Err(Error::MemberLeft { id: header.from });
         }
+
+        // A message with this node's own id is an echo, or comes from a second node with that id.
         let own_address = &self.local.profile.address;
         if header.from != self.local.id {
             return self.admits_address(header);
@@ -139,6 +151,7 @@ impl Gossip {
             let latest = header.heartbeat.saturating_add(HEARTBEATS_IN_TRANSIT);
             self.refuse_if_stale(id, header.generation, latest)?;
         }
+
         let moved = address != header.address;
         if moved && self.holds_its_address(id) {
             // If the address is outdated, this is known at the next attempt.
@@ -151,6 +164,7 @@ impl Gossip {
             }
             return Err(self.conflict(header, address));
         }
+
         // A node at its old address that was already met learns of its later start by the exchange
         // itself.
         let is_earlier = if moved {
@@ -187,6 +201,8 @@ impl Gossip {
     fn handle_syn(&mut self, syn: Syn, heard_of_receiver: Option<u64>) -> SynAck {
         self.apply_heartbeats(&syn.header, &syn.beats);
         let header = self.header();
+
+        // Find the buckets in which the views differ.
         // A count that is not a power of two is invalid; then all buckets count as different.
         let buckets = Buckets::of_count(syn.buckets.len()).unwrap_or(Buckets::ONE);
         let sums = self.bucket_hashes(buckets);
@@ -206,6 +222,7 @@ impl Gossip {
                 }
             }
         }
+
         let mut answer = SynAck {
             header,
             spans,
@@ -215,6 +232,7 @@ impl Gossip {
             part: None,
             heard_of_receiver,
         };
+
         if self.is_ahead_of(syn.facts) {
             let sent = Message::SynAck(answer.clone()).encoded_len();
             let room = self.config.max_message_bytes.saturating_sub(sent);
@@ -233,12 +251,15 @@ impl Gossip {
             part,
             heard_of_receiver,
         } = syn_ack;
+
         self.record_response();
         self.receive_facts_part(header.from, part)?;
         self.apply_heartbeats(&header, &beats);
         if let Some(heartbeat) = heard_of_receiver {
             self.check_own_heartbeat(header.from, heartbeat as u16);
         }
+
+        // Note how much of this node's own state the peer has.
         let own = digests.iter().find(|digest| digest.id == self.local.id);
         match own {
             None if spans.is_empty() => self.record_known_version(header.from, self.local.version),
@@ -249,6 +270,8 @@ impl Gossip {
             }
             _ => {}
         }
+
+        // Send what the peer lacks, and ask for what this node lacks.
         let room = self.config.max_message_bytes;
         let theirs: BTreeMap<NodeId, Digest> =
             digests.iter().map(|digest| (digest.id, *digest)).collect();
@@ -257,6 +280,7 @@ impl Gossip {
         let wanted = self.wanted(&digests, room / WANTED_SHARE);
         let part = self.facts_for(facts, room / PART_SHARE);
         let deltas = self.deltas(&ids, &theirs, room / DELTAS_SHARE);
+
         let empty = deltas.is_empty() && wanted.is_empty() && part.is_none();
         Ok((!empty).then(|| Ack {
             header: self.header(),
@@ -273,6 +297,7 @@ impl Gossip {
             wanted,
             part,
         } = ack;
+
         self.receive_facts_part(header.from, part)?;
         let unit = age_unit(header.interval);
         for delta in deltas {
@@ -281,6 +306,8 @@ impl Gossip {
         // The message may have brought the state of the sender itself.
         self.record_sender(&header);
         self.relay_removals();
+
+        // Send what the peer has asked for.
         let theirs: BTreeMap<NodeId, Digest> =
             wanted.iter().map(|digest| (digest.id, *digest)).collect();
         let ids: Vec<NodeId> = theirs.keys().copied().collect();
@@ -324,10 +351,11 @@ impl Gossip {
                 && peer.process != process
             {
                 peer.process = process;
-                // It is remembered across restarts.
+                // The event makes the program save the process with its memory of the peer.
                 self.push(Event::StateChanged(header.from));
             }
         }
+
         // A node that all others refuse learns nothing else from them. Only their clocks tell it
         // how old its data directory is.
         if known <= Some(header.generation) {

@@ -18,8 +18,10 @@ use crate::{Config, Error, Event, Result, Versioned};
 #[derive(Debug)]
 pub(super) struct Forgetting {
     after: Duration,
-    /// When the last sweep ran, and the version of this node then.
-    swept: (Timestamp, u64),
+    /// When the last sweep ran.
+    swept_at: Timestamp,
+    /// The version of this node's state at the last sweep.
+    swept_version: u64,
     /// The start and end of a pause of this process, while messages may be left from it.
     pause: Option<(Timestamp, Timestamp)>,
     /// Whether a full table was reported in this round.
@@ -30,7 +32,8 @@ impl Forgetting {
     pub(super) fn new(config: &Config, now: Timestamp) -> Self {
         Forgetting {
             after: AFTER.max(config.interval * AFTER_INTERVALS_MIN),
-            swept: (now, 0),
+            swept_at: now,
+            swept_version: 0,
             pause: None,
             reported_full: false,
         }
@@ -65,7 +68,7 @@ impl Gossip {
         for (_, id) in expired.collect::<Vec<_>>() {
             self.forget(id);
         }
-        if now.since(self.forgetting.swept.0) >= after {
+        if now.since(self.forgetting.swept_at) >= after {
             self.sweep();
         }
     }
@@ -152,12 +155,14 @@ impl Gossip {
     /// Collects the keys that were deleted before the last sweep, and releases what is left of nodes
     /// that are no longer known.
     fn sweep(&mut self) {
-        // Earlier releases know only tombstones, and a ring relies on the keys of its members
-        // however long they were separated. There, only a lack of room starts a collection.
+        // Nodes with a ring collect only when they run out of keys: earlier releases understand
+        // only tombstones, and members must learn of deleted keys after a separation of any length.
         if self.facts.is_none() {
-            self.local.collect(self.forgetting.swept.1);
+            self.local.collect(self.forgetting.swept_version);
         }
-        self.forgetting.swept = (self.timestamp(), self.local.version);
+        self.forgetting.swept_at = self.timestamp();
+        self.forgetting.swept_version = self.local.version;
+
         let peers = &self.peers;
         let facts = self.facts.as_ref();
         let is_known =
@@ -170,6 +175,7 @@ impl Gossip {
         let addresses: BTreeSet<&String> = addresses.chain(&self.seeds).collect();
         self.contacts
             .retain(|address, _| addresses.contains(address));
+
         self.nodes.shrink_to_fit();
         self.events.shrink_to_fit();
     }

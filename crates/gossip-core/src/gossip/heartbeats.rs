@@ -46,6 +46,7 @@ impl Gossip {
         } else {
             self.random_below(buckets.count())
         };
+
         let mut beats = HeartbeatBlock {
             buckets: u32::try_from(buckets.count()).unwrap_or(u32::MAX),
             first: u32::try_from(first).unwrap_or(u32::MAX),
@@ -56,6 +57,7 @@ impl Gossip {
             if beats.beats.len() + rows.len() > room {
                 break;
             }
+
             let sum = fold(sums.nodes);
             let agreed = theirs.is_none_or(|theirs| theirs.sum_of(bucket) == Some(sum));
             let rows = if agreed { rows } else { &[] };
@@ -75,6 +77,7 @@ impl Gossip {
         let Some(buckets) = Buckets::of_count(beats.buckets as usize) else {
             return;
         };
+
         let now = self.timestamp();
         self.heard_at = now;
         let sums = self.bucket_hashes(buckets);
@@ -85,6 +88,9 @@ impl Gossip {
                 break;
             };
             rest = others;
+
+            // Heartbeats carry no ids, so they are usable only if both sides have the same nodes in
+            // the bucket.
             let range = self.nodes.range(buckets.span(bucket));
             let same = sums
                 .get(bucket)
@@ -97,6 +103,7 @@ impl Gossip {
                 }
             }
         }
+
         for id in awake {
             self.update_liveness(id);
         }
@@ -137,6 +144,7 @@ impl Gossip {
             if beat.age == Heartbeat::TOO_OLD {
                 continue;
             }
+
             let liveness = &mut row.liveness;
             let advance = beat.number.wrapping_sub(liveness.heartbeat as u16);
             // Serial number arithmetic: a number more than half the range ahead is an older one,
@@ -145,6 +153,7 @@ impl Gossip {
             if !newer && (advance == 0 || liveness.known_for(now) < stale) {
                 continue;
             }
+
             let heartbeat = liveness.heartbeat.saturating_add(advance.into());
             let made = now.minus(unit * u32::from(beat.age));
             if let Some(age) = liveness.record_heartbeat(now, heartbeat, made, &self.usual_delay) {
@@ -175,10 +184,12 @@ impl Gossip {
         else {
             return false;
         };
+
         row.liveness.confirmed = row.liveness.confirmed.max(heartbeat);
         if heartbeat <= row.liveness.heartbeat || age == Heartbeat::TOO_OLD {
             return false;
         }
+
         let made = now.minus(unit * u32::from(age));
         if let Some(age) = row
             .liveness

@@ -55,7 +55,7 @@ impl Probing {
     pub(super) fn retain(&mut self, is_known: impl Fn(&NodeId) -> bool) {
         self.ping_requests
             .retain(|requester| is_known(&requester.target));
-        // An emptied map keeps its last node.
+        // The map is rebuilt, since an emptied `BTreeMap` keeps its last allocation.
         self.suspects = std::mem::take(&mut self.suspects).into_iter().collect();
         self.ping_requests.shrink_to_fit();
         self.outgoing.shrink_to_fit();
@@ -110,9 +110,12 @@ impl Gossip {
             }
             return over;
         }
+
         self.probing.suspects.insert(id, now);
         self.push(Event::Suspected(id));
-        // If half of the cluster is silent, some samples tell as much as all.
+
+        // Probes are limited in each round. If half of the cluster is silent, probing a few nodes
+        // tells as much as probing all.
         if self.probing.begun_this_round < PROBES_PER_ROUND {
             self.probing.begun_this_round += 1;
             self.ping(id);
@@ -147,6 +150,7 @@ impl Gossip {
         if !self.peers.contains_key(&target) {
             return;
         }
+
         let now = self.timestamp();
         let expired = self.config.interval * PING_REQUEST_INTERVALS;
         self.probing
@@ -158,6 +162,7 @@ impl Gossip {
         if self.probing.ping_requests.len() >= PING_REQUESTS_MAX {
             self.probing.ping_requests.pop_front();
         }
+
         let Header { from, address, .. } = header;
         self.probing.ping_requests.push_back(PingRequester {
             target,

@@ -8,7 +8,7 @@ use dynamokv_ring::NodeId;
 
 use super::forgetting::take_silence;
 use super::heartbeats::{is_stale, made_at};
-use super::{Gossip, Peer};
+use super::{Gossip, PeerEntry};
 use crate::detector::PeerLiveness;
 use crate::node::{KEYS_MAX, check_item};
 use crate::node_table::Row;
@@ -54,6 +54,7 @@ impl Gossip {
         if delta.id == self.local.id {
             return self.apply_to_self(delta);
         }
+
         let (since, upto, profile, mut kv) = match delta.news {
             News::Left { remember } => {
                 if !remember.is_zero() {
@@ -68,6 +69,8 @@ impl Gossip {
                 kv,
             } => (since, upto, profile, kv),
         };
+
+        // Ignore what is invalid, or is about a node that has left or has a disputed id.
         let sane = kv.len() <= KEYS_MAX
             && kv
                 .iter()
@@ -86,6 +89,8 @@ impl Gossip {
                 return;
             }
         }
+
+        // A node that is not in the table must not enter it by an outdated state.
         let id = delta.id;
         let generation = delta.generation;
         let met = self.peers.get(&id).map(|peer| peer.state.generation);
@@ -97,6 +102,8 @@ impl Gossip {
         if met.is_none() && self.is_as_good_as_forgotten(id, silence) {
             return;
         }
+
+        // Update the known generation, or replace it. A new one needs its state from the beginning.
         match (met, profile) {
             (Some(generation), profile) if generation == delta.generation => {
                 self.update(delta.id, since, upto, profile, kv);
@@ -133,6 +140,7 @@ impl Gossip {
             }
             _ => return,
         }
+
         self.apply_heartbeat(id, generation, delta.heartbeat, delta.age, unit);
         self.update_liveness(id);
     }
@@ -172,13 +180,16 @@ impl Gossip {
             };
             return (left.encoded_len() <= budget).then_some(left);
         }
+
         let state = self.member(id)?;
         let with_profile = since == 0 || state.profile_version > since;
-        // A collection goes ahead of its version, since it makes room for keys before it.
+        // The collection of deleted keys is sent first, whatever its version. The receiver may need
+        // the room that it frees for the other keys.
         let collection = state.kv.get_key_value(KEY_COLLECTED);
         let collection = collection.filter(|(_, entry)| entry.version > since);
         let collection = collection.map(|(key, entry)| (key.clone(), entry.clone()));
         let silence = self.silence_item(id).filter(|_| since == 0);
+
         let mut delta = Delta {
             id,
             generation: state.generation,
@@ -191,6 +202,8 @@ impl Gossip {
                 kv: silence.into_iter().chain(collection).collect(),
             },
         };
+
+        // Add the changed keys, oldest first, until the budget is used up.
         let mut left = budget.checked_sub(delta.encoded_len() + LENGTHS_BYTES_MAX)?;
         let mut items: Vec<(&String, &Versioned)> = state
             .kv
@@ -213,6 +226,7 @@ impl Gossip {
             complete = versioned.version;
             kv.push((key.clone(), versioned.clone()));
         }
+
         let progress = with_profile || *upto > since;
         progress.then_some(delta)
     }
@@ -233,6 +247,7 @@ impl Gossip {
         if since > state.version {
             return;
         }
+
         let mut changed = state.merge(kv);
         if let Some((profile, version)) = profile
             && version > state.profile_version
@@ -241,6 +256,7 @@ impl Gossip {
             state.profile_version = version;
             changed = true;
         }
+
         state.version = state.version.max(upto);
         if let Some(row) = self.nodes.get_mut(id) {
             row.set_known(state.generation, state.version);
@@ -263,19 +279,21 @@ impl Gossip {
         if before.is_none() && !self.make_room_for(id, liveness.live) {
             return;
         }
+
         self.clear_suspicion(id);
         self.nodes
             .put(Row::new(id, generation, state.version, liveness));
         let learned = self.timestamp();
         self.peers.insert(
             id,
-            Peer {
+            PeerEntry {
                 state: Arc::new(state),
                 learned,
                 refused: None,
                 process: None,
             },
         );
+
         self.push(if before.is_some() {
             Event::Restarted { id, generation }
         } else {

@@ -29,6 +29,8 @@ impl Gossip {
     /// so that separated parts of the cluster find each other again.
     pub fn tick(&mut self, now: Instant) -> Vec<Outgoing> {
         self.advance(now);
+
+        // A late round means that this process was paused, not that the others were silent.
         let gap = self.last_tick.map_or(Duration::ZERO, |last| {
             self.now.saturating_duration_since(last)
         });
@@ -41,6 +43,7 @@ impl Gossip {
             self.push(Event::ClockJumped { gap });
         }
         self.assess_own_health(late);
+
         self.advance_heartbeat();
         self.forget_expired_left();
         self.update_all_liveness();
@@ -48,6 +51,8 @@ impl Gossip {
         if self.is_removed || self.silent {
             return Vec::new();
         }
+
+        // Choose this round's partners.
         let mut chosen = self.random_peers(true, self.config.fanout);
         chosen.extend(self.down_peer());
         let mut outgoing = self.syns_to(chosen);

@@ -20,6 +20,7 @@ pub(crate) fn write_facts(facts: &ClusterFacts) -> Vec<u8> {
         current,
         open,
     } = facts;
+
     let targets = [Some(current), open.as_ref().map(|open| &open.target)];
     let members = targets
         .into_iter()
@@ -33,6 +34,7 @@ pub(crate) fn write_facts(facts: &ClusterFacts) -> Vec<u8> {
         sink.varint(member.weight.get().into());
         sink.varint(place(member));
     };
+
     let mut sink = Vec::new();
     sink.fixed64(*cluster_id);
     sink.text(cluster_name);
@@ -41,6 +43,7 @@ pub(crate) fn write_facts(facts: &ClusterFacts) -> Vec<u8> {
     sink.varint(current.number);
     sink.varint(current.replicas as u64);
     sink.list(&current.members, write_member);
+
     sink.option(open.as_ref(), |sink, open| {
         let target = &open.target;
         let gone = current.ids().filter(|id| !target.contains(*id));
@@ -66,6 +69,7 @@ pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
     let partitions = reader.small("facts.partitions")?;
     let zones = reader.list("facts.zones", 1, |r| r.text("facts.zones"))?;
     let zones: Vec<dynamokv_ring::Zone> = zones.into_iter().map(Into::into).collect();
+
     let read_member = |r: &mut Reader<'_>| {
         let id = NodeId(r.fixed64("facts.member.id")?);
         let weight = r.weight("facts.member.weight")?;
@@ -74,15 +78,18 @@ pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
         Ok(Member::new(id).with_weight(weight).with_zone(zone.clone()))
     };
     let read_id = |r: &mut Reader<'_>| r.fixed64("facts.open.id").map(NodeId);
+
     let current = RingMembers {
         number: reader.varint("facts.current.number")?,
         replicas: reader.small("facts.current.replicas")? as usize,
         members: reader.list("facts.current.members", 10, read_member)?,
     };
+
     let open = reader.option("facts.open", |r| {
         let proposer = read_id(r)?;
         let number = r.varint("facts.open.number")?;
         let replicas = r.small("facts.open.replicas")? as usize;
+
         let mut members: BTreeMap<NodeId, Member> = current
             .members
             .iter()
@@ -93,6 +100,7 @@ pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
         }
         let altered = r.list("facts.open.altered", 10, read_member)?;
         members.extend(altered.into_iter().map(|member| (member.id, member)));
+
         let members = members.into_values().collect();
         let removing = r.list("facts.open.removing", 8, read_id)?;
         Ok(Change {
@@ -105,6 +113,7 @@ pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
             removing,
         })
     })?;
+
     Ok(ClusterFacts {
         cluster_id,
         cluster_name,

@@ -25,7 +25,7 @@ impl DiscoveryBuilder {
     pub(super) fn new(cluster: String, name: String) -> Self {
         DiscoveryBuilder {
             config: Config {
-                // The least, since a datagram is lost with any of its IP fragments.
+                // The smallest allowed size, since a datagram is lost with any of its IP fragments.
                 max_message_bytes: 32 * 1024,
                 ..Config::new(cluster)
             },
@@ -83,12 +83,14 @@ impl DiscoveryBuilder {
         if let Some(address) = &self.advertised {
             check_address("advertised address (write it as host:port)", address)?;
         }
+
         let bound = Some(udp.address()).filter(|bound| !bound.ip().is_unspecified());
         let address = self.advertised.or(bound.map(|bound| bound.to_string()));
         let address = address.ok_or(Error::Config {
             field: "advertise",
             limit: "must be set for a socket on all interfaces",
         })?;
+
         let mut seeds = self.seeds.clone();
         seeds.retain(|seed| *seed != address && !is_socket(seed, udp.address()));
         let (generation, random) = time_and_randomness();
@@ -99,6 +101,7 @@ impl DiscoveryBuilder {
         if let Some(time) = self.forget_after {
             gossip.set_forget_after(time)?;
         }
+
         let (handle, gossiping) = udp.spawn(gossip)?;
         let renewing = tokio::spawn(renew_generation(handle.clone(), handle.events()));
         Ok(Discovery {
@@ -145,7 +148,7 @@ fn time_and_randomness() -> (u64, u64) {
 
 /// Overtakes an earlier start whose clock was ahead of this one's.
 async fn renew_generation(handle: GossipHandle, mut events: Receiver<Event>) {
-    // A refusal does not say by how much, so the step doubles from 1 s.
+    // A refusal does not say how far ahead the earlier start was, so the step doubles from 1 s.
     let mut step: u64 = 1_000_000;
     loop {
         let own = || handle.with(|gossip| gossip.local().generation);

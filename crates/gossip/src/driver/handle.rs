@@ -60,6 +60,7 @@ impl GossipHandle {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let result = work(&mut gossip);
+
         let mut happened = false;
         // The lock is held, so that events keep their order.
         while let Some(event) = gossip.poll_event() {
@@ -69,6 +70,7 @@ impl GossipHandle {
             // There may be no subscribers.
             let _ = self.shared.events.send(event);
         }
+
         if happened {
             self.shared.version.send_modify(|version| *version += 1);
             self.shared.changed.notify_one();

@@ -37,6 +37,7 @@ impl<T: GossipTransport> Rounds<T> {
     pub(super) async fn run(mut self) {
         let mut stop = self.handle.stop_requested();
         let mut next_round = Instant::now();
+
         loop {
             tokio::select! {
                 biased;
@@ -60,6 +61,7 @@ impl<T: GossipTransport> Rounds<T> {
                 () = self.handle.changed() => self.handle.publish(),
             }
         }
+
         self.announce_stop().await;
         self.handle.publish();
         self.handle.set_stopped();
@@ -77,6 +79,7 @@ impl<T: GossipTransport> Rounds<T> {
             outgoing.extend(std::iter::from_fn(|| gossip.poll_outgoing()));
             outgoing
         });
+
         for outgoing in outgoing {
             let to = outgoing.to.clone();
             let to_node = outgoing.to_node;
@@ -181,6 +184,7 @@ async fn send<T: GossipTransport>(
     if !matches!(sent, Ok(Ok(_))) {
         handle.counters().exchanges_failed.fetch_add(1, Relaxed);
     }
+
     let reason = match sent {
         Ok(Ok(answer)) => {
             if let Some(answer) = &answer {
@@ -200,6 +204,7 @@ async fn send<T: GossipTransport>(
         Ok(Err(TransportError::Unreachable { reason })) => reason,
         Err(_elapsed) => format!("no response within {EXCHANGE_MAX:?}"),
     };
+
     tracing::debug!(to, reason, "gossip exchange failed");
     handle.with(|gossip| {
         gossip.note_contact(to, Contact::Failed { reason });

@@ -68,8 +68,9 @@ impl Diagnosis {
         now: Instant,
     ) -> Option<Problem> {
         let restart = gossip.config().interval * RESTART_INTERVALS;
-        // A refusal is an answer.
+        // A refusal shows that a node answers, so the seeds do not count as silent.
         self.silent_at = Some(now + restart);
+
         let may_pass = match refusal {
             Refusal::LostMemory => self.renews_generation && gossip.local().generation < u64::MAX,
             Refusal::IdConflict => {
@@ -81,6 +82,7 @@ impl Diagnosis {
             }
             _ => false,
         };
+
         if may_pass || self.refusals.get(&address) == Some(&refusal) {
             return None;
         }
@@ -88,6 +90,7 @@ impl Diagnosis {
             self.refusals.pop_first();
         }
         self.refusals.insert(address.clone(), refusal);
+
         if refusal == Refusal::IdConflict {
             let name = gossip.local().profile.name.clone();
             return Some(Problem::NameInUse { name, address });

@@ -83,7 +83,7 @@ impl Hints {
         self.clock.now_ms()
     }
 
-    /// Since when something is held that is marked now, if the time is known.
+    /// Returns the time to store in a new hint; [`NO_TIME`] while the clock is not confirmed.
     fn since_ms(&self) -> u64 {
         self.clock.confirmed_ms().unwrap_or(NO_TIME)
     }

@@ -88,7 +88,7 @@ impl Base {
                 .filter(is_taken)
                 .map(|entry| (&entry.key, &entry.state));
             match self.store.join_all(some) {
-                // The deletes among the later entries make room.
+                // Go on despite a full disk: deletes among the later entries may make room.
                 Err(full @ dynamokv_storage::Error::DiskFull { .. }) => outcome = Err(full),
                 joined => newest = newest.max(joined?),
             }

@@ -40,10 +40,11 @@ pub(crate) fn hook_storage() {
 /// it leaves `work` to the caller.
 fn leave_runtime(work: &mut dyn FnMut()) {
     thread_local!(static IS_LOCAL_SET: Cell<bool> = const { Cell::new(false) });
-    // The panic below must not end the program.
+    // A `LocalSet` is detected by catching a panic, which is impossible if panics abort.
     if cfg!(panic = "abort") || !has_worker_threads() || IS_LOCAL_SET.get() {
         return;
     }
+
     let prefetches = PREFETCHES.load(Relaxed) + PREFETCHES_PER_WAIT;
     PREFETCHES.store(prefetches.min(PREFETCHES_MAX), Relaxed);
     let mut has_begun = false;
@@ -53,6 +54,7 @@ fn leave_runtime(work: &mut dyn FnMut()) {
             work();
         });
     }));
+
     match left {
         Ok(()) => {}
         Err(panic) if has_begun => resume_unwind(panic),
@@ -123,16 +125,17 @@ impl Blocking {
         }
     }
 
-    /// The real read reports any failure.
+    /// Reads a record into the caches. A failure is ignored, since the real read reports it.
     async fn fetch(&self, store: Arc<ObjectStore>, key: ObjectKey) {
-        // No queue: the request is not yet counted as in progress.
+        // Without a free thread the prefetch is skipped. The request does not count as in progress
+        // yet, so nothing would limit a queue here.
         let Ok(thread) = PREFETCH_THREADS.try_acquire() else {
             return;
         };
         let job = self.jobs.as_ref().map(watch::Sender::subscribe);
         let read = spawn_blocking(move || {
             let _ = store.get(&key);
-            // The store first: the end of the job tells that it is released.
+            // The store is dropped before the job, whose end promises that the store is released.
             drop((store, job, thread));
         });
         let _ = read.await;

@@ -29,7 +29,8 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
         Some(FolderKind::Rocksdb) => open_rocksdb(config, families),
         Some(FolderKind::Log) => {
             LogEngine::open(&config.data_dir, families, &LogOptions::default()).map(|engine| {
-                // The other half is for its writes, and for connections to other nodes.
+                // The engine reads through half of the descriptors for tables. The other half is
+                // for its writes, and for connections to other nodes.
                 let files = OpenFiles::now(config).tables;
                 engine.limit_open_files(files.map_or(LOG_FILES_MAX, |files| files as usize / 2));
                 Arc::new(engine) as Arc<dyn Engine>
@@ -54,6 +55,7 @@ fn on_disk(config: &NodeConfig) -> Result<Option<FolderKind>, Error> {
     } else {
         FolderKind::Log
     };
+
     match (asked_for, found) {
         (Some(asked_for), Some(found)) if asked_for != found => {
             let folder = config.data_dir.display();

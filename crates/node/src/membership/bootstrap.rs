@@ -114,6 +114,7 @@ impl Plan {
         if !config.founds() || config.replace.is_some() {
             return Ok(Self::Join);
         }
+
         let others: Vec<String> = config
             .seeds
             .iter()
@@ -123,6 +124,7 @@ impl Plan {
         if let Some(first) = config.seeds.first().filter(|first| *first != address) {
             return Ok(Self::ByOther(first.clone()));
         }
+
         let facts = ClusterFacts::bootstrap(
             random_seed.rotate_left(32).max(1),
             &config.cluster,

@@ -73,7 +73,7 @@ pub(super) fn spawn(
     let mut spawn = |name, rules, mut start: Start| {
         let cluster = Arc::clone(&core.cluster);
         let problems = Arc::clone(&core.problems);
-        let worker = Arc::new(Worker::new((name, rules), cluster, problems));
+        let worker = Arc::new(Worker::new(name, rules, cluster, problems));
         service.workers.lock().push(Arc::clone(&worker));
         let node = Arc::clone(service);
         let stop_reason = stop_reason.clone();
@@ -134,7 +134,7 @@ pub(super) fn spawn(
             keyspace_creation::run(&n.core, &n.core.metadata, &n.core.registers, &w);
         "register catch-up", MEMBER: catch_up::run(&n.core.registers, &w);
         "register sweep", MEMBER: sweep::run(&n.core.registers, &w);
-        "activity", LOCAL: activity::run(&n.core, &n.activity, (&n.gate.requests, &n.hints), &w);
+        "activity", LOCAL: activity::run(&n.core, &n.activity, &n.gate.requests, &n.hints, &w);
         "survey", LOCAL:
             activity::survey::run(&n.core, &n.activity.survey, &n.core.metadata.quotas, &w);
     }

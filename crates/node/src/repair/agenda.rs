@@ -1,4 +1,4 @@
-//! The tombstones that their collection will look at soon, in the order of these times.
+//! The queue of the tombstones whose next step of garbage collection is due soon, by due time.
 //!
 //! It is only in memory. What it lacks is found again in the store's index of tombstones.
 

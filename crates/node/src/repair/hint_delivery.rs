@@ -42,14 +42,20 @@ pub(crate) async fn run(
         min: settings.delivery.backoff_min,
         max: settings.delivery.backoff_max,
     };
-    let of = (Kind::Hints, "hints for");
-    let retries = Mutex::new(Retries::new(of, pauses, &base.problems));
+    let retries = Mutex::new(Retries::new(
+        Kind::Hints,
+        "hints for",
+        pauses,
+        &base.problems,
+    ));
     let mut delivery = Delivery::new(settings.delivery.clone());
     let mut reachable = BTreeSet::new();
     let mut jobs = FuturesUnordered::new();
     let mut changes = base.cluster.changes();
     let ages_every = AGES_EVERY_MAX.min(settings.age_max / 4);
+
     loop {
+        // Tell the scheduler of new hints, and of targets that have come or gone.
         hints
             .take_marked()
             .into_iter()
@@ -57,6 +63,8 @@ pub(crate) async fn run(
         for back in update_targets(&mut delivery, &mut reachable, base, hints, settings.age_max) {
             retries.lock().forget(back);
         }
+
+        // Start the batches that are due.
         let now = Instant::now();
         while let Some(job) = delivery.poll(now.into_std()) {
             jobs.push(
@@ -64,6 +72,8 @@ pub(crate) async fn run(
                     .run(deliver(base, hints, &settings, &retries, job)),
             );
         }
+
+        // Wait for the end of a batch, or for a reason to schedule again.
         let wakeup = delivery.next_wakeup(now.into_std());
         let _idle = jobs.is_empty().then(|| worker.resting());
         tokio::select! {
@@ -162,6 +172,7 @@ async fn try_deliver(
         bytes: settings.delivery.batch_bytes,
         held_before_ms: None,
     };
+
     let (guard, view) = base.coordinator.begin();
     let is_member = view.has_member(target);
     if !is_member || view.live.contains(&target) {
@@ -170,8 +181,7 @@ async fn try_deliver(
             None => BTreeSet::new(),
         };
         let recipients = |token| without_gone(recipients(&view, target, token), target, &gone);
-        let delivered =
-            deliver_page(base, hints, &view, retries, (&job, &limits), recipients).await;
+        let delivered = deliver_page(base, hints, &view, retries, &job, &limits, recipients).await;
         let taken = |delivered: &Delivered| delivered.released > 0 || delivered.left == 0;
         let is_aged = || is_aged(base, hints, target, settings.age_max);
         if delivered.as_ref().is_ok_and(taken) || !is_member || !is_aged() {
@@ -179,13 +189,15 @@ async fn try_deliver(
         }
     }
     drop(guard);
+
+    // The target takes nothing: hand its expired hints to the other owners.
     let (_guard, view) = base.coordinator.begin();
     let limits = PageLimits {
         held_before_ms: Some(aged_before_ms(base, settings.age_max)),
         ..limits
     };
     let others = |token| others(&view, target, token, base.write_quorum().get());
-    deliver_page(base, hints, &view, retries, (&job, &limits), others).await
+    deliver_page(base, hints, &view, retries, &job, &limits, others).await
 }
 
 async fn deliver_page(
@@ -193,7 +205,8 @@ async fn deliver_page(
     hints: &Hints,
     view: &View,
     retries: &Mutex<Retries>,
-    (job, limits): (&DeliveryJob, &PageLimits),
+    job: &DeliveryJob,
+    limits: &PageLimits,
     recipients: impl Fn(Token) -> Vec<NodeId>,
 ) -> Result<Delivered, crate::Error> {
     let HintPage { page, pending } = hints.batch(job, limits)?;
@@ -211,9 +224,9 @@ async fn deliver_page(
 /// the target is a current owner, also the nodes that gain the key in the next ring, since they may
 /// copy the key from the target. If the target no longer owns the key, all owners.
 ///
-/// Nobody copies from a node that gains the key itself. Its hints must not wait for another such
-/// node: while they exist it does not get the whole partition, so the change cannot end, and until
-/// then a lost node cannot be removed.
+/// If the target itself gains the key, no node copies from it, and its hints must not wait for
+/// another new owner. The target's transfer ends only after its hints, so a dead new owner would
+/// block the change, and could not be removed before the change has ended.
 fn recipients(view: &View, target: NodeId, token: Token) -> Vec<NodeId> {
     let sets = view.write_sets(token);
     let mut recipients = Vec::new();

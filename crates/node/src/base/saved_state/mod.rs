@@ -198,6 +198,8 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
         let bytes = store.meta_get(name)?.unwrap_or_default();
         String::from_utf8(bytes.to_vec()).map_err(|_| Error::BadMemory { entry: name })
     };
+
+    // Refuse a data directory that an earlier run has marked as unusable.
     let why = text(STALE)?;
     if !why.is_empty() {
         return Err(Error::OlderDisk { why });
@@ -211,6 +213,7 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
         let cluster = facts.cluster_name.clone();
         return Err(Error::SecondCluster { cluster, address });
     }
+
     let mark = Some(text(MARK)?).filter(|mark| !mark.is_empty());
     Ok(SavedMembership {
         facts,
@@ -219,11 +222,11 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
             .transpose()
             .map_err(|_| Error::BadMemory { entry: MARK })?,
         removals: text(REMOVALS)?,
-        nodes: nodes_from_text([
+        nodes: nodes_from_text(
             &text(nodes::ADDRESSES)?,
             &text(nodes::NODES)?,
             &text(nodes::PROCESSES)?,
-        ])
+        )
         .ok_or(Error::BadMemory {
             entry: nodes::ADDRESSES,
         })?,
@@ -337,7 +340,7 @@ pub(crate) fn save_restored_cluster(
     ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
     stage_nodes(&mut batch, &BTreeMap::new());
     ObjectStore::stage_meta(&mut batch, REFILL, "");
-    // The snapshots of the members are of different moments.
+    // The members took their snapshots at different moments, so each may lack votes.
     stage_lost_votes(&mut batch);
     store.write(batch)?;
     // `meta_put` syncs, and so makes the batch before it durable as well.
@@ -526,6 +529,7 @@ pub(crate) async fn save(
     if new.leaving && !old.leaving {
         ObjectStore::stage_meta(&mut batch, LEAVING, "yes");
     }
+
     if batch.is_empty() {
         return Ok(());
     }

@@ -41,7 +41,9 @@ fn texts(nodes: &BTreeMap<NodeId, KnownNode>) -> [String; 3] {
 
 /// Decodes the texts. Nodes saved by commit 79a60c5 have an address only.
 pub(super) fn nodes_from_text(
-    [addresses, rest, processes]: [&str; 3],
+    addresses: &str,
+    rest: &str,
+    processes: &str,
 ) -> Option<BTreeMap<NodeId, KnownNode>> {
     let address = |line: &str| {
         let (id, address) = line.split_once(' ')?;
@@ -58,6 +60,7 @@ pub(super) fn nodes_from_text(
     };
     let mut nodes: BTreeMap<NodeId, KnownNode> =
         addresses.lines().map(address).collect::<Option<_>>()?;
+
     for line in rest.lines() {
         let mut fields = line.splitn(4, ' ');
         if let Some(node) = nodes.get_mut(&fields.next()?.parse().ok()?) {
@@ -66,6 +69,7 @@ pub(super) fn nodes_from_text(
             node.name = fields.next()?.to_owned();
         }
     }
+
     for line in processes.lines() {
         let mut fields = line.split(' ');
         let id = fields.next()?;
@@ -119,19 +123,19 @@ mod tests {
         fn saved_nodes_are_loaded_unchanged(nodes in prop::collection::vec(node(), 0..9)) {
             let nodes: BTreeMap<_, _> = nodes.into_iter().map(|node| (node.id, node)).collect();
             let [addresses, rest, processes] = texts(&nodes);
-            let loaded = nodes_from_text([&addresses, &rest, &processes]);
+            let loaded = nodes_from_text(&addresses, &rest, &processes);
             prop_assert_eq!(loaded, Some(nodes.clone()));
             // Commit 79a60c5 keeps only the addresses up to date.
-            let earlier = nodes_from_text([&addresses, "", ""]);
+            let earlier = nodes_from_text(&addresses, "", "");
             prop_assert_eq!(earlier.map(|earlier| earlier.len()), Some(nodes.len()));
         }
     }
 
     #[test]
     fn an_invalid_list_of_nodes_is_detected() {
-        assert_eq!(nodes_from_text(["x", "", ""]), None);
+        assert_eq!(nodes_from_text("x", "", ""), None);
         assert_eq!(
-            nodes_from_text(["0000000000000001 a:1", "0000000000000001 x", ""]),
+            nodes_from_text("0000000000000001 a:1", "0000000000000001 x", ""),
             None
         );
     }

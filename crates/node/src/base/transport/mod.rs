@@ -20,7 +20,8 @@ pub(crate) use erased::DynTransport;
 
 /// Transfers data between nodes: hints, tombstones, partitions and the catalog.
 pub trait HandoverTransport: Send + Sync + 'static {
-    /// Sends hints and other data that this node does not own to `to`. Returns for each whether it has the entry, synced.
+    /// Sends hints and other data that this node does not own to `to`. Returns for each whether it
+    /// has the entry, synced.
     fn send_hints(
         &self,
         to: NodeId,

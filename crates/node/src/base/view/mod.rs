@@ -106,6 +106,7 @@ impl ViewPublisher {
             forgotten: Arc::new(forgotten),
         };
         let view = gossip.with(|gossip| snapshot(me, gossip, &inputs, 0));
+
         Ok(Self {
             me,
             quorums,
@@ -203,8 +204,9 @@ impl ViewPublisher {
                     }
                 }
             }
-            // A node knows when it becomes a member. If this one does not, its disk was emptied
-            // since.
+
+            // A node saves the facts before it becomes a member. If the first facts that it gets
+            // already list it, its disk was emptied since.
             if was_unknown && facts.is_some_and(|facts| facts.current.contains(self.me)) {
                 tracing::warn!(
                     "data directory of a member was emptied: all partitions are refilled"
@@ -213,12 +215,14 @@ impl ViewPublisher {
             }
             snapshot(self.me, gossip, &inputs, old.phase)
         });
+
         let phase = view.phase;
         let recovering = if view.forgotten.is_empty() { "" } else { "1" };
         // The value is short and the key exists from the start, so this cannot fail.
         let _ = self
             .gossip
             .with(|gossip| gossip.set_kv(KEY_RECOVERING, recovering));
+
         let before = self.names.borrow().clone();
         let names = self.gossip.with(|gossip| names_in(gossip, &before));
         self.names.send_replace(names);
@@ -307,6 +311,7 @@ fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> Vie
     let stage = open.and_then(|open| mark.and_then(|mark| mark.stage_of(open)));
     let number = facts.map_or(0, |facts| facts.current.number);
     let open_number = open.map_or(number, |open| open.number);
+
     let in_a_ring = |id: &NodeId| {
         rings.current.contains(*id) || rings.next.as_ref().is_some_and(|next| next.contains(*id))
     };
@@ -321,6 +326,7 @@ fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> Vie
         .next
         .as_ref()
         .map(|next| Arc::clone(next) as Arc<dyn Placement>);
+
     View {
         me,
         current: Arc::clone(&rings.current) as Arc<dyn Placement>,

@@ -2,7 +2,7 @@
 //! in quarantine, and what operators see of them.
 //!
 //! A worker is a loop of rounds that is handed its [`Worker`]. It calls [`Worker::rest`] after each
-//! round, and returns an error to be started again. `node/tasks.rs` lists all of them.
+//! round, and returns an error to be started again. `process/tasks.rs` lists all of them.
 
 mod status;
 #[cfg(test)]
@@ -43,7 +43,8 @@ const PROBLEM_FROM: u32 = 2;
 /// Work that is overdue by this much is not paced: a worker must keep up with the clients.
 const BEHIND: Duration = Duration::from_secs(20);
 /// Shortest and longest pause after a paced step.
-const PACE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
+const PACE_MIN: Duration = Duration::from_millis(2);
+const PACE_MAX: Duration = Duration::from_millis(250);
 
 /// How a worker is run.
 #[derive(Debug, Clone, Copy)]
@@ -67,7 +68,8 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) fn new(
-        (name, rules): (&'static str, Rules),
+        name: &'static str,
+        rules: Rules,
         cluster: Arc<ViewPublisher>,
         problems: Arc<Problems>,
     ) -> Self {
@@ -152,11 +154,11 @@ impl Worker {
         sleep(pause).await;
     }
 
-    /// Waits for as long as the step has taken that `began` then, so that a burst of work leaves
-    /// half of the time to requests. `overdue` is how late the step was.
+    /// Pauses for as long as the step has taken since `began`, so that a burst of work leaves half
+    /// of the time to requests. `overdue` is how late the step was.
     pub(crate) async fn pace(&self, began: Instant, overdue: Duration) {
         if overdue < BEHIND {
-            self.pause(began.elapsed().clamp(PACE.0, PACE.1)).await;
+            self.pause(began.elapsed().clamp(PACE_MIN, PACE_MAX)).await;
         } else {
             tokio::task::yield_now().await;
         }

@@ -25,7 +25,8 @@ fn worker(is_critical: bool) -> Arc<Worker> {
         may_block: true,
     };
     Arc::new(Worker::new(
-        ("test", rules),
+        "test",
+        rules,
         Arc::new(cluster),
         Arc::default(),
     ))

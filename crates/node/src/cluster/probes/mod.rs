@@ -18,7 +18,8 @@ use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::Question;
 use crate::local::problems::Kind;
 
-/// An operator may set `slow-ms` below the time of a healthy sync, to hedge reads early.
+/// Least patience of a probe. An operator may set `slow-ms` below the time of a healthy sync, to
+/// hedge reads early.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 
 /// Returns the time that a probe allows for the disk, and again for the network.

@@ -58,7 +58,8 @@ impl SelfTest {
     }
 }
 
-/// A disk that is full or fails delays no request, and has its own kinds of problems.
+/// Returns whether a test write takes too long. Its failure does not count: a disk that is full or
+/// fails delays no request, and has its own kinds of problems.
 async fn is_write_slow(base: &Base) -> bool {
     let store = &base.store;
     let write = base.blocking.run(async {

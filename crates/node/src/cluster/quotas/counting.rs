@@ -22,8 +22,9 @@ use crate::base::workers::Worker;
 const STEP_BYTES: usize = 1 << 20;
 const OVERHEAD_BYTES: usize = 1 << 10;
 
-/// Brings the tallies in line with the partitions that this node owns. O(partitions) for each
-/// new tally, or for all if these have changed since `counted_under`; and O(data) of new partitions.
+/// Brings the tallies in line with the partitions that this node owns. `counted_under` is the view
+/// of the last call. Costs O(partitions) for each incomplete tally, or for every tally if the ring
+/// has changed, and O(data) of the partitions that are counted.
 pub(super) async fn count_owned(
     base: &Base,
     quotas: &Quotas,
@@ -33,7 +34,9 @@ pub(super) async fn count_owned(
     let all = quotas.tallies.load_full();
     let view = base.cluster.view();
     let before = counted_under.replace(Arc::clone(&view));
-    // Between two changes a partition may have been lost and deleted, which no tally follows.
+
+    // Under a ring that this worker has missed, a partition may have been given away, deleted and
+    // gained again. No tally sees such a deletion, so all is counted anew.
     let has_missed_ring = before
         .as_ref()
         .is_some_and(|before| view.fence.number > before.fence.number + 1);
@@ -46,6 +49,8 @@ pub(super) async fn count_owned(
     if tallies.is_empty() {
         return Ok(());
     }
+
+    // Drop the partitions that no longer count, and find those that are not counted yet.
     let mut missing = Vec::new();
     for id in view.current.partition_ids() {
         let range = view.current.range_of(id);
@@ -62,6 +67,8 @@ pub(super) async fn count_owned(
         }
     }
     missing.dedup();
+
+    // Count the missing partitions.
     let mut reader = Reader::new(base, worker);
     for (done, &range) in missing.iter().enumerate() {
         // The tallies follow all changes from the moment of the reader's snapshot.
@@ -81,6 +88,7 @@ pub(super) async fn count_owned(
         counted?;
         worker.progress(done + 1, missing.len(), "partitions");
     }
+
     for tally in tallies.values() {
         tally.lock().set_complete(true);
     }
@@ -122,10 +130,12 @@ impl<'a> Reader<'a> {
         let mut sums = BTreeMap::<Keyspace, Usage>::new();
         let snapshot = self.store.snapshot();
         self.step_bytes += OVERHEAD_BYTES;
+
         for linearizable in [false, true] {
             let mut after = None;
             loop {
                 self.pause_after_step().await;
+
                 let from = after.take();
                 let began = Instant::now();
                 let visit = |key: ObjectKey, usage, bytes| {
@@ -138,6 +148,7 @@ impl<'a> Reader<'a> {
                     after = Some(key);
                     ControlFlow::Break(())
                 };
+
                 if linearizable {
                     walk_linearizable(self.store, range, from.as_ref(), visit)?;
                 } else {

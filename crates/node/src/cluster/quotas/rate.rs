@@ -71,8 +71,9 @@ impl Rate {
         true
     }
 
-    /// Takes this node's part anew, and returns the requests a second since the last round. More
-    /// than the limit would tell the others nothing, and change the report in every round.
+    /// Computes this node's share of the limit anew, and returns its requests a second since the
+    /// last round, capped at the limit. A higher number would tell the others nothing, and change
+    /// the report in every round.
     pub(super) fn next_round(&mut self, others: &[UsageReport], now: Instant) -> u64 {
         self.allowance = UsageReport::allowance(self.limit.get(), others);
         let elapsed = now.saturating_duration_since(self.asked_since);

@@ -33,7 +33,8 @@ impl Tally {
         self.partitions.contains_key(&partition.last)
     }
 
-    /// Begins to follow the changes of a missing partition. What it has so far must come as one more.
+    /// Begins to follow the changes of a partition, from zero. The caller adds its existing data by
+    /// [`change`](Self::change).
     pub(super) fn insert(&mut self, partition: TokenRange) {
         self.partitions
             .insert(partition.last, (partition.first, Usage::default()));
@@ -119,7 +120,7 @@ impl Tally {
 }
 
 fn total(reports: &[UsageReport]) -> Option<Usage> {
-    // Far from an overflow, whatever a report says.
+    // The bound keeps later sums from overflowing, whatever a peer reports.
     let bounded = |number: u64| number.min(1 << 60) as i64;
     UsageReport::total(reports).map(|(keys, bytes)| Usage {
         keys: bounded(keys),

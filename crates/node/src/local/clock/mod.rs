@@ -150,12 +150,15 @@ impl Clock {
         let mut history = self.history.lock();
         let machine_ms = self.machine_ms();
         let at = Instant::now();
+
         let reading = |time, basis| Reading {
             time,
             basis,
             machine_ms,
             at,
         };
+
+        // Reuse a recent reading, unless the clock of the machine has jumped since.
         if let Some(last) = history.agreed.filter(|_| !history.is_outdated)
             && let Some(since_ms) = machine_ms.checked_sub(last.machine_ms)
             && since_ms < SHARED_FOR_MS
@@ -168,6 +171,8 @@ impl Clock {
             time.latest_ms = time.latest_ms.saturating_add(rounding_ms);
             return reading(time, Basis::Majority);
         }
+
+        // Compare with the clocks of the other members.
         let (mut time, is_alone) = self.gossip.with(|gossip| {
             let members = gossip.facts().map(|facts| facts.current.members.len());
             let time = gossip.cluster_time(at.into_std(), machine_ms);
@@ -182,6 +187,8 @@ impl Clock {
             time.earliest_ms = time.now_ms;
             time.latest_ms = time.now_ms;
         }
+
+        // Decide what the time rests on. Only the reading of a majority is kept for later.
         history.is_outdated = true;
         if time.heard == 1 && !is_alone {
             return reading(time, Basis::Unheard);
@@ -192,6 +199,7 @@ impl Clock {
                 None => reading(time, Basis::Disputed),
             };
         }
+
         let agreed = reading(time, Basis::Majority);
         self.adopt(&mut history, agreed);
         agreed

@@ -19,6 +19,7 @@ impl Settings for NodeConfig {
         self.redis()?;
         let secured = self.security().check();
         secured.map_err(|(key, reason)| ConfigError::new(key, reason))?;
+
         let replicas = self.copies();
         let hard = self.siblings_hard;
         // A node that joins does not know the number of replicas yet.
@@ -26,6 +27,7 @@ impl Settings for NodeConfig {
         let timeout_max_s = dynamokv_coordinator::Config::default()
             .timeout_max
             .as_secs();
+
         let rules = [
             (
                 "partitions",
@@ -89,6 +91,7 @@ impl Settings for NodeConfig {
                 "serves a single node without a cluster, and excludes `bootstrap`, `single` and `seeds`".to_owned(),
             ),
         ];
+
         match rules.into_iter().find(|(_, holds, _)| !holds) {
             Some((key, _, reason)) => Err(ConfigError::new(key, reason)),
             None => Ok(()),

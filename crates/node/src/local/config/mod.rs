@@ -438,7 +438,7 @@ impl NodeConfig {
         }
     }
 
-    /// Limits of the HTTP port for keys.
+    /// Settings of the Redis port.
     pub(crate) fn redis(&self) -> Result<dynamokv_redis::Config, ConfigError> {
         let config = dynamokv_redis::Config::new(&self.redis_databases);
         let mut config =
@@ -449,6 +449,7 @@ impl NodeConfig {
         Ok(config)
     }
 
+    /// Limits of the HTTP port for keys.
     pub(crate) fn http(&self) -> dynamokv_http::Limits {
         dynamokv_http::Limits {
             value_bytes_max: self.value_bytes_max,

@@ -32,7 +32,8 @@ enum Level {
 /// Percent of the limit from which on a level holds.
 type Thresholds = &'static [(Level, u64)];
 
-/// The rest is for requests, caches that are not full yet, scans, and the next start.
+/// Thresholds for an engine that keeps its keys in memory. The rest of the limit is for requests,
+/// caches that are not full yet, scans, and the next start.
 const KEYS_IN_MEMORY: Thresholds = &[(Level::Low, 65), (Level::Full, 75), (Level::Exhausted, 90)];
 /// The memory of RocksDB does not grow with its keys, so it may be most of the limit.
 const KEYS_ON_DISK: Thresholds = &[(Level::Low, 85), (Level::Full, 95)];
@@ -63,7 +64,7 @@ pub(crate) struct MemoryLimit {
 #[derive(Clone, Copy, Default)]
 struct State {
     level: Level,
-    /// Of the limit that is closest.
+    /// The reading of the limit that is closest to being reached.
     reading: Option<Reading>,
 }
 
@@ -140,6 +141,8 @@ impl MemoryLimit {
         let Some(mut peak) = self.peak.try_lock() else {
             return;
         };
+
+        // Find the limit that is closest to being reached.
         let readings = self.system.read();
         let has_index = self.thresholds == KEYS_IN_MEMORY && !readings.is_empty();
         let statistics = has_index.then(|| self.engine.statistics().ok().flatten());
@@ -147,6 +150,8 @@ impl MemoryLimit {
         let reserve = has_index.then(|| engine_bytes.unwrap_or(MAPPED_RESERVE));
         let percent = |reading| percent(reading, reserve.unwrap_or(0));
         let reading = readings.into_iter().max_by_key(|reading| percent(*reading));
+
+        // Derive the level. Memory that the index has freed counts as available.
         let before = self.state.lock().level;
         let level_of = |reading| self.level(percent(reading), before);
         let level = reading.map_or(Level::Enough, |reading| {
@@ -161,6 +166,7 @@ impl MemoryLimit {
                 (level, _) => level,
             }
         });
+
         *self.state.lock() = State { level, reading };
         let allowance = reading.map_or(UNLIMITED_ALLOWANCE, |reading| reading.limit / 100);
         self.allowance.store(allowance as i64, Ordering::Relaxed);

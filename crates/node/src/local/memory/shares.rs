@@ -81,5 +81,5 @@ impl NodeConfig {
     }
 }
 
-/// With its share of the index.
+/// Memory of one write in the idempotency cache, with its share of the index.
 const IDEMPOTENCY_RECORD_BYTES: usize = 112;

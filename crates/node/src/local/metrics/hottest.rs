@@ -40,7 +40,8 @@ impl Hottest {
     pub(crate) fn note(&self, keyspace: &str, key: &[u8]) {
         let seen = self.seen.fetch_add(1, Relaxed);
         let weight = (seen % PERIOD / TAKEN + 1).next_power_of_two();
-        // By a hash, since clients repeat patterns of keys.
+        // A hash chooses the sample. Taking every n-th request would miss keys of clients that
+        // repeat a pattern.
         if xxh3_64(&seen.to_le_bytes()) & (weight - 1) == 0 {
             self.add(keyspace, key, weight as f64);
         }
@@ -50,7 +51,8 @@ impl Hottest {
         let hash = xxh3_64_with_seed(key, xxh3_64(keyspace.as_bytes()));
         let mut entries = self.entries.lock();
         entries.resize_with(KEYS, Entry::default);
-        // The bits of positive floats are in their order, and are compared sooner.
+        // Take the key's entry, or else the one with the lowest count. Positive floats have the
+        // order of their bits, which are faster to compare.
         let rank = |entry: &&mut Entry| (entry.hash != hash, entry.count.to_bits());
         let Some(entry) = entries.iter_mut().min_by_key(rank) else {
             return;

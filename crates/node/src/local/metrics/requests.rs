@@ -145,7 +145,8 @@ const REASONS: [&str; 5] = [
 ];
 const MISSING: [&str; 3] = ["down", "silent", "failed"];
 
-/// Requests are counted before they are checked. Beyond this, they are invalid.
+/// Longest key that is tracked. Requests are counted before they are checked; a longer key is
+/// invalid.
 const HOT_BYTES_MAX: usize = dynamokv_storage::KEY_BYTES_MAX + 64;
 
 const SIBLINGS: [u64; 9] = [0, 1, 2, 4, 8, 16, 32, 64, 256];

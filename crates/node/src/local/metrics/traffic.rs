@@ -19,7 +19,7 @@ use super::catalogue as metric;
 const LABELS_MAX: usize = 100;
 /// The label of all others.
 const OTHERS: &str = "*";
-/// Far more than labels, so that a search soon meets an empty one.
+/// Size of the hash table: far more than the labels, so that a search soon meets an empty slot.
 const SLOTS: usize = 255;
 
 /// The counters of all keyspaces. Finding those of a request takes no lock.

@@ -3,7 +3,7 @@
 /// Tries batches, and splits those that fail in halves until the failing item is alone. As an
 /// iterator it returns the next batch to try; the caller reports each outcome.
 pub(crate) struct Bisection<'a, I> {
-    /// In reverse order.
+    /// The batches that are still to try, the next one last.
     left: Vec<&'a [I]>,
     /// Whether the previous batch was a single item and failed.
     has_failed: bool,

@@ -273,7 +273,7 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = self.what();
-        // Omitted if the description names it already, or if it is empty.
+        // The subject is omitted if the description names it already, or if it is empty.
         let subject = Some(&self.label).filter(|_| !self.kind.what().contains("NODE"));
         let details = subject.into_iter().chain([&self.reason]);
         let details: Vec<&str> = details
@@ -369,7 +369,7 @@ impl Problems {
         let reported = known
             .iter()
             .filter(|((kind, _), known)| self.is_due(*kind, known));
-        reported.map(|entry| self.show(entry)).collect()
+        reported.map(|(key, known)| self.show(key, known)).collect()
     }
 
     /// Returns the problems that make this node not ready, without a grace time.
@@ -378,7 +378,7 @@ impl Problems {
         let reasons = known
             .iter()
             .filter(|((kind, _), _)| kind.effect() == Effect::NotReady);
-        reasons.map(|entry| self.show(entry)).collect()
+        reasons.map(|(key, known)| self.show(key, known)).collect()
     }
 
     /// Logs the problems that are reported for the first time, with the names of their keys.
@@ -389,7 +389,7 @@ impl Problems {
                 known.is_logged = true;
                 let problem = Problem {
                     reason: self.named(&known.reason),
-                    ..self.show((key, &*known))
+                    ..self.show(key, known)
                 };
                 tracing::warn!(problem = key.0.name(), help = problem.help(), "{problem}");
             }
@@ -407,7 +407,8 @@ impl Problems {
         }
     }
 
-    fn show(&self, ((kind, subject), known): (&(Kind, String), &Known)) -> Problem {
+    fn show(&self, key: &(Kind, String), known: &Known) -> Problem {
+        let (kind, subject) = key;
         Problem {
             kind: *kind,
             subject: subject.clone(),

@@ -45,7 +45,8 @@ struct Failure {
 
 impl Retries {
     pub(crate) fn new(
-        (kind, of): (Kind, &'static str),
+        kind: Kind,
+        of: &'static str,
         pauses: Backoff,
         problems: &Arc<Problems>,
     ) -> Self {
@@ -131,7 +132,7 @@ impl Retries {
     }
 
     fn find(&self, subject: impl Display, item: impl Display) -> Option<&Failure> {
-        // The usual case.
+        // Usually nothing has failed, and no name needs formatting.
         if self.subjects.is_empty() {
             return None;
         }
@@ -177,7 +178,6 @@ mod tests {
 
     use super::*;
 
-    const HINTS: (Kind, &str) = (Kind::Hints, "hints for");
     const PAUSES: Backoff = Backoff {
         min: Duration::from_secs(1),
         max: Duration::from_secs(3),
@@ -192,7 +192,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failed_item_waits_longer_each_time_and_delays_no_other() {
         let problems = Arc::default();
-        let mut retries = Retries::new(HINTS, PAUSES, &problems);
+        let mut retries = Retries::new(Kind::Hints, "hints for", PAUSES, &problems);
         for pause in [1, 2, 3, 3] {
             assert!(retries.is_due("n2", "k"));
             retries.failed("n2", "k", "too large");
@@ -210,7 +210,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_subject_is_a_problem_while_one_of_its_items_keeps_failing() {
         let problems = Arc::default();
-        let mut retries = Retries::new(HINTS, PAUSES, &problems);
+        let mut retries = Retries::new(Kind::Hints, "hints for", PAUSES, &problems);
         retries.failed("n2", "a", "busy");
         retries.failed("n2", "k", "busy");
         assert_eq!(told(&problems), [""; 0], "it may work the next time");

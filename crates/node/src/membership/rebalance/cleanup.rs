@@ -42,8 +42,12 @@ pub(crate) async fn run(
     registers: &Registers,
     worker: &Worker,
 ) -> Ended {
-    let of = (Kind::Strays, "unowned data for");
-    let retries = Mutex::new(Retries::new(of, PAUSES, &base.problems));
+    let retries = Mutex::new(Retries::new(
+        Kind::Strays,
+        "unowned data for",
+        PAUSES,
+        &base.problems,
+    ));
     let mut changes = base.cluster.changes();
     let mut done_for = None;
 

@@ -82,8 +82,7 @@ pub(crate) async fn run(
         min: config.backoff_min,
         max: config.backoff_max,
     };
-    let of = (Kind::Transfers, "transfer from");
-    let mut retries = Retries::new(of, pauses, &base.problems);
+    let mut retries = Retries::new(Kind::Transfers, "transfer from", pauses, &base.problems);
 
     // Each fetch is a task of its own, so that pages are merged on all threads of the runtime.
     let mut fetches: JoinSet<Fetched> = JoinSet::new();

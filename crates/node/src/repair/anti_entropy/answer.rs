@@ -37,6 +37,7 @@ pub(crate) async fn answer(
             });
             Ok(ExchangeResponse::Sums(known.collect()))
         }
+
         ExchangeRequest::List(listing) => {
             for range in listing.ranges().iter() {
                 check_may_answer(part, view, range)?;
@@ -105,6 +106,7 @@ fn difference(part: &AntiEntropy, listing: &Listing) -> Result<Difference<Entry>
             listing.bytes_max()
         )));
     }
+
     let moment = part.store.snapshot();
     let mut matching = ListingDiff::new(listing);
     let mut full = false;
@@ -128,6 +130,7 @@ fn difference(part: &AntiEntropy, listing: &Listing) -> Result<Difference<Entry>
             break;
         }
     }
+
     let difference = matching.finish();
     if difference.entries.is_empty() && difference.wanted.is_empty() && !has_items {
         // The hash of a leaf differs although no key does: it does not match the disk, or the

@@ -16,14 +16,14 @@ use dynamokv_storage::{ItemRange, ObjectKey, ScannedRecord, State, StateHash, Wr
 
 use super::comparison_stats::TransferCounts;
 use super::join;
-use super::peer::{ANSWER_TIMEOUT, Peer, unexpected_response};
+use super::peer::{ANSWER_TIMEOUT, ExchangePeer, unexpected_response};
 use super::repair::messages;
 
 /// Limits of a page.
 const PAGE_ITEMS: usize = 1_000;
 const PAGE_BYTES: usize = 1 << 20;
 
-impl Peer<'_> {
+impl ExchangePeer<'_> {
     /// Compares a page of the items of the partition key of `item`, and sends both sides what they
     /// lack. Returns what was sent, the last local write, and the rest of the range.
     pub(super) async fn repair_items(
@@ -45,6 +45,7 @@ impl Peer<'_> {
             known: own.values().map(|record| record.hash).collect(),
             repair: true,
         };
+
         self.check_fence()?;
         let fence = self.view.fence;
         let theirs = part
@@ -53,6 +54,8 @@ impl Peer<'_> {
         let theirs = theirs.await;
         part.coordinator.report(self.id, &theirs);
         let theirs = theirs?;
+
+        // The peer's page may end before this node's. Only what both pages cover is compared.
         let rest = match theirs.items.last() {
             Some(last) if theirs.more => Some(range.behind(&last.sort)),
             _ => rest,
@@ -60,6 +63,7 @@ impl Peer<'_> {
         let mut missing_there = own;
         missing_there.retain(|sort, _| rest.as_ref().is_none_or(|rest| !rest.contains(sort)));
 
+        // Pull the items that differ.
         let mut moved = TransferCounts::default();
         let mut pulled = Vec::new();
         for ItemState { sort, hash, state } in theirs.items {
@@ -81,6 +85,8 @@ impl Peer<'_> {
         }
         pulled.iter().for_each(|entry| moved.pulled(entry.bytes()));
         let newest = join(part, &pulled).await?;
+
+        // Push the items that the peer lacks.
         if part.cluster.view().takes_writes(self.id, item.token()) {
             let entries = missing_there.into_values().map(|record| Entry {
                 key: record.key,

@@ -91,17 +91,23 @@ const PAUSES: Backoff = Backoff {
 /// Compares this node once an interval with every live owner of its partitions, for as long as the
 /// node runs. A peer with many differences does not delay the others.
 pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
-    let of = (Kind::Exchange, "exchange with");
-    let rounds = Arc::new(SharedState {
+    let exchanges = Arc::new(SharedState {
         pace: Mutex::new(RateLimiter::new(part.config.exchange_bytes_per_second)),
         refill: Mutex::default(),
-        retries: Mutex::new(Retries::new(of, PAUSES, &part.problems)),
+        retries: Mutex::new(Retries::new(
+            Kind::Exchange,
+            "exchange with",
+            PAUSES,
+            &part.problems,
+        )),
     });
     // Separate tasks, so that data from several peers is merged on all threads of the runtime.
     let mut under_way = JoinSet::new();
     let mut busy = BTreeSet::new();
     let mut known = BTreeSet::new();
+
     loop {
+        // Collect the comparisons that end until the next interval.
         let next = Instant::now() + part.config.exchange_interval();
         let mut idle = None;
         loop {
@@ -113,7 +119,7 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
                 Some(ended) = under_way.join_next() => match ended {
                     Ok((peer, compared)) => {
                         busy.remove(&peer);
-                        peer::note_outcome(peer, compared, &rounds, worker);
+                        peer::note_outcome(peer, compared, &exchanges, worker);
                     }
                     // Tasks are aborted only together with this future.
                     Err(error) => match error.try_into_panic() {
@@ -125,27 +131,29 @@ pub(crate) async fn run(part: Arc<AntiEntropy>, worker: &Worker) -> Ended {
             }
         }
         drop(idle);
+
+        // Start a comparison with each live peer that has none running.
         let peers = peers(&part.cluster.view());
         for gone in known.difference(&peers) {
-            rounds.retries.lock().forget(gone);
+            exchanges.retries.lock().forget(gone);
         }
         for peer in &peers {
             if busy.insert(*peer) {
-                under_way.spawn(compare(Arc::clone(&part), *peer, Arc::clone(&rounds)));
+                under_way.spawn(compare(Arc::clone(&part), *peer, Arc::clone(&exchanges)));
             }
         }
         known = peers;
-        rounds.refill.lock().review(&part);
+        exchanges.refill.lock().review(&part);
     }
 }
 
 async fn compare(
     part: Arc<AntiEntropy>,
     peer: NodeId,
-    rounds: Arc<SharedState>,
+    exchanges: Arc<SharedState>,
 ) -> (NodeId, Result<(), crate::Error>) {
     let blocking = part.blocking.clone();
-    let compared = async move { peer::compare(&part, peer, &rounds).await };
+    let compared = async move { peer::compare(&part, peer, &exchanges).await };
     (peer, blocking.run(compared).await)
 }
 

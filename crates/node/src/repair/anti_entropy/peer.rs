@@ -33,14 +33,14 @@ const GROUPS_AT_ONCE: usize = 2;
 const ALL: &str = "all partitions";
 
 /// A peer, under one view of the cluster.
-pub(super) struct Peer<'a> {
+pub(super) struct ExchangePeer<'a> {
     pub(super) part: &'a AntiEntropy,
     pub(super) id: NodeId,
     /// The view when the comparison began.
     pub(super) view: &'a View,
 }
 
-impl Peer<'_> {
+impl ExchangePeer<'_> {
     /// Sends a request. Fails if the cluster has changed since the comparison began.
     pub(super) async fn ask(
         &self,
@@ -73,7 +73,8 @@ impl Peer<'_> {
         for some in partitions.chunks(PARENTS_MAX) {
             let asked = some.iter().map(|(_, prefix)| Parent::itself(*prefix));
             let (asked, sums) = self.sums(asked.collect()).await?;
-            // Compared at once: the longer this takes, the more writes make a difference.
+            // Each chunk is compared as it arrives. Local writes in between would look like
+            // differences.
             all.extend(verdicts(&self.part.trees, &asked, &sums)?);
         }
         Ok(all)
@@ -101,14 +102,15 @@ pub(super) fn unexpected_response() -> crate::Error {
 pub(super) async fn compare(
     part: &AntiEntropy,
     id: NodeId,
-    rounds: &SharedState,
+    exchanges: &SharedState,
 ) -> Result<(), crate::Error> {
     let view = part.cluster.view();
-    let peer = Peer {
+    let peer = ExchangePeer {
         part,
         id,
         view: &view,
     };
+
     let same = |partitions: &[PartitionId]| {
         let now = Instant::now();
         for partition in partitions {
@@ -119,14 +121,16 @@ pub(super) async fn compare(
             part.comparisons.same(pair, now);
         }
         // Repairs that have failed here may have been made by other nodes.
-        let mut retries = rounds.retries.lock();
+        let mut retries = exchanges.retries.lock();
         for partition in partitions {
             retries.worked(id, PartitionName(*partition));
         }
         drop(retries);
-        let mut refill = rounds.refill.lock();
+        let mut refill = exchanges.refill.lock();
         refill.compared(part, id, partitions, &view);
     };
+
+    // Usually nothing differs, which one hash over all shared partitions shows.
     let shared = Shared::of(&view, id);
     if shared.forgotten.is_empty()
         && let Some(sum) = shared.led_sum(part)
@@ -143,6 +147,8 @@ pub(super) async fn compare(
             _ => return Err(unexpected_response()),
         }
     }
+
+    // Otherwise compare the hash of each partition.
     let all: Vec<(PartitionId, Prefix)> = shared.led.union(&shared.forgotten).copied().collect();
     let mut equal = Vec::new();
     let mut differing = Vec::new();
@@ -153,15 +159,16 @@ pub(super) async fn compare(
             Verdict::Differs => differing.push((*partition, *prefix)),
         }
     }
+
     same(&equal);
-    repair_all(&peer, differing, rounds).await
+    repair_all(&peer, differing, exchanges).await
 }
 
 /// Repairs all partitions that differ.
 async fn repair_all(
-    peer: &Peer<'_>,
+    peer: &ExchangePeer<'_>,
     mut differing: Vec<(PartitionId, Prefix)>,
-    rounds: &SharedState,
+    exchanges: &SharedState,
 ) -> Result<(), crate::Error> {
     differing.sort_by_key(|(partition, _)| repair_order(peer.view, peer.id, *partition));
     let now = Instant::now();
@@ -173,7 +180,7 @@ async fn repair_all(
         peer.part.comparisons.differs(pair, now);
     }
     differing.retain(|(partition, _)| {
-        rounds
+        exchanges
             .retries
             .lock()
             .is_due(peer.id, PartitionName(*partition))
@@ -181,7 +188,7 @@ async fn repair_all(
     let together = peer.view.current.partitions() as usize / GROUPS;
     let groups = differing.chunks(together.max(PARTITIONS_MIN));
     let groups: Vec<_> = groups
-        .map(|group| repair_isolating_failures(peer, group, rounds))
+        .map(|group| repair_isolating_failures(peer, group, exchanges))
         .collect();
     let groups = stream::iter(groups).buffer_unordered(GROUPS_AT_ONCE);
     let outcomes: Vec<_> = groups.collect().await;
@@ -193,16 +200,16 @@ async fn repair_all(
 /// # Errors
 /// A failure that no single partition has caused.
 async fn repair_isolating_failures(
-    peer: &Peer<'_>,
+    peer: &ExchangePeer<'_>,
     partitions: &[(PartitionId, Prefix)],
-    rounds: &SharedState,
+    exchanges: &SharedState,
 ) -> Result<(), crate::Error> {
     let mut bisection = Bisection::of([partitions]);
     while let Some(some) = bisection.next() {
-        let Err(error) = repair::repair_partitions(peer, some, rounds).await else {
+        let Err(error) = repair::repair_partitions(peer, some, exchanges).await else {
             bisection.worked();
             for (partition, _) in some {
-                rounds
+                exchanges
                     .retries
                     .lock()
                     .worked(peer.id, PartitionName(*partition));
@@ -213,7 +220,7 @@ async fn repair_isolating_failures(
             _ if !may_be_of_one(&error) => return Err(error),
             Blame::NoItem => return Err(error),
             Blame::Item((partition, _)) => {
-                let mut retries = rounds.retries.lock();
+                let mut retries = exchanges.retries.lock();
                 retries.failed(peer.id, PartitionName(*partition), error);
             }
             Blame::Undecided => {}
@@ -242,10 +249,10 @@ fn may_be_of_one(error: &crate::Error) -> bool {
 pub(super) fn note_outcome(
     peer: NodeId,
     compared: Result<(), crate::Error>,
-    rounds: &SharedState,
+    exchanges: &SharedState,
     worker: &Worker,
 ) {
-    let mut retries = rounds.retries.lock();
+    let mut retries = exchanges.retries.lock();
     match compared {
         Ok(()) => {
             worker.did(1, "comparisons");

@@ -112,16 +112,20 @@ impl RefillProgress {
         gone: &BTreeSet<NodeId>,
         partition: PartitionId,
     ) -> bool {
-        // As for a node that has lost the partition and gains it again.
+        // The rule is that of a transfer: as if this node gained the partition from its other
+        // owners.
         let owners = view.current.owners_of(partition);
         let copies = view.current.replicas_wanted();
         let acknowledged = base.config.quorums().acknowledged_of(copies);
         let gain = GainedPartition::of_quorum(partition, owners, acknowledged, gone);
-        // A single copy became several, which are owners once the change has finished. Earlier they
-        // need this one to be complete, since they copy it.
+
+        // While N grows from 1, the new owners have the data once reads use the next ring. Wait to
+        // compare with them when the change has finished. Before that stage, waiting would block
+        // the change: they copy from this node, which must count as complete for that.
         if gain.sources().is_empty() && copies == 1 && view.reads == ReadRing::Next {
             return false;
         }
+
         let compared = self.compared.get(&partition);
         let of = |owner| compared?.get(owner).copied();
         let compared: Vec<bool> = gain.sources().iter().filter_map(of).collect();

@@ -15,7 +15,7 @@ use dynamokv_storage::{ItemRange, ObjectKey, ObjectStore, StateHash, WriteSeq};
 use tokio::time::Instant;
 
 use super::comparison_stats::TransferCounts;
-use super::peer::{Peer, unexpected_response};
+use super::peer::{ExchangePeer, unexpected_response};
 use super::{AntiEntropy, Pair, SharedState, join};
 
 /// Size of a page of objects, in either direction.
@@ -27,9 +27,9 @@ const LISTED_BYTES: usize = 1 << 20;
 
 /// Compares partitions that differ to the last key, and repairs them.
 pub(super) async fn repair_partitions(
-    peer: &Peer<'_>,
+    peer: &ExchangePeer<'_>,
     partitions: &[(PartitionId, Prefix)],
-    rounds: &SharedState,
+    exchanges: &SharedState,
 ) -> Result<(), crate::Error> {
     let part = peer.part;
     // Another peer may have sent the missing data since the round began.
@@ -37,6 +37,8 @@ pub(super) async fn repair_partitions(
     let differing = partitions.iter().zip(verdicts);
     let differing = differing.filter(|(_, verdict)| *verdict == Verdict::Differs);
     let partitions: Vec<(PartitionId, Prefix)> = differing.map(|(place, _)| *place).collect();
+
+    // Descend the hash trees to the ranges that differ.
     let prefixes = partitions.iter().map(|(_, prefix)| *prefix);
     let mut descent = TreeDiff::new(&part.trees, prefixes);
     while let Some(asked) = descent.ask(&part.trees) {
@@ -46,11 +48,13 @@ pub(super) async fn repair_partitions(
     let unknown = descent.has_unknown();
     let mut left = descent.into_ranges();
     let differing = left.clone();
+
+    // Exchange the keys of these ranges, a page at a time.
     let mut mended = false;
     let mut newest = None;
     let mut apart = BTreeSet::new();
     while !left.is_empty() {
-        wait_for_rate_limit(rounds).await;
+        wait_for_rate_limit(exchanges).await;
         let (listing, end, mut items) = list(&part.store, &left)?;
         let question = ExchangeRequest::List(listing.asked_by(Some(part.me)));
         let ExchangeResponse::Difference(difference) = peer.ask(&question).await? else {
@@ -61,25 +65,31 @@ pub(super) async fn repair_partitions(
         if rest == left {
             return Err(unexpected_response());
         }
+
         apart.extend(difference.apart.iter().copied());
         items.retain(|item| !rest.contains(item.token()));
         let found = difference.entries.iter().map(|entry| &entry.key);
         items.extend(found.filter(|key| key.sort().is_some()).cloned());
+
         let mut note = |moved: TransferCounts, joined: Option<WriteSeq>| {
             newest = newest.max(joined);
-            rounds.pace.lock().correct(PAGE_BYTES as u64, moved.bytes());
+            exchanges
+                .pace
+                .lock()
+                .correct(PAGE_BYTES as u64, moved.bytes());
             mended |= !moved.is_nothing();
             part.comparisons.moved(peer.id, moved);
         };
         let (moved, joined) = apply_difference(peer, difference).await?;
         note(moved, joined);
-        // Several may be of one partition key.
+
+        // Compare the items of each partition key, once even if both sides have named it.
         items.sort();
         items.dedup_by(|one, other| (one.keyspace(), one.key()) == (other.keyspace(), other.key()));
         for item in items {
             let mut range = Some(ItemRange::default());
             while let Some(page) = range {
-                wait_for_rate_limit(rounds).await;
+                wait_for_rate_limit(exchanges).await;
                 let (moved, joined, rest) = peer.repair_items(&item, page).await?;
                 note(moved, joined);
                 range = rest;
@@ -87,10 +97,12 @@ pub(super) async fn repair_partitions(
         }
         left = rest;
     }
+
     // One wait for all pages is enough: no node relies on them before they are compared again.
     if let Some(newest) = newest {
         part.store.wait_durable(newest).await?;
     }
+
     if !mended && !unknown && apart.is_empty() {
         // The hash of a leaf differs although no key does: it does not match the disk, or the
         // difference has been repaired meanwhile.
@@ -101,13 +113,16 @@ pub(super) async fn repair_partitions(
     if unknown {
         return Ok(());
     }
-    // Large objects are sent separately and have not arrived yet.
+
+    // Record the partitions as compared, except those with a large object, which is sent separately
+    // and has not arrived yet.
     let is_whole = |prefix: &Prefix| {
         let TokenRange { first, last } = prefix.range();
         apart.range(first..=last).next().is_none()
     };
     let whole = partitions.iter().filter(|(_, prefix)| is_whole(prefix));
     let whole: Vec<PartitionId> = whole.map(|(partition, _)| *partition).collect();
+
     for partition in &whole {
         let pair = Pair {
             partition: *partition,
@@ -115,17 +130,17 @@ pub(super) async fn repair_partitions(
         };
         part.comparisons.compared(pair, Instant::now());
     }
-    let mut refill = rounds.refill.lock();
+    let mut refill = exchanges.refill.lock();
     refill.compared(part, peer.id, &whole, peer.view);
     Ok(())
 }
 
 /// Waits until the rate limit allows another page.
-async fn wait_for_rate_limit(rounds: &SharedState) {
+async fn wait_for_rate_limit(exchanges: &SharedState) {
     loop {
         let now = Instant::now().into_std();
         let free_at = {
-            let mut pace = rounds.pace.lock();
+            let mut pace = exchanges.pace.lock();
             let free_at = pace.free_at(now);
             if free_at <= now {
                 pace.reserve(PAGE_BYTES as u64, now);
@@ -151,6 +166,7 @@ fn list(
     let mut bytes = 0;
     let mut full = false;
     let mut end = Token::MIN;
+
     for range in left.iter().take(LISTED_ITEMS) {
         moment.walk_first_items(range, None, |walked| {
             let token = walked.key.token();
@@ -173,6 +189,7 @@ fn list(
         }
         end = range.last;
     }
+
     // Keys with the same token are stored in the order of their names.
     items.sort();
     let listing = Listing::new(left.up_to(end), items, PAGE_BYTES)?;
@@ -181,7 +198,7 @@ fn list(
 
 /// Merges what the peer has sent, and sends what it lacks. Returns the last local write.
 async fn apply_difference(
-    peer: &Peer<'_>,
+    peer: &ExchangePeer<'_>,
     difference: Difference<Entry>,
 ) -> Result<(TransferCounts, Option<WriteSeq>), crate::Error> {
     let Difference {
@@ -198,6 +215,7 @@ async fn apply_difference(
         .map(|entry| StateHash::of(&entry.key, &entry.state))
         .collect();
     drop(entries);
+
     let mut wanted = wanted.into_iter();
     loop {
         let (page, more) = missing_at_peer(part, peer, &mut wanted, &known)?;
@@ -228,7 +246,7 @@ pub(super) fn messages(page: Vec<Entry>) -> Vec<Vec<Entry>> {
 /// more.
 fn missing_at_peer(
     part: &AntiEntropy,
-    peer: &Peer<'_>,
+    peer: &ExchangePeer<'_>,
     wanted: &mut impl Iterator<Item = Token>,
     known: &BTreeSet<StateHash>,
 ) -> Result<(Vec<Entry>, bool), crate::Error> {
@@ -236,6 +254,7 @@ fn missing_at_peer(
     let moment = part.store.snapshot();
     let mut page = Vec::new();
     let mut bytes = 0;
+
     for token in wanted {
         if !view.takes_writes(peer.id, token) {
             continue;

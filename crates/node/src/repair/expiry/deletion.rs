@@ -44,8 +44,8 @@ pub(crate) async fn run(base: &Base, expired: &AtomicU64, worker: &Worker) -> En
     }
 }
 
-/// Takes the objects behind `after`, and moves that on. Returns of how many this node has deleted
-/// expired values, and since when the first was due, if it had any to delete.
+/// Handles the page of expired objects after the cursor `after`, and advances that. Returns the
+/// number of keys whose values this node has deleted, and how overdue the first one was.
 async fn step(
     base: &Base,
     after: &mut Option<Cursor>,
@@ -55,6 +55,7 @@ async fn step(
     let Some(now_ms) = base.clock.confirmed_ms() else {
         return Ok((0, None));
     };
+
     let view = base.cluster.view();
     // Entries of keys that this node does not own may be left from a time when it did.
     let is_wanted = |token, expired_ms| {
@@ -68,10 +69,11 @@ async fn step(
     let overdue = due
         .first()
         .map(|first| Duration::from_millis(now_ms - first.expires_ms));
+
     let deletes = due
         .into_iter()
         .map(|expired| delete(base, expired.key, now_ms, worker));
-    // Most of the permits stay with the clients.
+    // Expiry takes at most an eighth of the requests in flight, so that clients are not refused.
     let at_once = (base.config.in_flight_max / 8).clamp(1, AT_ONCE);
     let deleted = stream::iter(deletes).buffer_unordered(at_once);
     let deleted = deleted.filter(|deleted| std::future::ready(*deleted));

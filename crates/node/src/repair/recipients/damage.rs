@@ -26,10 +26,11 @@ pub(crate) async fn replace(
     view: &View,
     keys: &[ObjectKey],
 ) -> Result<bool, crate::Error> {
-    // Those that an operator has asked to remove may never answer.
+    // Owners that an operator has asked to remove are not asked, since they may never answer.
     let gone = base.cluster.gossip().with(|gossip| gossip.removals());
     let mut all_answered = true;
     let is_needed = |key: &&ObjectKey| !base.keyspaces.has_ended(key.keyspace());
+
     for key in keys.iter().filter(is_needed) {
         let request = ReplicaRead {
             fence: view.fence,
@@ -43,6 +44,7 @@ pub(crate) async fn replace(
             .into_iter()
             .filter(|owner| *owner != base.me && !gone.contains(owner));
         let reads = others.map(|owner| base.transport.read(owner, request.clone(), READ_TIMEOUT));
+
         let Ok(answers) = try_join_all(reads).await else {
             all_answered = false;
             continue;

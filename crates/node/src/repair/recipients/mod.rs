@@ -42,9 +42,10 @@ pub(crate) async fn send_to_recipients(
                     .iter()
                     .filter_map(|index| entries.get(*index).cloned())
                     .collect();
-                let peer = Peer { base, view, id: to };
-                (indices, peer.give(&parcel, retries).await)
+                let recipient = Recipient { base, view, id: to };
+                (indices, recipient.give(&parcel, retries).await)
             });
+
     let mut failure = None;
     let mut answers = Vec::new();
     for (indices, answer) in join_all(sent).await {
@@ -54,6 +55,7 @@ pub(crate) async fn send_to_recipients(
         });
         answers.push((indices, accepted));
     }
+
     let reached = answers.iter().any(|(_, accepted)| !accepted.is_empty());
     match failure {
         Some(error) if !reached => Err(error),
@@ -62,13 +64,13 @@ pub(crate) async fn send_to_recipients(
 }
 
 /// A recipient, under one view of the cluster.
-struct Peer<'a> {
+struct Recipient<'a> {
     base: &'a Base,
     view: &'a View,
     id: NodeId,
 }
 
-impl Peer<'_> {
+impl Recipient<'_> {
     /// Sends entries. Returns for each whether the peer has it, synced. An entry that fails is
     /// added to `retries`, and travels alone until it succeeds.
     ///
@@ -82,10 +84,12 @@ impl Peer<'_> {
         if planted::is(Bug::HintsStartAgain) {
             return self.send_message(entries).await;
         }
+
         let goes_alone = |entry: &Entry| {
             entry.is_large() || retries.lock().has_failed(self.id, KeyName(&entry.key))
         };
         let is_due = |entry: &Entry| retries.lock().is_due(self.id, KeyName(&entry.key));
+
         let mut accepted = Vec::with_capacity(entries.len());
         let together = entries.chunk_by(|one, next| !goes_alone(one) && !goes_alone(next));
         let mut bisection = Bisection::of(together);
@@ -105,6 +109,8 @@ impl Peer<'_> {
                 }
                 Err(error) => error,
             };
+
+            // If one entry may have caused the failure, split the batch to find it.
             let may_be_one = match &error {
                 ReplicaError::Failed(_) => true,
                 // A single entry may be too large for the connection.

@@ -27,7 +27,8 @@ impl Look {
 
     pub(super) fn since(&self, last: &Self) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
-        // A new node learns of members that have joined long ago.
+        // A node that has just joined reports only its own join. The other members are new to it,
+        // but joined long ago.
         let is_news = |id: &&NodeId| last.members.contains(&self.me) || **id == self.me;
         for id in self.members.difference(&last.members).filter(is_news) {
             events.push(self.event("join", *id, format!("{id} joined the ring")));
@@ -61,7 +62,7 @@ impl Look {
         let Some(id) = down(problem) else {
             return Some(self.of_problem("resolved", problem));
         };
-        // Otherwise it was removed.
+        // The problem also ends when the node is removed, which is no return.
         let is_back = self.live.contains(&id);
         is_back.then(|| self.event("back", id, format!("{id} is back")))
     }

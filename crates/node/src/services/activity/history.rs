@@ -26,12 +26,13 @@ pub(crate) struct History {
 
 impl History {
     /// Ends the period if its time is over.
-    pub(super) fn tick(&mut self, requests: &Requests, hints: u64, (now, now_ms): (Instant, u64)) {
+    pub(super) fn tick(&mut self, requests: &Requests, hints: u64, now: Instant, now_ms: u64) {
         let number = now_ms / PERIOD_MS;
         let (began, last) = *self.period.get_or_insert((now, number));
         if last == number || now == began {
             return;
         }
+
         let seconds = (now - began).as_secs_f64();
         let mut sum = Counts::default();
         for (name, counts) in requests.traffic.counts() {
@@ -41,6 +42,7 @@ impl History {
             *faded = Counts::default().plus(FADE, faded.plus(1.0, new));
             sum = sum.plus(1.0, new);
         }
+
         requests.hottest.fade(FADE);
         self.period = Some((now, number));
         self.seconds = (self.seconds + seconds) * FADE;
@@ -97,9 +99,9 @@ mod tests {
         let start = Instant::now();
         let label = requests.traffic.label("carts", true);
         let outcome = Err(Error::NotMember.into());
-        let at = |second| (start + Duration::from_secs(second), second * 1_000);
+        let at = |second| start + Duration::from_secs(second);
         for second in 0..4_002 {
-            history.tick(&requests, 0, at(second));
+            history.tick(&requests, 0, at(second), second * 1_000);
             (0..7).for_each(|_| {
                 requests
                     .traffic
@@ -113,8 +115,8 @@ mod tests {
                 .iter()
                 .all(|sample| sample.traffic.as_ref().unwrap().reads == 7.0)
         );
-        assert!((history.rates(&requests, at(4_002).0)["carts"].reads - 7.0).abs() < 1e-6);
-        (4_002..4_100).for_each(|second| history.tick(&requests, 0, at(second)));
-        assert!(history.rates(&requests, at(4_100).0)["carts"].reads < 0.2);
+        assert!((history.rates(&requests, at(4_002))["carts"].reads - 7.0).abs() < 1e-6);
+        (4_002..4_100).for_each(|second| history.tick(&requests, 0, at(second), second * 1_000));
+        assert!(history.rates(&requests, at(4_100))["carts"].reads < 0.2);
     }
 }

@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
-/// Each event takes the entry of the one that is so much older.
+/// Number of events that are kept. A new one overwrites the oldest.
 const EVENTS_MAX: usize = 1_000;
 const ENTRY: &str = "event/";
 
 #[derive(Default)]
 pub(crate) struct Journal {
-    /// Those that are not written yet.
+    /// The events that are not written yet.
     new: Mutex<VecDeque<ClusterEvent>>,
-    /// By number; `None` until they are loaded.
+    /// The numbered events, oldest first; `None` until they are loaded.
     kept: Mutex<Option<VecDeque<ClusterEvent>>>,
     added: Notify,
 }

@@ -3,7 +3,7 @@
 //! Requests only count, in [`metrics`](crate::local::metrics). Once a second [`run`] compares the node with
 //! its last look: [`changes`] turns the differences into events, which the [`journal`] keeps, and
 //! [`history`] turns the counts into rates. The journal also gets the [`orders`] of other nodes. The
-//! [`survey`] counts the data while somebody looks.
+//! [`survey`] counts the data while an operator asks for it.
 
 mod changes;
 mod history;
@@ -30,7 +30,7 @@ use crate::base::workers::{Ended, Worker};
 use crate::local::metrics::Requests;
 
 const EVERY: Duration = Duration::from_secs(1);
-/// Work that grows with the data is followed by so many times its duration without it.
+/// Work that grows with the data is followed by a pause of this many times its duration.
 const REST_FACTOR: u32 = 300;
 
 #[derive(Default)]
@@ -38,9 +38,9 @@ pub(crate) struct Activity {
     pub(crate) journal: Journal,
     pub(crate) history: Mutex<History>,
     pub(crate) survey: Survey,
-    /// By their targets, as last counted.
+    /// The number of hints for each target, as last counted.
     pub(crate) hints: Mutex<BTreeMap<NodeId, u64>>,
-    /// Outlives a worker that has failed, so that no event is repeated.
+    /// The last look. It is kept here, so that a worker that restarts repeats no event.
     look: Mutex<Option<Look>>,
 }
 
@@ -48,12 +48,14 @@ pub(crate) struct Activity {
 pub(crate) async fn run(
     base: &Base,
     activity: &Activity,
-    (requests, hints): (&Requests, &Hints),
+    requests: &Requests,
+    hints: &Hints,
     worker: &Worker,
 ) -> Ended {
     let mut changes = base.cluster.changes();
     let mut count_at = Instant::now();
     let mut heard = orders::Heard::default();
+
     loop {
         let now = Instant::now();
         let now_ms = base.clock.now_ms();
@@ -65,7 +67,9 @@ pub(crate) async fn run(
             count_at = now + now.elapsed() * REST_FACTOR;
         }
         let kept = activity.hints.lock().values().sum();
-        activity.history.lock().tick(requests, kept, (now, now_ms));
+        activity.history.lock().tick(requests, kept, now, now_ms);
+
+        // Record this node's events, then the commands that other nodes have taken.
         for event in events(base, activity, now_ms) {
             activity.journal.add(event);
         }
@@ -75,6 +79,7 @@ pub(crate) async fn run(
         for order in base.cluster.gossip().with(|gossip| heard.news(gossip)) {
             activity.journal.add_unless_known(order);
         }
+
         let woken = async {
             tokio::select! {
                 biased;

@@ -1,4 +1,4 @@
-//! Counts the data of each keyspace, and finds the largest keys, while somebody looks at them.
+//! Counts the data of each keyspace, and finds the largest keys, while an operator asks for them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,6 +68,7 @@ pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &
             began: Some(Instant::now()),
             ..Counted::default()
         };
+
         for (done, partition) in (1..).zip(&owned) {
             survey.until_wanted(worker).await;
             let visit = |key: &ObjectKey, usage: Usage| {
@@ -82,6 +83,7 @@ pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &
                 survey.counted.lock().clone_from(&counted);
             }
         }
+
         *survey.counted.lock() = counted;
         quotas.largest.sweep();
         worker.rest(REST_MIN.max(reader.busy() * REST_FACTOR)).await;

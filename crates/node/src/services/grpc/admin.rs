@@ -37,6 +37,7 @@ impl AdminService for Services {
         // If the disk cannot be read, the problems say so.
         let held = self.held().unwrap_or_default();
         let hints = held.values().map(|held| held.hints).sum();
+
         let durability = match self.core.config.durability {
             DurabilityMode::Sync => "sync",
             DurabilityMode::Interval => "interval",
@@ -46,6 +47,7 @@ impl AdminService for Services {
             identity: in_use.identity,
             expires_in_s: in_use.expires_in.as_secs(),
         });
+
         Ok(core.cluster.gossip().with(|gossip| {
             let local = gossip.local();
             let status = gossip.status_of(core.me).unwrap_or(local.profile.status);
@@ -184,9 +186,11 @@ impl AdminService for Services {
                 ))),
             }
         })?;
-        // Durable before the answer, so that a restart continues with it.
+
+        // The request is saved before the answer, so that a restart continues with it.
         let saved = saved_state::save_leaving(&core.store).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;
+
         let said = gossip.with(|gossip| gossip.set_status(Status::Leaving));
         said.map_err(|error| AdminError::Precondition(error.to_string()))?;
         core.cluster.refresh();
@@ -218,15 +222,18 @@ impl AdminService for Services {
                 zone: profile.zone.clone(),
             }
         });
+
         let ordered = WeightAndZone {
             weight: request.weight.map_or(Ok(known.weight), weight)?,
             zone: request.zone.map_or(Ok(known.zone), zone)?,
         };
-        // Durable before the answer, so that a restart continues with it.
+
+        // The request is saved before the answer, so that a restart continues with it.
         let configured = WeightAndZone::configured(&self.core.config);
         let saved = saved_state::save_weight_and_zone(&core.store, &ordered, &configured);
         let failed = |error: dynamokv_storage::Error| AdminError::Failed(error.to_string());
         saved.await.map_err(failed)?;
+
         let WeightAndZone { weight, zone } = ordered;
         let said = gossip.with(|gossip| gossip.set_place(weight, zone));
         said.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
@@ -319,13 +326,16 @@ impl AdminService for Services {
     async fn remove(&self, request: pb::RemoveRequest) -> Result<pb::RemoveResponse, AdminError> {
         let node = node_id("node", &request.node)?;
         let gossip = self.core.cluster.gossip();
-        // A disk that takes no writes is noticed first, since a removal cannot be withdrawn.
+
+        // Test the disk by saving the earlier requests again. A gossiped removal cannot be
+        // withdrawn, so a disk that takes no writes must fail the command before that.
         let earlier = gossip.with(|gossip| {
             let removals = gossip.kv(self.core.me, KEY_REMOVE).unwrap_or_default();
             removals.to_owned()
         });
         let saved = saved_state::save_removals(&self.core.store, &earlier).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;
+
         let asked = gossip.with(|gossip| {
             match request.without_majority || planted::is(Bug::LossAcceptedUnasked) {
                 true => gossip.request_removal_without_majority(node),
@@ -340,7 +350,8 @@ impl AdminService for Services {
         let asked = asked.map_err(|error| {
             AdminError::Precondition(self.core.cluster.with_names(&advice::on_refusal(&error)))
         })?;
-        // Durable before the answer, so that a restart continues with it.
+
+        // The request is saved before the answer, so that a restart continues with it.
         let saved = saved_state::save_removals(&self.core.store, &asked).await;
         saved.map_err(|error| AdminError::Failed(error.to_string()))?;
         self.core.cluster.refresh();

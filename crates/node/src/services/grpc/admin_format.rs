@@ -28,6 +28,7 @@ pub(super) fn open_change(
     let next = view.next.as_ref()?;
     let facts = gossip.facts()?;
     let open = facts.open.as_ref()?;
+
     let progress = streaming
         .filter(|streaming| streaming.change == open.id())
         .map(|streaming| streaming.progress)
@@ -35,6 +36,7 @@ pub(super) fn open_change(
     let walk = ChangeProgress::new(view.me, gossip.local().stage_mark());
     let stage = walk.stage(facts);
     let blockers = walk.blocked_by(facts, &gossip.change_view());
+
     Some(pb::OpenChange {
         number: open.target.number,
         proposer: open.proposer.to_string(),
@@ -83,6 +85,7 @@ pub(super) fn transfers(
             ..Default::default()
         };
     };
+
     let Progress {
         partitions,
         complete,
@@ -101,6 +104,7 @@ pub(super) fn transfers(
         bytes: stream.bytes,
         failures: stream.failures,
     };
+
     pb::TransfersResponse {
         change: change.to_string(),
         running: ended.is_none(),
@@ -209,6 +213,7 @@ fn unmet_member_info(member: &Member, gossip: &Gossip, view: &View) -> pb::Membe
 
 fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
     let status = gossip.status_of(state.id).unwrap_or(state.profile.status);
+
     pb::Member {
         node: state.id.to_string(),
         name: state.profile.name.clone(),

@@ -20,6 +20,7 @@ pub(super) async fn create(
             AdminError::InvalidArgument(format!("{field}: {error}"))
         }
     };
+
     if !(1..=VALID_FOR_MAX_S).contains(&request.valid_for_s) {
         return Err(AdminError::InvalidArgument(format!(
             "valid_for_s: is {}, but must be 1..={VALID_FOR_MAX_S}",
@@ -30,6 +31,7 @@ pub(super) async fn create(
     let roles: Result<Vec<_>, _> = roles.collect();
     let identity = Identity::new(&request.name, roles.map_err(wrong("roles"))?);
     let identity = identity.map_err(wrong("name"))?;
+
     let valid_for = Duration::from_secs(request.valid_for_s);
     let Created { token, lacking } = token_commands::create(
         core,

@@ -16,6 +16,7 @@ pub(super) fn report(part: &AntiEntropy) -> pb::ExchangesResponse {
     let now = Instant::now();
     let (counted, buckets) = part.trees.ready_share();
     let total = part.comparisons.total();
+
     let exchanges = rows.iter().map(|(pair, row)| pb::PartitionExchange {
         partition: pair.partition.0,
         peer: pair.peer.to_string(),
@@ -24,6 +25,7 @@ pub(super) fn report(part: &AntiEntropy) -> pb::ExchangesResponse {
             .map(|at| millis(now.saturating_duration_since(at))),
         differs_for_ms: row.age(now).map(millis),
     });
+
     pb::ExchangesResponse {
         buckets_counted: count(counted),
         buckets: count(buckets),

@@ -32,7 +32,7 @@ struct Cursor {
     after: Option<Bytes>,
 }
 
-/// Has the part at the cursor counted by the first owner that can.
+/// Asks the owners in turn to count the part at the cursor, until one succeeds.
 pub(super) async fn count(
     base: &Base,
     cursor: Bytes,
@@ -46,6 +46,7 @@ pub(super) async fn count(
     let view = base.cluster.view();
     let mut owners = view.current.owners(token).to_vec();
     owners.sort_by_key(|owner| (*owner != base.me, !view.live.contains(owner)));
+
     let mut failure = "this node knows no cluster".to_owned();
     for owner in owners {
         let counted = if owner == base.me {
@@ -60,6 +61,7 @@ pub(super) async fn count(
             Err(error) => failure = format!("{}: {error}", base.cluster.names([owner])),
         }
     }
+
     Err(AdminError::Unavailable(format!(
         "no owner of a partition has counted its keys: {failure}"
     )))
@@ -80,6 +82,7 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
     let mut sums = BTreeMap::<String, Usage>::new();
     let mut work = 0;
     let mut next = Some(first.clone());
+
     while let Some(at) = next.clone().filter(|_| work < PART_BYTES) {
         let partition = view.current.partition_of(Token(at.token));
         if !view.current.owns(base.me, partition) || view.forgotten.contains(&partition) {
@@ -88,6 +91,7 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
             }
             break;
         }
+
         let range @ TokenRange { last, .. } = view.current.range_of(partition);
         let from = at.after.as_ref().map(ObjectKey::decode).transpose()?;
         let mut after = None;
@@ -108,6 +112,7 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
         } else {
             walk_ordinary(&snapshot, range, from.as_ref(), visit)?;
         }
+
         next = match (after, at.is_linearizable) {
             (after @ Some(_), _) => Some(Cursor { after, ..at }),
             (None, false) => Some(Cursor {
@@ -121,6 +126,7 @@ fn count_part(base: &Base, cursor: Bytes) -> Result<pb::CountKeyspacesResponse, 
             }),
         };
     }
+
     let keyspaces = sums.into_iter().map(|(name, usage)| pb::KeyspaceCount {
         name,
         keys: usage.keys.unsigned_abs(),

@@ -78,11 +78,13 @@ impl Sample {
             last = key.token();
             ControlFlow::Break(())
         };
+
         if base.keyspaces.get(keyspace).linearizable {
             walk_linearizable(&base.store, range, None, count)?;
         } else {
             walk_ordinary(&base.store.snapshot(), range, None, count)?;
         }
+
         self.records += read;
         self.tokens += u128::from(last.0 - range.first.0) + 1;
         Ok(())

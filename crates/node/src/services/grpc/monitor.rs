@@ -11,7 +11,7 @@ use crate::cluster::settings::backups;
 use crate::services::activity::orders;
 use crate::services::health;
 
-/// Enough to tell values apart at a glance.
+/// Bytes that are shown of a value: enough to tell values apart at a glance.
 const VALUE_START_BYTES: usize = 256;
 
 impl MonitorService for Services {
@@ -59,6 +59,7 @@ impl MonitorService for Services {
             (name, usage)
         };
         let mut keyspaces: BTreeMap<_, _> = rates.into_iter().map(of_rate).collect();
+
         for (keyspace, usage) in counted.keyspaces {
             if usage.keys > 0 && !self.core.keyspaces.has_ended(&keyspace) {
                 let shown = keyspaces.entry(keyspace.as_str().to_owned()).or_default();
@@ -66,6 +67,7 @@ impl MonitorService for Services {
                 shown.bytes = usage.bytes.unsigned_abs();
             }
         }
+
         let named = |(name, usage)| pb::KeyspaceUsage { name, ..usage };
         pb::ReadUsageResponse {
             keyspaces: keyspaces.into_iter().map(named).collect(),

@@ -58,7 +58,8 @@ impl PeerService for Services {
         if let Err(error) = self.admit_once_started().await {
             return vec![Err(error); writes.len()];
         }
-        // One by one, so that a write that is refused fails alone.
+        // If a write may be refused, the batch is handled one by one, so that this write fails
+        // alone.
         let memory = self.health.memory.get();
         if memory.is_some_and(|memory| memory.refuses_new_keys())
             || writes
@@ -92,10 +93,11 @@ impl PeerService for Services {
         if fence.cluster != core.cluster.fence().cluster {
             return Err(Refusal::OtherCluster.into());
         }
+
         let catalog = &metadata.catalog;
         let answer = async {
             Ok(match Question::decode(request)? {
-                // The default of a response tells that this node does not know of the switch yet.
+                // An empty response tells that this node has not switched the catalog on yet.
                 Question::Merge(_) | Question::Fetch(_) if !catalog.is_on() => Vec::new(),
                 Question::Merge(record) => catalog
                     .answer_merge(core, fence, *record)
@@ -219,7 +221,9 @@ impl PeerService for Services {
         };
         let page = async {
             match request.asker {
-                Some(heir) => stream_out::read_for(core, &self.hints, heir, ring, wanted).await,
+                Some(new_owner) => {
+                    stream_out::read_for(core, &self.hints, new_owner, ring, wanted).await
+                }
                 None => Ok(stream_out::read(core, ring, &wanted)?),
             }
         };

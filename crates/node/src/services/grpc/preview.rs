@@ -30,6 +30,7 @@ pub(super) fn preview(
             Some((facts.clone(), live.collect::<BTreeSet<NodeId>>()))
         })
         .ok_or_else(wait)?;
+
     let (before, target) = if *request == pb::PreviewChangeRequest::default() {
         let coming = base.cluster.gossip().with(|gossip| gossip.next_members());
         match (coming, &facts.open) {
@@ -46,6 +47,7 @@ pub(super) fn preview(
             .with(|gossip| gossip.settings().replicas());
         (before.clone(), planned(before, request, ordered)?)
     };
+
     let failed = |error: dynamokv_gossip::Error| AdminError::Failed(error.to_string());
     let current = facts.ring_of(&before).map_err(failed)?;
     let next = facts.ring_of(&target).map_err(failed)?;
@@ -54,6 +56,7 @@ pub(super) fn preview(
     let view = base.cluster.view();
     let density = Density::sample(&base.store, view.current.as_ref(), base.me)
         .map_err(|error| AdminError::Failed(error.to_string()))?;
+
     let quorums = base.config.quorums();
     let write_quorum = quorums.write_of(target.replicas).get();
     let mut warnings = warnings(&before, &target, &forecast, write_quorum, &live);
@@ -86,6 +89,7 @@ fn planned(
         .map(|member| (member.id, member.clone()))
         .collect();
     let wrong = |reason: String| Err(AdminError::InvalidArgument(reason));
+
     let replaced = request.joining.iter().map(|node| &node.replaces);
     let replaced = replaced.filter(|id| !id.is_empty());
     let going = [
@@ -100,6 +104,7 @@ fn planned(
             }
         }
     }
+
     for node in &request.altered {
         let id = node_id("altered.node", &node.node)?;
         match members.get_mut(&id) {
@@ -111,6 +116,7 @@ fn planned(
             }
         }
     }
+
     for (unused, node) in (UNUSED_ID..).zip(&request.joining) {
         let id = match node.node.as_str() {
             "" => NodeId(unused),
@@ -124,6 +130,7 @@ fn planned(
     if members.is_empty() {
         return wrong("leaving: no member would be left".to_owned());
     }
+
     let asked = request.replicas.map(|asked| asked as usize);
     let replicas = asked.or(ordered).unwrap_or(before.replicas);
     let least = before.replicas.min(2);
@@ -168,6 +175,7 @@ fn warnings(
             "{members} members cannot keep {wanted} copies of each key"
         ));
     }
+
     // With a single zone, several copies in it are expected.
     let zones: BTreeSet<&Zone> = target.members.iter().map(|member| &member.zone).collect();
     for (zone, partitions) in forecast.crowded.iter().filter(|_| zones.len() > 1) {
@@ -177,6 +185,7 @@ fn warnings(
             zone = zone.as_str()
         ));
     }
+
     let awaited = |id: &NodeId| target.contains(*id) && !live.contains(id);
     for id in before.ids().filter(awaited) {
         warnings.push(format!("{id} is down and would block the change"));
@@ -254,6 +263,7 @@ fn answer(
     let lost = forecast.lost();
     let concerned: BTreeSet<NodeId> = gained.keys().chain(lost.keys()).copied().collect();
     let of = |counts: &BTreeMap<NodeId, usize>, id| counts.get(&id).copied().unwrap_or_default();
+
     let node = |id: NodeId| {
         let owned = current.partition_ids().filter(|at| current.owns(id, *at));
         pb::PlannedShare {
@@ -268,6 +278,7 @@ fn answer(
         zone: zone.as_str().to_owned(),
         partitions: count(partitions.len()),
     };
+
     pb::PreviewChangeResponse {
         fingerprint: format!("{:016x}", next.fingerprint()),
         moves: count(forecast.moves.len()),
@@ -305,6 +316,7 @@ impl Density {
             .filter(|at| ring.owns(me, *at))
             .collect();
         let mut density = Self::default();
+
         for partition in owned
             .iter()
             .step_by(owned.len().div_ceil(SAMPLES_MAX).max(1))

@@ -19,12 +19,14 @@ pub(super) async fn write(
                 .to_owned(),
         )
     })?;
+
     let path = folder.join(name);
     let folder = folder.to_owned();
     let engine = Arc::clone(engine);
     let to = path.clone();
     let written = tokio::task::spawn_blocking(move || {
-        // A snapshot of RocksDB is private itself only once it is complete.
+        // The folder is private, since a snapshot of RocksDB gets its own permissions only once it
+        // is complete.
         let mut builder = std::fs::DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
@@ -38,6 +40,7 @@ pub(super) async fn write(
             error => AdminError::Failed(error.to_string()),
         })
     });
+
     let failed = |error| AdminError::Failed(format!("the snapshot failed: {error}"));
     written.await.map_err(failed)??;
     tracing::info!(path = %path.display(), "snapshot written");

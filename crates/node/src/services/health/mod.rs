@@ -177,8 +177,9 @@ fn membership(health: &HealthChecks, view: &View) {
     if health.keyspaces.serves_linearizable() && !starting {
         left.extend(catch_up::unusable(&health.registers, view));
     }
-    // Without another copy, reads fail. Later refills do not count: each new linearizable keyspace
-    // would make the node not ready.
+    // A node with the only copies is not ready before its first refill has ended, since reads fail
+    // until then. Later refills do not count: each new linearizable keyspace would make the node
+    // not ready.
     if member && !starting && !has_no_copy && left.is_empty() {
         health.has_counted.store(true, Ordering::Relaxed);
     }
@@ -212,6 +213,7 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
     let ring = &view.current;
     let partitions = ring.partitions() as usize;
     let replicas = ring.replicas_wanted();
+
     let fixed = [
         (
             "partitions",
@@ -225,6 +227,7 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
     let fixed = fixed.filter(|(_, given, usual, has)| given != usual && given != has);
     let fixed =
         fixed.map(|(key, given, _, has)| (key, format!("is {given}, but the cluster has {has}")));
+
     let quorums = [
         ("read-quorum", config.read_quorum),
         ("write-quorum", config.write_quorum),

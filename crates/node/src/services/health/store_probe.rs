@@ -49,8 +49,8 @@ impl StoreProbe {
         }
     }
 
-    /// Skipped on a nearly full disk. Entries like this one are still accepted there, and need the
-    /// remaining room.
+    /// Tests the store once, unless the disk is nearly full. The test's entry would still be
+    /// accepted there, and take room that the node's own state needs.
     async fn attempt(&self, store: &ObjectStore, worker: &Worker) {
         if store.engine().check_room().is_err() {
             return;

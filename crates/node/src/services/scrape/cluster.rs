@@ -48,6 +48,7 @@ fn gossip(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     let (known, live) = gossip.with(|gossip| (gossip.members().count(), gossip.live_count()));
     page.gauge(&metric::NODES_KNOWN, known)?;
     page.gauge(&metric::NODES_LIVE, live)?;
+
     let counts = gossip.metrics();
     let phi = names(counts.phi.iter().map(|(node, phi)| (*node, *phi)));
     page.gauges(
@@ -56,6 +57,7 @@ fn gossip(page: &mut Page<'_>, base: &Base) -> fmt::Result {
             .map(|(node, phi)| ([("node", node.as_str())], *phi)),
     )?;
     page.gauge(&metric::SICKNESS, counts.sickness)?;
+
     page.counter(&metric::GOSSIP_ROUNDS, counts.rounds)?;
     let both = |out, r#in| {
         [
@@ -134,9 +136,11 @@ fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
     page.gauge(&metric::EXCHANGE_LAG, lag)?;
     let never = rows.values().filter(|row| row.compared.is_none());
     page.gauge(&metric::EXCHANGE_NEVER, never.count())?;
+
     let ages: Vec<Duration> = rows.values().filter_map(|row| row.age(now)).collect();
     page.gauge(&metric::EXCHANGE_PAIRS_DIFFER, ages.len())?;
     page.gauge(&metric::EXCHANGE_DIFFERS, longest(&mut ages.into_iter()))?;
+
     let total = part.comparisons.total();
     let both = |pulled, pushed| {
         [
@@ -152,6 +156,7 @@ fn exchange(page: &mut Page<'_>, part: &AntiEntropy) -> fmt::Result {
         &metric::EXCHANGE_BYTES,
         both(total.bytes_pulled, total.bytes_pushed),
     )?;
+
     page.gauge(&metric::KEYS, part.trees.keys(Prefix::ROOT))?;
     let (counted, buckets) = part.trees.ready_share();
     page.gauge(

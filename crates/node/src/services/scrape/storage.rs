@@ -16,6 +16,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
         .any(|problem| problem.kind == Kind::DiskFull);
     page.gauge(&metric::DISK_FULL, u32::from(is_full))?;
     page.gauge(&metric::WRITES_REFUSED, u32::from(store.poison().is_some()))?;
+
     let counters = store.counters();
     page.counter(&metric::DAMAGED, counters.damaged_records)?;
     let losses = store.engine().losses();
@@ -24,6 +25,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     page.gauge(&metric::SIBLINGS_MAX, counters.siblings_max)?;
     page.counter(&metric::SIBLINGS_REFUSED, counters.siblings_refused)?;
     page.gauge(&metric::CONTEXT_MAX, counters.context_entries_max)?;
+
     // The memory engine has no statistics. Its metrics are 0, so that dashboards have no gaps.
     let engine = store
         .engine()
@@ -37,6 +39,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     ];
     page.counters(&metric::CACHE, cache)?;
     page.counter(&metric::STALLED, engine.stalled.as_secs_f64())?;
+
     page.counter(&metric::LOG_BYTES, engine.log_bytes)?;
     page.counter(&metric::LOG_SYNCS, engine.log_syncs)?;
     page.counter(&metric::FLUSH_BYTES, engine.flush_bytes)?;
@@ -47,6 +50,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     page.counters(&metric::COMPACTION_BYTES, compaction)?;
     page.gauge(&metric::COMPACTION_PENDING, engine.compaction_pending_bytes)?;
     page.counter(&metric::BACKGROUND_ERRORS, engine.background_errors)?;
+
     page.gauge(&metric::MEMORY, engine.memory_bytes)?;
     let memory_max = match engine.memory_bytes_max {
         0 => (base.config.memory_limit_mib.unwrap_or(0) as u64).saturating_mul(1 << 20),

@@ -86,11 +86,13 @@ pub(crate) async fn maintain(
     let mut rebuilding = !trees.is_ready();
     let mut buckets_a_step = 64;
     let mut scrub = Scrub::new(&base.store, trees, acceptor, interval);
-    let of = (Kind::HashTrees, "hash trees of");
-    let mut retries = Retries::new(of, PAUSES, &base.problems);
+    let mut retries = Retries::new(Kind::HashTrees, "hash trees of", PAUSES, &base.problems);
     let mut unreadable: BTreeSet<usize> = BTreeSet::new();
+
     loop {
         ensure_partition_depth(base, trees);
+
+        // Rebuild the next buckets, except unreadable ones that are not due for a retry.
         let waits = |at: &&usize| !retries.is_due(base.me, bucket(trees, **at));
         let waiting = unreadable.iter().filter(waits).copied().collect();
         let buckets = within_count(trees, buckets_a_step);
@@ -106,7 +108,7 @@ pub(crate) async fn maintain(
                         retries.worked(base.me, bucket(trees, at));
                     }
                 }
-                // One of the buckets cannot be read. The others are rebuilt.
+                // One of the buckets cannot be read. Halving the step isolates it from the others.
                 Err(_) if count > 1 => buckets_a_step = count / 2,
                 Err(error) => {
                     worker.note(&error);
@@ -114,6 +116,7 @@ pub(crate) async fn maintain(
                     retries.failed(base.me, bucket(trees, first), error);
                 }
             }
+
             let (ready, buckets) = trees.ready_share();
             worker.progress(ready, buckets, "buckets rebuilt");
             let now = Instant::now();
@@ -123,12 +126,15 @@ pub(crate) async fn maintain(
             }
             continue;
         }
+
         if rebuilding && trees.is_ready() {
             rebuilding = false;
             let keys = trees.keys(Prefix::ROOT);
             let took = began.elapsed();
             tracing::info!(keys, ?took, "hash trees rebuilt");
         }
+
+        // With nothing to rebuild, scrub.
         let ring = Arc::clone(&base.cluster.view().current);
         match scrub.advance(ring.as_ref(), Instant::now()) {
             Ok(Some((done, total, unit))) => worker.progress(done, total, unit),

@@ -101,7 +101,7 @@ impl<'a> Scrub<'a> {
     }
 
     fn step(&mut self, ring: &dyn Placement, now: Instant) -> Result<Progress> {
-        // After a failure.
+        // This due time stays if the step fails. A successful step sets its own.
         self.due = now + self.interval;
         let from = self.pass.as_ref().map_or(0, |pass| pass.position);
         match self.store.engine().scrub(from, STEP_BYTES as usize)? {
@@ -110,7 +110,8 @@ impl<'a> Scrub<'a> {
         }
     }
 
-    /// Checks the records' own checksums. What fails the engine's is among its losses.
+    /// Checks the records' own checksums. Records that fail the engine's checksum are reported as
+    /// its losses instead.
     fn check_page(
         &mut self,
         ring: &dyn Placement,
