@@ -26,7 +26,7 @@ use crate::Error;
 use crate::base::Base;
 use crate::base::keyspaces::Defined;
 use crate::base::workers::{Ended, Worker};
-use crate::cluster::catalog::{Creations, Entry, Proposer, Question, reachable};
+use crate::cluster::catalog::{Creations, Entry, Next, Proposer, Question, reachable};
 use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata};
 use crate::registers::{Registers, catch_up};
 
@@ -255,14 +255,20 @@ async fn finish(
     let name = KeyspaceSettings::name_of(defined.keyspace.as_str());
     let next = |entry: &Entry| {
         let next = match outcome {
-            Outcome::Withdrawn => (entry.rank, None),
+            Outcome::Withdrawn => Next {
+                rank: entry.rank,
+                value: None,
+            },
             Outcome::Opened {
                 in_next_incarnation,
             } => {
                 let mut settings = defined.settings.unwrap_or_default();
                 settings.pending = false;
                 let incarnation = entry.rank + u64::from(in_next_incarnation);
-                (incarnation, Some(settings.to_string()))
+                Next {
+                    rank: incarnation,
+                    value: Some(settings.to_string()),
+                }
             }
         };
         Ok((entry.version == defined.version).then_some(next))

@@ -241,12 +241,12 @@ impl Catalog {
     pub(crate) fn answer_fetch(&self, base: &Base, fence: Fence, fetch: &Fetch) -> Response {
         let state = self.state.lock();
         let standing = standing(base, fence, state.flags());
-        let (records, next) = state.table.page(fetch);
+        let page = state.table.page(fetch);
         let digest = state.table.digest();
         Response {
             standing,
-            records,
-            next,
+            records: page.records,
+            next: page.next,
             digest,
         }
     }

@@ -45,7 +45,11 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The rank and the value that a command gives an entry. The rank counts steps that are never
 /// undone, such as a revocation. An entry with a higher rank wins, whatever its ballot.
-pub(crate) type Next = (u64, Option<String>);
+#[derive(Clone)]
+pub(crate) struct Next {
+    pub(crate) rank: u64,
+    pub(crate) value: Option<String>,
+}
 
 /// Carries out one command of an operator, or one step that the cluster takes by itself.
 pub(crate) struct Proposer<'a> {
@@ -138,7 +142,7 @@ impl<'a> Proposer<'a> {
                 match proposal.filter(|_| !planted::is(Bug::RivalOrderIgnored)) {
                     Some(open) => (*open, false),
                     None => match next(&entry)? {
-                        Some((rank, value)) => {
+                        Some(Next { rank, value }) => {
                             let before = predecessor.insert(entry);
                             (before.after(command, self.base.me.0, rank, value), false)
                         }
@@ -176,7 +180,7 @@ impl<'a> Proposer<'a> {
 
     /// As [`declare`](Self::declare), for the successor of this node's entry. Its rank must be
     /// higher, since it gets no new ballot to win by.
-    pub(crate) fn declare_next(&self, name: &str, (rank, value): Next) {
+    pub(crate) fn declare_next(&self, name: &str, rank: u64, value: Option<String>) {
         let entry = self.catalog.entry(name);
         let next = entry.after(self.id, self.base.me.0, rank, value);
         self.declare(CatalogRecord::of(

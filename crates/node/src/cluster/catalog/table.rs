@@ -49,6 +49,13 @@ struct Bucket {
     records: BTreeMap<String, CatalogRecord>,
 }
 
+/// The records of some whole buckets.
+pub(super) struct RecordPage {
+    pub(super) records: Vec<CatalogRecord>,
+    /// The bucket at which the next page begins.
+    pub(super) next: Option<u32>,
+}
+
 /// What a merge has changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Changed {
@@ -145,13 +152,16 @@ impl Table {
         }
     }
 
-    /// Returns the records of the buckets that differ, and the bucket at which the next page begins.
-    pub(super) fn page(&self, fetch: &Fetch) -> (Vec<CatalogRecord>, Option<u32>) {
+    /// Returns a page of the records in the buckets that differ.
+    pub(super) fn page(&self, fetch: &Fetch) -> RecordPage {
         let mut page = Vec::new();
         let mut bytes = 0;
         for (id, bucket) in self.buckets.range(fetch.first..) {
             if bytes >= PAGE_BYTES {
-                return (page, Some(*id));
+                return RecordPage {
+                    records: page,
+                    next: Some(*id),
+                };
             }
             if fetch.digests.get(id) != Some(&bucket.digest) {
                 bytes += bucket
@@ -162,7 +172,10 @@ impl Table {
                 page.extend(bucket.records.values().cloned());
             }
         }
-        (page, None)
+        RecordPage {
+            records: page,
+            next: None,
+        }
     }
 }
 
@@ -220,11 +233,11 @@ mod tests {
         let mut records = 0;
         let mut pages = 0;
         while let Some(first) = next {
-            let page;
-            (page, next) = from.page(&to.fetch(first));
-            records += page.len();
+            let page = from.page(&to.fetch(first));
+            next = page.next;
+            records += page.records.len();
             pages += 1;
-            for record in page {
+            for record in page.records {
                 to.merge(record);
             }
         }

@@ -190,7 +190,7 @@ async fn change_keyspace(
     let suffice = |view: &View, reached: &_| !ends_registers || has_most_owners(view, reached);
     proposer.confirm(change.name, suffice).await?;
 
-    let after = proposed.map_or(was, |(_, value)| value?.parse().ok());
+    let after = proposed.map_or(was, |next| next.value?.parse().ok());
     if after.is_some_and(|after| after.pending) {
         await_creation(base, metadata, keyspace, proposer).await?;
     }
@@ -219,7 +219,7 @@ async fn mark_database(
         if base.keyspaces.is_created(keyspace) {
             return Ok(());
         }
-        proposer.declare_next(&mark, (1, Some(ON.to_owned())));
+        proposer.declare_next(&mark, 1, Some(ON.to_owned()));
     }
 
     proposer.confirm(&mark, |_, _| true).await
@@ -234,7 +234,7 @@ async fn deny(
 ) -> Result<(), AdminError> {
     loop {
         let rank = (metadata.catalog.entry(name).rank + 1) | 1;
-        proposer.declare_next(name, (rank, Some(DENIED.to_owned())));
+        proposer.declare_next(name, rank, Some(DENIED.to_owned()));
         proposer.confirm(name, |_, _| true).await.map_err(|error| {
             AdminError::Unknown(format!(
                 "the certificate is denied on the members that this node reaches; {error}"

@@ -18,7 +18,7 @@ use super::{COMMAND_WAIT, Metadata};
 use crate::Error;
 use crate::base::Base;
 use crate::base::workers::Worker;
-use crate::cluster::catalog::{Entry, Proposer};
+use crate::cluster::catalog::{Entry, Next, Proposer};
 
 /// Tells gossip which features and settings this node supports.
 pub(super) fn announce(base: &Base) -> Result<(), Error> {
@@ -103,7 +103,12 @@ async fn switch_on(base: &Base, metadata: &Metadata, name: &str) -> Result<(), A
     }
 
     // An operator may have set the switch meanwhile.
-    let on_if_unset = |entry: &Entry| Ok(entry.value.is_none().then(|| (0, Some(ON.to_owned()))));
+    let on_if_unset = |entry: &Entry| {
+        Ok(entry.value.is_none().then(|| Next {
+            rank: 0,
+            value: Some(ON.to_owned()),
+        }))
+    };
     let mut proposer = Proposer::new(base, &metadata.catalog, COMMAND_WAIT);
     proposer.decide(name, on_if_unset).await?;
     proposer.confirm(name, |_, _| true).await

@@ -41,7 +41,10 @@ pub(super) fn next(
 
         // Denials and revocations are declared without a vote.
         (Name::Certificate(_), Some(DENIED)) | (Name::Token(_), Some(REVOKED)) => Ok(None),
-        (Name::Certificate(_), None) => Ok(entry.value.as_ref().map(|_| (entry.rank + 1, None))),
+        (Name::Certificate(_), None) => Ok(entry.value.as_ref().map(|_| Next {
+            rank: entry.rank + 1,
+            value: None,
+        })),
         (Name::Certificate(_), _) => Err(invalid(format!("{name}: must be `{DENIED}`, or unset"))),
         (Name::Token(_), _) => Err(invalid(format!("{name}: must be `{REVOKED}`"))),
 
@@ -49,7 +52,10 @@ pub(super) fn next(
             let value = next_setting(base, assumed, change)?;
             // The switch `catalog` has no entry of its own: it is on wherever there are entries.
             let is_changed = value != entry.value && name != Feature::Catalog.name();
-            Ok(is_changed.then_some((entry.rank, value)))
+            Ok(is_changed.then_some(Next {
+                rank: entry.rank,
+                value,
+            }))
         }
     }
 }
@@ -112,14 +118,20 @@ fn next_keyspace(
         check(Some(KeyspaceSettings::DROP))?;
         let incarnation = entry.rank + 1;
         if command == KeyspaceCommand::Clear {
-            return Ok(Some((incarnation, entry.value.clone())));
+            return Ok(Some(Next {
+                rank: incarnation,
+                value: entry.value.clone(),
+            }));
         }
 
         // The entry keeps the kind, which tells a later command how many members must confirm it.
         let mut dropped = KeyspaceSettings::default();
         dropped.dropped = Some(incarnation);
         dropped.linearizable = saved.is_some_and(|saved| saved.linearizable);
-        return Ok(Some((incarnation, Some(dropped.to_string()))));
+        return Ok(Some(Next {
+            rank: incarnation,
+            value: Some(dropped.to_string()),
+        }));
     }
 
     let value = command.value(keyspace, before)?;
@@ -133,7 +145,10 @@ fn next_keyspace(
             "the cluster has {KEYSPACES_MAX} keyspaces, which is the limit; drop one first"
         )));
     }
-    Ok(Some((entry.rank, value)))
+    Ok(Some(Next {
+        rank: entry.rank,
+        value,
+    }))
 }
 
 /// Returns the value that a change leaves in a record of the cluster settings and of `keyspaces`.
