@@ -3,11 +3,11 @@
 
 mod client;
 mod cluster;
-mod far_link;
 pub mod http;
 mod node;
 mod port;
 pub mod process;
+pub mod proxy;
 mod redis;
 mod running;
 pub mod seeded_rng;
@@ -15,9 +15,9 @@ mod wait;
 
 pub use client::{Client, bodies, on_all_replicas, read_as};
 pub use cluster::{cluster, cluster_with, forgetful, grow, set_keyspace, settle};
-pub use far_link::far_link;
 pub use node::{TestNode, config, is_recovering, memory, now_ms, upgraded};
 pub use port::reserved_address;
+pub use proxy::far_link;
 pub use redis::Redis;
 pub use running::{RunningNode, loopback};
 pub use wait::{PATIENCE, await_count, eventually, holds_within};

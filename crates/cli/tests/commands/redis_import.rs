@@ -1,16 +1,19 @@
 //! Imports of a real `redis-server`.
 
 use std::fs;
+use std::pin::pin;
 use std::process::{Output, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
+use tokio::sync::Barrier;
 
 use crate::program::{Dynamokv, exit};
+use crate::support::proxy::{Direction, Line, Proxy};
 use crate::support::{
     Redis, TestNode, cluster_with, eventually, memory, reserved_address, set_keyspace,
 };
@@ -92,32 +95,53 @@ impl Scene {
         }
     }
 
-    /// Imports through a relay, which runs `change` just before Redis gets the word `trigger`.
+    /// Imports through a proxy, and runs `change` just before Redis gets the word `trigger`.
     async fn import_with_change(&mut self, trigger: &str, change: &str, code: i32) -> Output {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut import = self.command(&format!("redis://{}", listener.local_addr().unwrap()));
-        let import = import.spawn().unwrap();
+        let barrier = Arc::new(Barrier::new(2));
+        let line = Breakpoint {
+            word: Some(format!("\n{trigger}\r")),
+            seen: Vec::new(),
+            barrier: Arc::clone(&barrier),
+        };
+        let proxy = Proxy::to(&self.source_address).for_one_connection();
+        let address = proxy.start(line).await;
 
-        let (mut requests, mut to_client) = listener.accept().await.unwrap().0.into_split();
-        let server = TcpStream::connect(&self.source_address).await.unwrap();
-        let (mut replies, mut to_server) = server.into_split();
-        tokio::spawn(async move { tokio::io::copy(&mut replies, &mut to_client).await });
-
-        let trigger = format!("\n{trigger}\r");
-        let mut change = Some(change);
-        let mut seen = Vec::new();
-        while let Ok(length @ 1..) = requests.read_buf(&mut seen).await {
-            let is_due = String::from_utf8_lossy(&seen).contains(&trigger);
-            if let Some(change) = change.take_if(|_| is_due) {
-                self.fill(change).await;
-            }
-            // The change may have closed the connection.
-            let _ = to_server.write_all(&seen[seen.len() - length..]).await;
+        let import = self.command(&format!("redis://{address}")).spawn().unwrap();
+        let mut output = pin!(import.wait_with_output());
+        tokio::select! {
+            _ = barrier.wait() => {}
+            output = &mut output => panic!("the import has not sent {trigger}: {output:?}"),
         }
 
-        let output = import.wait_with_output().await.unwrap();
-        assert_eq!((change, exit(&output)), (None, code), "{output:?}");
+        self.fill(change).await;
+        barrier.wait().await;
+
+        let output = output.await.unwrap();
+        assert_eq!(exit(&output), code, "{output:?}");
         output
+    }
+}
+
+/// Holds the first request that has a word, between two meetings with the test at the barrier.
+#[derive(Clone)]
+struct Breakpoint {
+    word: Option<String>,
+    seen: Vec<u8>,
+    barrier: Arc<Barrier>,
+}
+
+impl Line for Breakpoint {
+    async fn before_write(&mut self, direction: Direction, piece: &[u8]) {
+        if direction == Direction::ToClient {
+            return;
+        }
+
+        self.seen.extend(piece);
+        let seen = String::from_utf8_lossy(&self.seen);
+        if self.word.take_if(|word| seen.contains(&**word)).is_some() {
+            self.barrier.wait().await;
+            self.barrier.wait().await;
+        }
     }
 }
 

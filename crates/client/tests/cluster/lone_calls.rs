@@ -9,12 +9,12 @@ use dynamokv::api::{Caller, Failure, NodeId, Outcomes, RequestId, Store, Values,
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
 use dynamokv_client::{Answered, AttemptError, Cause, ErrorKind, Grpc, Reason, Request, Transport};
 use dynamokv_proto::pb::PutRequest;
+use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
 use dynamokv_testkit::{PATIENCE, eventually};
 use futures_util::FutureExt;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::net::TcpListener;
+
+const BOTH_WAYS: &[Direction] = &[Direction::ToServer, Direction::ToClient];
 
 /// A call carries its timeout in microseconds, and an operation of a stream in milliseconds.
 const TELLING: Duration = Duration::from_micros(30_000_500);
@@ -37,52 +37,31 @@ impl Store for Recorder {
     }
 }
 
-async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut held: watch::Receiver<bool>) {
-    let mut piece = vec![0; 1 << 16];
-    while from.readable().await.is_ok() && held.wait_for(|held| !held).await.is_ok() {
-        match from.read(&mut piece).now_or_never() {
-            None => {}
-            Some(Ok(bytes @ 1..)) if to.write_all(&piece[..bytes]).await.is_ok() => {}
-            Some(_) => break,
-        }
-    }
-}
-
 /// A client and a server, and between them a line for one connection that can be held.
 struct Scene {
     grpc: Grpc,
     address: String,
     store: Arc<Recorder>,
-    hold: watch::Sender<bool>,
+    valve: Valve,
 }
 
 impl Scene {
     async fn start() -> (Self, RunningServer) {
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let node = port.local_addr().unwrap();
+        let node = port.local_addr().unwrap().to_string();
         let store = Arc::new(Recorder::default());
         let front_end = KvFrontEnd::new(store.clone(), || Ok(Arc::new(Topology::of_proxy(1))));
         let server = ServerBuilder::new(ServerConfig::default()).store(front_end);
-        let line = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = line.local_addr().unwrap().to_string();
-        let (hold, held) = watch::channel(false);
-        tokio::spawn(async move {
-            let client = line.accept().await.unwrap().0;
-            let node = TcpStream::connect(node).await.unwrap();
-            client
-                .set_nodelay(true)
-                .and(node.set_nodelay(true))
-                .unwrap();
-            let (from_client, to_client) = client.into_split();
-            let (from_node, to_node) = node.into_split();
-            tokio::spawn(carry(from_client, to_node, held.clone()));
-            tokio::spawn(carry(from_node, to_client, held));
-        });
+
+        let valve = Valve::default();
+        let proxy = Proxy::to(&node).for_one_connection();
+        let address = proxy.start(valve.clone()).await;
+
         let scene = Self {
             grpc: Grpc::new(PATIENCE, 1 << 20),
             address,
             store,
-            hold,
+            valve,
         };
         (scene, RunningServer::spawn(server, port, async {}))
     }
@@ -138,14 +117,14 @@ async fn a_stream_has_the_results_of_calls_and_ends_when_idle() {
 async fn a_write_that_timed_out_in_an_outage_is_not_applied_after_it() {
     let (scene, server) = Scene::start().await;
     scene.streamed("key").await.unwrap();
-    scene.hold.send(true).unwrap();
+    scene.valve.hold(BOTH_WAYS);
     for _ in 0..2 {
         // The second one leaves the connection time to send the cancellation of the first.
         let late = scene.put("late", Duration::from_millis(50)).await;
         assert_eq!(late.unwrap_err().cause, Cause::Lost);
     }
     tokio::task::yield_now().await;
-    scene.hold.send(false).unwrap();
+    scene.valve.release();
     scene.put("key", TELLING).await.unwrap();
     let is_closed = async || server.load().client_requests().in_use == 0;
     eventually("the stream is closed", is_closed).await;
@@ -156,14 +135,14 @@ async fn a_write_that_timed_out_in_an_outage_is_not_applied_after_it() {
 async fn a_write_that_a_stopping_node_has_not_read_is_known_to_have_no_effect() {
     let (scene, mut server) = Scene::start().await;
     scene.streamed("key").await.unwrap();
-    scene.hold.send(true).unwrap();
+    scene.valve.hold(BOTH_WAYS);
     let load = server.load();
     let write = async {
         let is_closed = async || load.client_requests().in_use == 0;
         eventually("the node ends the stream", is_closed).await;
         let mut write = pin!(scene.put("unread", TELLING));
         assert!(write.as_mut().now_or_never().is_none());
-        scene.hold.send(false).unwrap();
+        scene.valve.release();
         write.await
     };
     let (written, ()) = tokio::join!(write, server.stop());

@@ -113,8 +113,8 @@ impl Cluster {
             Some(seed) => vec!["--seed".to_owned(), self.nodes[seed].advertised.clone()],
         };
         let listen = reserved_address();
-        let advertised = match &mut self.network {
-            Some(network) => network.open_gate(node, listen.clone()).await,
+        let advertised = match &self.network {
+            Some(network) => network.open_gate(node, &listen).await,
             None => listen.clone(),
         };
         self.nodes.push(Node {

@@ -4,12 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use dynamokv_testkit::proxy::{Direction, Line, Proxy};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::connection_owner::opener_of;
 
@@ -33,7 +30,6 @@ struct Cut {
 pub struct Network {
     cut: watch::Sender<Option<Cut>>,
     processes: Arc<Mutex<BTreeMap<usize, u32>>>,
-    gates: JoinSet<()>,
 }
 
 impl Network {
@@ -41,39 +37,19 @@ impl Network {
         Self {
             cut: watch::Sender::new(None),
             processes: Arc::default(),
-            gates: JoinSet::new(),
         }
     }
 
     /// Starts the proxy in front of a node that listens on `address`. Returns the address at which
     /// others reach it.
-    pub async fn open_gate(&mut self, node: usize, address: String) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let advertised = listener.local_addr().unwrap().to_string();
-        let cut = self.cut.subscribe();
-        let processes = Arc::clone(&self.processes);
-        self.gates.spawn(async move {
-            let mut guests = JoinSet::new();
-            loop {
-                let Ok((stream, peer)) = listener.accept().await else {
-                    continue;
-                };
-                let address = address.clone();
-                let cut = cut.clone();
-                let processes = Arc::clone(&processes);
-                // A separate task, since it takes a while to find the owner of a connection.
-                guests.spawn(async move {
-                    // The connection is not from a node, or is closed already.
-                    let Some(origin) = origin(peer, &processes).await else {
-                        return;
-                    };
-                    let ends = (origin, node);
-                    let_through(stream, address, Link { ends, cut }).await;
-                });
-                while guests.try_join_next().is_some() {}
-            }
-        });
-        advertised
+    pub async fn open_gate(&self, node: usize, address: &str) -> String {
+        let link = Link {
+            from: None,
+            to: node,
+            cut: self.cut.subscribe(),
+            processes: Arc::clone(&self.processes),
+        };
+        Proxy::to(address).start(link).await
     }
 
     /// Records the process id under which a node now runs.
@@ -90,16 +66,13 @@ impl Network {
     }
 }
 
-async fn origin(peer: SocketAddr, processes: &Mutex<BTreeMap<usize, u32>>) -> Option<usize> {
-    let processes = processes.lock().clone();
-    let opener = tokio::task::spawn_blocking(move || opener_of(peer, processes));
-    opener.await.unwrap()
-}
-
 /// A connection between two nodes.
 #[derive(Clone)]
 struct Link {
-    ends: (usize, usize),
+    /// The node that has connected, once it is known.
+    from: Option<usize>,
+    to: usize,
+    processes: Arc<Mutex<BTreeMap<usize, u32>>>,
     cut: watch::Receiver<Option<Cut>>,
 }
 
@@ -107,9 +80,8 @@ impl Link {
     /// Returns how the link is cut now, if it is.
     fn manner(&mut self) -> Option<Manner> {
         let cut = self.cut.borrow_and_update();
-        let (from, to) = self.ends;
         let cut = cut.as_ref()?;
-        let apart = cut.island.contains(&from) != cut.island.contains(&to);
+        let apart = cut.island.contains(&self.from?) != cut.island.contains(&self.to);
         apart.then_some(cut.manner)
     }
 
@@ -126,8 +98,22 @@ impl Link {
             }
         }
     }
+}
 
-    /// Completes when the link is reset.
+impl Line for Link {
+    async fn admit(&mut self, client: SocketAddr) -> bool {
+        let processes = self.processes.lock().clone();
+        let opener = tokio::task::spawn_blocking(move || opener_of(client, processes));
+        self.from = opener.await.unwrap();
+
+        // Without an opener, the connection is not from a node, or is closed already.
+        self.from.is_some() && self.whole().await
+    }
+
+    async fn before_read(&mut self, _: Direction) -> bool {
+        self.whole().await
+    }
+
     async fn broken(&mut self) {
         while self.manner() != Some(Manner::Reset) {
             if self.cut.changed().await.is_err() {
@@ -136,43 +122,3 @@ impl Link {
         }
     }
 }
-
-async fn let_through(guest: TcpStream, address: String, mut link: Link) {
-    if !link.whole().await {
-        return;
-    }
-    let Ok(host) = TcpStream::connect(&address).await else {
-        return;
-    };
-    for stream in [&guest, &host] {
-        // Without this option the connection is slower, but works.
-        let _ = stream.set_nodelay(true);
-    }
-    let (guest_reads, guest_writes) = guest.into_split();
-    let (host_reads, host_writes) = host.into_split();
-    let mut breaks = link.clone();
-    tokio::select! {
-        () = breaks.broken() => {}
-        _ = async {
-            tokio::join!(
-                pump(guest_reads, host_writes, link.clone()),
-                pump(host_reads, guest_writes, link.clone()),
-            )
-        } => {}
-    }
-}
-
-/// Copies bytes in one direction until an end closes.
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut link: Link) {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        let read = from.read(&mut buffer).await.unwrap_or(0);
-        if !link.whole().await || read == 0 || to.write_all(&buffer[..read]).await.is_err() {
-            // The end of the stream informs the other side.
-            let _ = to.shutdown().await;
-            return;
-        }
-    }
-}
-
-const BUFFER_BYTES: usize = 64 << 10;
