@@ -84,6 +84,7 @@ pub fn openapi() -> String {
 }
 
 /// A file of its own, since tools read it. The tests of the routes check every answer against it.
+/// Its schemas are generated from the types, by the test in `schemas.rs`.
 const DESCRIPTION: &str = include_str!("openapi.json");
 
 async fn not_found(uri: Uri) -> impl IntoResponse {

@@ -73,32 +73,36 @@ pub(crate) struct DeleteOptions {
 
 /// How far the delete of a range has come.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct DeletedItems {
     /// Number of items that were deleted.
     deleted: u64,
-    /// The start of the rest of the range; missing if all of it is deleted. Opaque.
+    /// The start of the rest of the range, for `cursor`; missing if all of it is deleted. Opaque.
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
 }
 
 /// A page of items.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ItemPage {
     /// The items in the requested order. Empty only at the end, or if the time has run out.
     items: Vec<Item>,
-    /// The start of the next page; missing at the end. Opaque.
+    /// The start of the next page, for `cursor`; missing at the end. Opaque.
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
-    /// The start of the next page, percent-encoded: send it as `from`, or as `to` with `reverse`;
-    /// missing at the end.
+    /// The start of the next page as a percent-encoded sort key, for `from`, or for `to` with
+    /// `reverse`; missing at the end. Prefer `cursor`, which needs no decoding.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
-    #[serde(flatten)]
-    notes: Notes,
+    /// Present if too few replicas answered the read, so that the others may have later values.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    degraded: bool,
 }
 
 /// An item with its concurrent values.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Item {
     /// The sort key, percent-encoded.
     sort: String,
@@ -149,7 +153,7 @@ fn answer(page: Items, reverse: bool) -> Response {
         ..Notes::default()
     };
     let page = ItemPage {
-        notes,
+        degraded: page.degraded,
         items: page.items.into_iter().map(item).collect(),
         cursor: page
             .next

@@ -33,13 +33,14 @@ pub(crate) struct ListOptions {
 
 /// A page of keys.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Page {
     /// Keys in no particular order, each percent-encoded as in a path after `keys/`. Empty only at
     /// the end, or if the time has run out.
     keys: Vec<String>,
-    /// The same keys as plain text; `None` for one that is not UTF-8.
+    /// The same keys as plain text; null for one that is not UTF-8.
     keys_text: Vec<Option<String>>,
-    /// The start of the next page; missing at the end. Opaque.
+    /// The start of the next page, for `cursor`; missing at the end. Opaque.
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
     /// The same as `cursor`.

@@ -28,6 +28,8 @@ mod refusal;
 mod repeat;
 mod request_ids;
 mod requests;
+#[cfg(test)]
+mod schemas;
 mod serve;
 mod siblings;
 mod site;

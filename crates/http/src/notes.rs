@@ -9,11 +9,16 @@ use serde::Serialize;
 
 /// The fields of the same names in [`Values`].
 #[derive(Debug, Clone, Copy, Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Notes {
+    /// Present if too few replicas answered the read, so that the others may have later values.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) degraded: bool,
+    /// Present if the last writer wins in the keyspace.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) last_writer: bool,
+    /// In a last-writer keyspace: the clock of the cluster in milliseconds since the Unix epoch,
+    /// for `dynamokv-deadline-ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) clock_ms: Option<u64>,
 }

@@ -156,11 +156,14 @@ pub(crate) fn number(reply: &Values) -> Option<i64> {
 
 /// The final outcome of a write.
 #[derive(Clone, Copy, Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Settled {
+    /// Whether the write was applied. If not, it never will be.
     pub(crate) applied: bool,
+    /// The version that it has made.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<u64>,
-    /// The new number, if the write is an increment.
+    /// For an increment: the new number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) value: Option<i64>,
 }

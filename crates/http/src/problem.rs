@@ -11,8 +11,10 @@ use crate::repeat::Failed;
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Problem {
     /// The status code.
+    #[cfg_attr(test, schemars(with = "i32", range(min = 400, max = 599)))]
     status: u16,
     /// The name of the status.
     title: &'static str,
@@ -20,25 +22,28 @@ pub(crate) struct Problem {
     detail: Box<str>,
     /// The effect of the request.
     outcome: Outcome,
-    /// The cause for programs; missing if it has no name.
+    /// The cause for programs, such as `version_differs`; missing if it has no name.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// The limit that was exceeded, in the unit of the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     limit: Option<u64>,
-    /// The version of the key, if a condition did not hold; 0 if it does not exist.
+    /// The version of a linearizable key that has refused the write; 0 if it does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     present_version: Option<u64>,
-    /// The clock of the cluster, if the deadline of a write had passed.
+    /// In a last-writer keyspace: the clock of the cluster in milliseconds since the Unix epoch,
+    /// for `dynamokv-deadline-ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_ms: Option<u64>,
-    /// The idempotency key that the server has chosen for a write whose outcome is unknown.
+    /// The idempotency key that the server has chosen for an increment or a write with a condition,
+    /// if the outcome is unknown. Repeat or settle the write with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency_key: Option<Box<str>>,
 }
 
 /// The effect of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
     /// Nothing was changed, and nothing will be.

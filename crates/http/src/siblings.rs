@@ -13,6 +13,7 @@ use crate::context;
 
 /// The concurrent values of a key. Merge them, and write the result with the context.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Siblings {
     /// The values; at least two, except in pages of a large key.
     values: Vec<Sibling>,
@@ -24,10 +25,12 @@ pub(crate) struct Siblings {
 
 /// One of several concurrent values.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Sibling {
     /// The bytes written, in base64.
+    #[cfg_attr(test, schemars(extend("contentEncoding" = "base64")))]
     value: String,
-    /// The same bytes as text, if they are UTF-8.
+    /// The bytes written as text; missing if they are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<String>,
     /// Media type, if the writer gave one.

@@ -1,7 +1,7 @@
 //! Reads and writes many keys in one request.
 
-mod operation;
-mod outcome;
+pub(crate) mod operation;
+pub(crate) mod outcome;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

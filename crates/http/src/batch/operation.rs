@@ -75,10 +75,13 @@ pub(super) fn parse_all(
     operations.collect()
 }
 
+/// Operations on the keys of one keyspace.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, expecting = "an object with `operations`")]
-struct Batch {
+pub(crate) struct Batch {
     #[serde(deserialize_with = "listed")]
+    #[cfg_attr(test, schemars(with = "Vec<Fields>", length(max = OPERATIONS_MAX)))]
     operations: Listed,
 }
 
@@ -115,7 +118,9 @@ impl<'de> Visitor<'de> for Listed {
     }
 }
 
+/// What an operation does.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 enum Op {
     Get,
@@ -126,30 +131,58 @@ enum Op {
     Settle,
 }
 
-/// An operation as the caller has written it. `openapi.json` explains the fields.
+/// One operation of a batch. It needs `key` or `key_base64`, and a put needs `text` or `base64`.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "Operation"))]
 #[serde(deny_unknown_fields, expecting = "an object with `op` and `key`")]
 struct Fields {
     op: Op,
+    /// The key as plain text.
     key: Option<String>,
+    /// The key in base64.
+    #[cfg_attr(test, schemars(extend("contentEncoding" = "base64")))]
     key_base64: Option<String>,
+    /// The sort key of an item as plain text.
     sort: Option<String>,
+    /// The sort key in base64.
+    #[cfg_attr(test, schemars(extend("contentEncoding" = "base64")))]
     sort_base64: Option<String>,
+    /// For a get: the context of the last page, if that had `more`.
+    #[cfg_attr(test, schemars(pattern(crate::schemas::CONTEXT_PATTERN)))]
     after: Option<String>,
+    /// For a put: the value as plain text.
     text: Option<String>,
+    /// For a put: the value in base64.
+    #[cfg_attr(test, schemars(extend("contentEncoding" = "base64")))]
     base64: Option<String>,
+    /// For a put: the media type of the value.
     content_type: Option<String>,
+    /// For a put, touch or increment: as the parameter `ttl_ms`.
     ttl_ms: Option<u64>,
+    /// For a put: as the parameter `keep_ttl`.
     keep_ttl: Option<bool>,
+    /// For a put or delete: the context of the last result for this key.
+    #[cfg_attr(test, schemars(pattern(crate::schemas::CONTEXT_PATTERN)))]
     context: Option<String>,
+    /// For a put or delete: as the parameter `replace`.
     replace: Option<bool>,
+    /// For a write: as the header `if-match`.
     if_match: Option<String>,
+    /// For a write: as the header `if-none-match`.
     if_none_match: Option<String>,
+    /// For a write: as the header `idempotency-key`.
+    #[cfg_attr(test, schemars(length(min = 1, max = 64)))]
     idempotency_key: Option<String>,
+    /// For a write: as the parameter `repeated`.
     repeated: Option<bool>,
+    /// For a write or settle: as the parameter `age_ms`.
     age_ms: Option<u64>,
+    /// For an increment: the amount; 1 by default.
     by: Option<i64>,
+    /// For an increment: as the parameter `min`.
     min: Option<i64>,
+    /// For an increment: as the parameter `max`.
     max: Option<i64>,
 }
 

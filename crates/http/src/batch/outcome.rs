@@ -14,10 +14,14 @@ use crate::problem::Problem;
 use crate::repeat::Failed;
 use crate::{context, etag};
 
+/// The response to a batch.
 #[derive(Serialize)]
-pub(super) struct Outcomes {
-    /// Number of results that have a problem.
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "BatchResults"))]
+pub(crate) struct Outcomes {
+    /// Number of results that have a `problem`.
     failed: usize,
+    /// In the order of the operations.
     results: Vec<Outcome>,
 }
 
@@ -29,20 +33,30 @@ impl FromIterator<Outcome> for Outcomes {
     }
 }
 
-/// What the operation would have returned as a request of its own.
+/// What an operation would have returned as a request of its own.
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "OperationResult"))]
 pub(super) struct Outcome {
+    /// 200, 300 or 404 for a get, 200 for an increment or settle, 204 for another write, or the
+    /// status of the `problem`.
     status: u16,
+    /// For a get: the concurrent values; none if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     values: Option<Vec<Found>>,
+    /// For a settle: whether the write was applied. If not, it never will be.
     #[serde(skip_serializing_if = "Option::is_none")]
     applied: Option<bool>,
+    /// For an increment, also a settled one: the new number.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<i64>,
+    /// Present if the key has more values: read it with this context as `after`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     more: bool,
+    /// Send it with the next write of the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
+    /// The version of a key in a linearizable keyspace, for `if_match`.
     #[serde(skip_serializing_if = "Option::is_none")]
     etag: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -124,32 +138,35 @@ impl Outcome {
     }
 }
 
-/// A value that was read, in the fields by which a put writes it.
+/// A value that a batch has read. It has either `text` or `base64`.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "Value"))]
 struct Found {
-    #[serde(flatten)]
-    bytes: Encoded,
+    /// The value, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
+    /// Any other value, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("contentEncoding" = "base64")))]
+    base64: Option<String>,
+    /// Media type, if the writer gave one.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// Milliseconds since the Unix epoch at which the write was coordinated.
     time_ms: u64,
+    /// Milliseconds since the Unix epoch at which the value expires; missing if it does not.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_ms: Option<u64>,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Encoded {
-    Text(String),
-    Base64(String),
-}
-
 impl From<Value> for Found {
     fn from(value: Value) -> Self {
+        let text = String::from_utf8(value.bytes.into());
+        let binary = text.as_ref().err();
         Self {
-            bytes: match String::from_utf8(value.bytes.into()) {
-                Ok(text) => Encoded::Text(text),
-                Err(binary) => Encoded::Base64(BASE64.encode(binary.as_bytes())),
-            },
+            base64: binary.map(|binary| BASE64.encode(binary.as_bytes())),
+            text: text.ok(),
             content_type: value.content_type,
             time_ms: value.time.millis(),
             expires_ms: value.expires_ms,
