@@ -21,6 +21,7 @@ impl Repository {
         let mut usable = Vec::<&Manifest>::new();
         let mut bases = BTreeSet::new();
         let mut obsolete = Vec::new();
+
         for (name, found) in self.all().into_iter().rev() {
             let later = |of: &Manifest| {
                 usable
@@ -44,6 +45,7 @@ impl Repository {
                 false => obsolete.push((name, manifest)),
             }
         }
+
         obsolete.retain(|(name, manifest)| is_name(name) && !bases.contains(&manifest.name));
         Ok(obsolete
             .into_iter()
@@ -70,6 +72,7 @@ impl Repository {
                 unproved.retain(|lost| !lost.is_same_series(manifest));
             }
         }
+
         for name in names.iter().chain(&self.pruned) {
             let place = self.place.child(name);
             if !self.pruned.contains(name) {
@@ -81,6 +84,7 @@ impl Repository {
                 // A backup may be beginning there.
                 continue;
             }
+
             let is_ours = |file: &String| {
                 file.starts_with("progress-")
                     || [".zst", ".partial"].iter().any(|end| file.ends_with(end))

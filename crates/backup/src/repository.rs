@@ -38,6 +38,7 @@ impl Repository {
     pub async fn open(mut place: Place) -> Result<(Self, Option<String>)> {
         let mut listing = place.list().await?;
         let mut named = None;
+
         let is_backup = [MANIFEST, PLAN]
             .iter()
             .any(|name| listing.files.contains_key(*name));
@@ -49,6 +50,7 @@ impl Repository {
             place = parent;
             named = Some(name);
         }
+
         let mut found = BTreeMap::new();
         let mut pruned = Vec::new();
         for name in listing.folders {
@@ -61,6 +63,7 @@ impl Repository {
                 }
             }
         }
+
         Ok((
             Self {
                 place,
@@ -139,6 +142,7 @@ impl Repository {
             true => one.cluster_id != other.cluster_id,
             false => !one.is_same_series(other),
         };
+
         let place = &self.place;
         let mut complete = self.complete().rev().filter(|(_, manifest)| fits(manifest));
         if let Some((name, last)) = complete.next()
@@ -148,6 +152,7 @@ impl Repository {
                 "{place} has backups of different clusters or keyspaces, such as {name} and {other}"
             )));
         }
+
         let all = self.all();
         let ended = all.iter().rfind(|(_, found)| match found {
             Found::Complete(manifest) => fits(manifest),

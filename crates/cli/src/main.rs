@@ -24,6 +24,7 @@ fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
     // Idle threads take turns, so after the usual 10 s none would end, and each keeps a heap.
     runtime.thread_keep_alive(Duration::from_millis(100));
+
     let serves = env::args_os().any(|word| SERVERS.iter().any(|command| word == *command));
     if let Some(memory) = serves.then(SystemMemory::read).flatten() {
         if let Some(mib @ ..ADDRESS_SPACE_MIB_MIN) = memory.address_space_mib {
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
             runtime.thread_keep_alive(Duration::from_secs(86_400));
         }
     }
+
     match runtime.enable_all().build() {
         Ok(runtime) => runtime.block_on(dynamokv_cli::run(env::args_os())),
         Err(error) => {

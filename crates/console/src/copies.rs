@@ -24,6 +24,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
     );
     let place = ring?.location.unwrap_or_default();
     let members = members?;
+
     let roles = [
         ("owner", &place.owners[..]),
         ("next owner", &place.next_owners),
@@ -45,6 +46,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
             }
         }
     }
+
     let message = |_: &_| request.clone();
     let answers = cluster
         .ask_each(&asked, message, method!(MonitorClient::read_copy))
@@ -53,6 +55,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
         CausalContext::decode(&answer.as_ref().ok()?.seen).ok()
     };
     let seen: Vec<Option<CausalContext>> = answers.iter().map(seen).collect();
+
     let mut copies = Vec::new();
     for (at, answer) in answers.into_iter().enumerate() {
         if let Err(error @ (Error::Denied(_) | Error::Refused(_))) = answer {
@@ -73,6 +76,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
             "values": Vec::from_iter(answer.iter().flat_map(|copy| &copy.values).map(value)),
         }));
     }
+
     Ok(json!({"token": place.token, "partition": place.partition, "copies": copies}))
 }
 

@@ -90,6 +90,7 @@ impl Findings<'_> {
                 None,
             )
         };
+
         Health {
             level,
             sentence,

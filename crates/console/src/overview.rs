@@ -70,6 +70,7 @@ impl Overview {
             .cycle()
             .skip(self.turn % members.len().max(1));
         let asked: Vec<Member> = asked.take(AT_ONCE.min(members.len())).cloned().collect();
+
         let next = |member: &Member| {
             self.nodes
                 .get(&member.node)
@@ -82,6 +83,7 @@ impl Overview {
             cluster.ask_any(pb::RingRequest::default(), method!(AdminClient::ring)),
             cluster.ask_any(pb::TopologyRequest { known }, method!(KvClient::topology)),
         );
+
         // A node outside of a cluster has none.
         if let Ok(pb::TopologyResponse {
             version,
@@ -91,10 +93,12 @@ impl Overview {
             let ring = tokio::task::spawn_blocking(|| ring::of(topology)).await;
             self.ring = Some((version, ring.ok().flatten()));
         }
+
         for (member, answer) in asked.iter().zip(answers) {
             self.take(member, answer);
         }
         self.turn = self.turn.wrapping_add(asked.len());
+
         self.events = events::merge(std::mem::take(&mut self.events));
         self.events
             .drain(..self.events.len().saturating_sub(EVENTS_MAX));
@@ -149,6 +153,7 @@ impl Overview {
         let answers: Vec<_> = answers.collect();
         let cut_off = cut_off(&answers);
         let problems = problems(&answers);
+
         let state = |member: &Member| match self.answer(member) {
             Some(_) if cut_off.contains(member.node.as_str()) => "cut",
             None if !member.live => "down",
@@ -159,6 +164,7 @@ impl Overview {
         let names = |wanted| Vec::from_iter(in_state(wanted).map(|member| member.name.as_str()));
         let down =
             BTreeSet::from_iter(in_state("down").filter_map(|member| member.node.parse().ok()));
+
         let ring = self.ring.as_ref().and_then(|(_, ring)| ring.as_ref());
         let findings = Findings {
             members: members.len(),
@@ -172,6 +178,7 @@ impl Overview {
             problems: &problems,
             is_changing: shares.open.is_some() || !shares.pending.is_empty(),
         };
+
         let mut waiting = BTreeMap::<&str, u64>::new();
         for (target, count) in answers.iter().flat_map(|(_, answer)| &answer.hints) {
             *waiting.entry(target).or_default() += count;
@@ -183,6 +190,7 @@ impl Overview {
             shown["partitions"] = json!(owned.get(&member.node).unwrap_or(&0));
             shown
         };
+
         let sampled = answers
             .iter()
             .filter(|(_, answer)| answer.uptime_ms > START_MS);
@@ -192,6 +200,7 @@ impl Overview {
             .map(|(_, answer)| (answer.backup_began_ms, &answer.backup))
             .max();
         let wish = |of: &pb::PendingWish| json!({"node": of.node, "wish": of.wish, "waits_for": of.waits_for});
+
         Shown {
             name: answers
                 .first()
@@ -227,6 +236,7 @@ impl Overview {
         // The others may have taken it to be down while it was only cut off.
         let seen = self.nodes.get(&member.node).filter(|_| answer.is_none());
         let since_ms = |event: &Event| event.time_ms.max(seen.map_or(0, |seen| seen.answered_ms));
+
         let transfers = answer
             .and_then(|answer| answer.transfers.as_ref())
             .map(|of| {
@@ -235,6 +245,7 @@ impl Overview {
                     "bytes": of.bytes, "bytes_per_second": of.bytes_per_second,
                 })
             });
+
         json!({
             "id": member.node, "name": member.name, "address": member.address,
             "zone": member.zone, "weight": member.weight, "state": state,

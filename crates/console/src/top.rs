@@ -86,12 +86,14 @@ impl Top {
                 sums.entry(name.to_owned()).or_default().settings = Some(setting.value);
             }
         }
+
         for usage in answers.iter().flat_map(|answer| &answer.keyspaces) {
             let sum = sums.entry(usage.name.clone()).or_default();
             sum.keys += usage.keys;
             sum.bytes += usage.bytes;
             traffic::add(&mut sum.traffic, &usage.traffic.clone().unwrap_or_default());
         }
+
         // N if all nodes have counted all their partitions.
         let copies: f64 = answers.iter().map(|answer| answer.counted_share).sum();
         let of_one = |sum: u64| (copies > 0.0).then(|| (sum as f64 / copies).round() as u64);
@@ -102,11 +104,13 @@ impl Top {
             bytes: of_one(sum.bytes),
             settings: sum.settings,
         });
+
         let requests = |of: &KeyspaceUse| ((of.rates.reads + of.rates.writes) * 100.0) as u64;
         let mut keyspaces = Vec::from_iter(keyspaces.filter(|of| {
             of.name == "default" || of.settings.is_some() || of.keys > Some(0) || requests(of) > 0
         }));
         keyspaces.sort_by_key(|of| std::cmp::Reverse((requests(of), of.bytes)));
+
         Self {
             keyspaces,
             hottest: rank(answers.iter().flat_map(|of| &of.hottest), |one, other| {

@@ -60,6 +60,7 @@ impl Table {
         // one that a later row fits.
         let mut widest: Option<(u64, Header, Split)> = None;
         let mut is_fitted = false;
+
         while skipped_lines <= MAX_TITLE_LINES
             && let Some(line) = source.peek_filled()?
         {
@@ -68,6 +69,7 @@ impl Table {
                 preamble.extend_from_slice(&source.take(line.end, 1).1);
                 continue;
             }
+
             let (header, split) = Header::peek(source, delimiter, options)?;
             if header.has_key(options) {
                 let (line, text) = source.take(split.end, split.lines);
@@ -81,6 +83,7 @@ impl Table {
                     skipped_lines,
                 }));
             }
+
             let (line, _) = source.take(line.end, 1);
             skipped_lines += u64::from(!header.names.is_empty());
             let width = widest.as_ref().map_or(0, |(_, other, _)| other.names.len());
@@ -89,6 +92,7 @@ impl Table {
                 widest = Some((line, header, split));
             }
         }
+
         let Some((line, header, split)) = widest else {
             return Ok(None);
         };
@@ -122,6 +126,7 @@ impl Table {
         else {
             return Ok(None);
         };
+
         let record = match &self.layout {
             Layout::Named(columns) => match split.fault {
                 Some(fault) => Err(fault),
@@ -167,6 +172,7 @@ impl Header {
         if let Some(delimiter) = delimiter {
             return split_at(delimiter);
         }
+
         let rank = |(header, split): &(Self, Split)| {
             (
                 header.has_key(options),
@@ -175,6 +181,7 @@ impl Header {
                 header.cells.len(),
             )
         };
+
         let mut best = split_at(DELIMITERS[0])?;
         for &delimiter in &DELIMITERS[1..] {
             let other = split_at(delimiter)?;
@@ -256,6 +263,7 @@ impl Header {
                 "too few cells: the row has {count}, the header {width}; add the rest"
             ));
         }
+
         // Even an empty surplus cell counts: an unquoted delimiter may have shifted the others.
         if count > self.cells.len() || cells[width..].iter().any(|cell| !cell.trim().is_empty()) {
             return Some(format!(
@@ -264,6 +272,7 @@ impl Header {
                 self.dialect.delimiter
             ));
         }
+
         let lost = |(name, cell): (&String, &String)| name.is_empty() && !cell.trim().is_empty();
         let column = self
             .cells

@@ -91,6 +91,7 @@ impl OwnColumns {
                      keep the rows of a key together, numbered from 1"
                 ));
             }
+
             let mut optional = |column: Option<usize>, name| {
                 let cell = column
                     .map(|column| row.take(column))

@@ -48,6 +48,7 @@ impl<R: Read> Source<R> {
             if at > MAX_ROW_BYTES {
                 return Err(too_long(self.line));
             }
+
             let end = match self.buffer[at..] {
                 [] | [b'\r'] if self.more => {
                     self.more = self.decoder.fill(&mut self.buffer)?;
@@ -64,6 +65,7 @@ impl<R: Read> Source<R> {
                 [b'\r', b'\n', ..] => at + 2,
                 _ => at + 1,
             };
+
             // Files that were joined have a byte-order mark before each part.
             let marked = start == 0 && self.buffer.starts_with(BOM.as_bytes());
             let content = if marked { BOM.len() } else { start }..at;

@@ -69,6 +69,7 @@ impl Split {
                 self.open = Some(String::new());
                 rest = inner;
             }
+
             let mut quoted = self.open.take();
             if let Some(cell) = &mut quoted {
                 let Some(after) = read_quoted(rest, cell) else {
@@ -79,6 +80,7 @@ impl Split {
             } else if dialect.spaced {
                 rest = unspaced;
             }
+
             let next = rest.split_once(dialect.delimiter);
             let bare = next.map_or(rest, |(bare, _)| bare);
             if quoted.is_some() && !bare.is_empty() {
@@ -89,6 +91,7 @@ impl Split {
             } else {
                 self.fail("is above the limit of 65,536 cells; check --delimiter");
             }
+
             match next {
                 Some((_, after)) => rest = after,
                 None => return,

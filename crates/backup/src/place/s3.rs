@@ -39,6 +39,7 @@ impl Path {
         if bucket.is_empty() {
             return Err("name a bucket: s3://BUCKET/PATH".to_owned());
         }
+
         let variable = |name: &&str| env::var(name).ok().filter(|value| !value.is_empty());
         // Elsewhere the search for the role of an instance would take minutes, and then mislead.
         let is_instance =
@@ -46,9 +47,11 @@ impl Path {
         if CREDENTIALS.iter().find_map(variable).is_none() && !is_instance {
             return Err(NO_CREDENTIALS.to_owned());
         }
+
         // Ring, as for the nodes. It fails if the program has chosen a provider already.
         #[allow(deprecated)]
         let _ = rustls::crypto::ring::default_provider().install_default();
+
         let retry = RetryConfig {
             retry_timeout: 2 * TIMEOUT,
             ..RetryConfig::default()
@@ -67,6 +70,7 @@ impl Path {
             let is_plain = endpoint.starts_with("http://");
             builder = builder.with_endpoint(endpoint).with_allow_http(is_plain);
         }
+
         Ok(Self {
             store: Arc::new(builder.build().map_err(reason)?),
             bucket: bucket.to_owned(),

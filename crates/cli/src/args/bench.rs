@@ -144,6 +144,7 @@ impl BenchArgs {
         let pattern = self
             .pattern
             .map_or(usual, |pattern| self.key_pattern(pattern));
+
         let plan = |pace| -> Result<Plan> {
             Ok(Plan {
                 mix: mix.clone(),
@@ -161,11 +162,13 @@ impl BenchArgs {
                 seed: self.seed,
             })
         };
+
         let plans: Result<Vec<(String, Plan)>> = self
             .paces()
             .map(|(name, pace)| Ok((format!("{workload}, {name}"), plan(pace)?)))
             .collect();
         let plans = plans?;
+
         for (_, plan) in &plans {
             plan.validate().map_err(invalid)?;
         }

@@ -53,6 +53,7 @@ fn default_of(
         let known: Vec<&str> = program.get_arguments().filter_map(Arg::get_long).collect();
         format!("is unknown; a profile can have {}", known.join(", "))
     })?;
+
     let text = match value {
         Value::String(text) => text,
         Value::Integer(number) => number.to_string(),
@@ -66,10 +67,12 @@ fn default_of(
         return Err("is empty: give it a value, or remove the line".to_owned());
     }
     check(arg, &text)?;
+
     let is_token = key == "token" && text.starts_with(Token::PREFIX);
     if is_token && is_readable_by_others(profile) {
         return Err("is a secret, and others can read the file: chmod 600".to_owned());
     }
+
     let is_path = arg.get_value_names().is_some_and(|names| names == ["FILE"]);
     Ok(match profile.parent() {
         Some(folder) if is_path && !is_token => folder.join(text).into(),

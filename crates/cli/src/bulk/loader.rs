@@ -173,6 +173,7 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
     let mut loaded = Loaded::default();
     let mut left = batch.records;
     let mut retries = Retries::default();
+
     loop {
         let records = left.iter().map(|(record, _)| record.clone()).collect();
         let answer = send(nodes, method, batch.token, records).await?;
@@ -181,10 +182,12 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
         loaded.replaced += u64::from(answer.replaced);
         loaded.unchanged += u64::from(answer.unchanged);
         loaded.expired += u64::from(answer.expired);
+
         let failures = answer.failures.into_iter();
         let failures =
             failures.map(|failed| (failed.index as usize, failed.failure.unwrap_or_default()));
         let mut failures: BTreeMap<_, _> = failures.collect();
+
         let count = left.len();
         let mut cause = None;
         for (index, (record, tag)) in std::mem::take(&mut left).into_iter().enumerate() {
@@ -207,6 +210,7 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
                 }
             }
         }
+
         if left.len() < count {
             retries = Retries::default();
         }

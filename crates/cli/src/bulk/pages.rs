@@ -50,6 +50,7 @@ impl<'a> Pages<'a> {
             bytes_max: bytes.clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX),
             ..request.clone()
         };
+
         let mut retries = Retries::default();
         let page = loop {
             let read =
@@ -58,6 +59,7 @@ impl<'a> Pages<'a> {
             for answer in &mut page.absent {
                 answer.node = self.nodes.topology.names().in_text(&answer.node);
             }
+
             let known = self.absent.lock().await.clone();
             let mut new = page
                 .absent
@@ -67,6 +69,7 @@ impl<'a> Pages<'a> {
                 break page;
             }
         };
+
         for answer in &page.absent {
             if self.absent.lock().await.insert(answer.node.clone()) {
                 let (node, state) = match answer.kind() {
@@ -84,6 +87,7 @@ impl<'a> Pages<'a> {
                 key_of(record)
             ));
         }
+
         self.pace.pay(page.scanned_bytes).await;
         Ok(page)
     }

@@ -65,6 +65,7 @@ impl Attempt {
             )),
             _ => return error,
         };
+
         let flags = format!(
             "--idempotency-key {} --sent-ms {}",
             quoted(&self.idempotency_key),
@@ -75,6 +76,7 @@ impl Attempt {
         let keyspace = quoted(keyspace);
         let key = key_argument(key);
         let settle = format!("dynamokv settle --node {nodes} --keyspace={keyspace} {flags} {key}");
+
         let scope = if is_linearizable {
             ""
         } else {

@@ -23,6 +23,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
     let plans = args.plans()?;
     let baseline = args.compare.as_deref().map(read_results).transpose()?;
     let meter = cpu_meter(&args.watch_pids)?;
+
     let client = data::usual_client(&args.connect, &args.quorum).await?;
     let mut results = Results::new(about(args, &client));
     let store = match args.mode {
@@ -30,12 +31,14 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
         Mode::Pipelined => Store::Pipelined(client.pipeline(args.in_flight_limit())),
     };
     let session = Session::new(store, args.records);
+
     if !args.no_fill {
         let fill = session.fill(args.value, args.fill_in_flight(), args.seed);
         let name = format!("writing {} records", args.records);
         let filled = with_progress(screen, &name, args.records, session.progress(), fill).await;
         filled.map_err(|error| Error::NotDone(error.to_string()))?;
     }
+
     for (name, plan) in plans {
         let mut run = session
             .run(plan)
@@ -43,6 +46,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
         if let Some(meter) = &meter {
             run = run.metered(Arc::clone(meter));
         }
+
         let progress = run.progress();
         let result = with_progress(screen, &name, 0, progress, run.drive(name.as_str())).await;
         if meter.is_some() && result.cpu.is_none() {
@@ -51,6 +55,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
         }
         results.runs.push(result);
     }
+
     if let Some(path) = &args.save {
         let text = serde_json::to_vec_pretty(&results)
             .map_err(|error| Error::Failed(error.to_string()))?;
@@ -60,6 +65,7 @@ pub(super) async fn bench(args: &BenchArgs, screen: &Screen) -> Result<()> {
         std::fs::write(path, html(&results, baseline.as_ref()))
             .map_err(Error::io(path.display()))?;
     }
+
     let compared = baseline.map(|baseline| compare(&baseline, &results));
     printed(screen.show(&Load { results, compared }))
 }

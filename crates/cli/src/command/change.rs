@@ -55,6 +55,7 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
             "warning: {name} is live; use `dynamokv leave {name}`, so that it transfers its data first"
         ));
     }
+
     let node = subject.node.clone();
     let request = PreviewChangeRequest {
         removing: vec![node.clone()],
@@ -69,12 +70,14 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     let Some(ordered) = plan.confirm(request, &args.confirm, screen).await? else {
         return Ok(());
     };
+
     let call = async |mut client: Client, request| client.remove(request).await;
     let request = RemoveRequest {
         node,
         without_majority: args.without_majority,
     };
     admin.change(request, call, CHECK_RING).await?;
+
     let gone = async |admin: &Admin| is_gone(admin, &plan.subject).await;
     let observer = args.confirm.wait.then_some(&admin);
     finish(ordered, &args.connect, observer, screen, gone).await
@@ -84,6 +87,7 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
     let admin = args.connect.admin_named(args.target.as_deref()).await?;
     let members = admin.members().await?;
     let subject = admin.own_member(&members).await?;
+
     let altered = PlannedNode {
         node: subject.node.clone(),
         weight: args.weight,
@@ -103,12 +107,14 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
     let Some(ordered) = plan.confirm(request, &args.confirm, screen).await? else {
         return Ok(());
     };
+
     let request = SetPlaceRequest {
         weight: args.weight,
         zone: args.zone.clone(),
     };
     let call = async |mut client: Client, request| client.set_place(request).await;
     admin.change(request, call, CHECK_RING).await?;
+
     let observer = args.confirm.wait.then_some(&admin);
     finish(
         ordered,
@@ -211,6 +217,7 @@ impl Plan<'_> {
         let replicas = request.replicas;
         let call = async |mut client: Client, request| client.preview_change(request).await;
         let preview = self.admin.query(request, call).await?;
+
         let mut ordered = Ordered {
             order: self.order,
             node: self.subject.node.clone(),
@@ -222,6 +229,7 @@ impl Plan<'_> {
             postponed: false,
             shown: false,
         };
+
         if confirm.dry_run {
             printed(screen.show(&ordered))?;
             return Ok(None);
@@ -232,6 +240,7 @@ impl Plan<'_> {
             ask(&question, screen).await?;
             ordered.shown = true;
         }
+
         ordered.ordered = true;
         Ok(Some(ordered))
     }

@@ -247,6 +247,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         false => client.keys_with_prefix(prefix).boxed(),
     };
     let mut found = found.take(limit);
+
     let mut keys = Vec::new();
     let mut is_empty = true;
     while let Some(key) = found.next().await {
@@ -261,6 +262,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
             Format::Json => keys.push(key),
         }
     }
+
     if is_empty
         && !args.items
         && let Ok(page) = client.partition_keys_page(None, 1).await
@@ -277,6 +279,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
 pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
     let client = client(&args.connect, &args.quorum).await?;
     let client = client.items_of(args.key.clone());
+
     let mut rest = Some(ItemRange {
         from: args.from.clone().into(),
         to: args.to.clone().into(),
@@ -285,6 +288,7 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
     let mut missing = args.limit.unwrap_or(usize::MAX);
     let mut items = Vec::new();
     let mut is_degraded = false;
+
     while let Some(range) = rest.take_if(|_| missing > 0) {
         let limit = u32::try_from(missing).unwrap_or(u32::MAX).min(PAGE_ITEMS);
         let page = client.range_page(&range, limit).await;
@@ -292,6 +296,7 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
         missing -= page.items.len();
         rest = page.rest;
         is_degraded |= page.degraded;
+
         let page = page.items.into_iter().map(Item::from);
         match screen.format {
             // Printed as they arrive: they may not fit into memory.
@@ -302,6 +307,7 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
             Format::Json => items.extend(page),
         }
     }
+
     match screen.format {
         Format::Table => {
             if is_degraded {

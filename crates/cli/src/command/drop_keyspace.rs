@@ -24,6 +24,7 @@ pub(super) async fn drop_keyspace(
     if keeps_settings {
         order::require_catalog(&admin).await?;
     }
+
     let size = size(&admin, &args.name).await?;
     if size.keys == 0
         && !size.estimated
@@ -34,6 +35,7 @@ pub(super) async fn drop_keyspace(
             args.name
         ));
     }
+
     let mut dropped = DroppedKeyspace::new(&args.name, &size);
     dropped.keeps_settings = keeps_settings;
     if args.confirm.dry_run {
@@ -43,6 +45,7 @@ pub(super) async fn drop_keyspace(
         let what = if keeps_settings { "its keys" } else { "it" };
         ask(&format!("{}: delete {what}?", dropped.subject()), screen).await?;
     }
+
     let value = if keeps_settings {
         "clear"
     } else {
@@ -58,6 +61,7 @@ pub(super) async fn drop_keyspace(
     if !answer.lacking.is_empty() {
         note("warning: what such a member takes for this keyspace until then is discarded");
     }
+
     dropped.ordered = true;
     // With the catalog the name is free at once.
     dropped.finished = order::catalog_in(&answer) == Some("on");

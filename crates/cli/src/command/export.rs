@@ -22,6 +22,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
     let nodes = Nodes::connect(&args.connect).await?;
+
     let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
     let name = path.map_or("standard output".to_owned(), |path| {
         path.display().to_string()
@@ -31,6 +32,7 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
         Some(path) => Box::new(create_private(path).map_err(Error::io(&name))?),
         None => Box::new(io::stdout()),
     };
+
     // The next page is read while this one is written.
     let (pages, received) = mpsc::channel(1);
     let format = args.format();
@@ -40,6 +42,7 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
             received,
         )
     });
+
     let shows_progress = path.is_some() || Destination::of_output() != Destination::Terminal;
     let progress = shows_progress.then(|| Progress::new("exporting", screen));
     let read = read(args, &nodes, pages, progress).await;
@@ -48,6 +51,7 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
         .map_err(|error| Error::Failed(error.to_string()))?;
     let records = written.map_err(Error::io(&name))?;
     let lost = read.map_err(|error| args.owners.advise(error, "then repeat the command"))?;
+
     let keyspace = args.keyspace.name.clone();
     if records == 0 && args.prefix.is_none() {
         let name = KeyspaceSettings::name_of(&keyspace);
@@ -55,9 +59,11 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
         let is_created = |setting: &pb::ClusterSetting| setting.set && setting.name == name;
         check_empty_keyspace(&keyspace, settings.settings.iter().any(is_created))?;
     }
+
     if let Some((partial, path)) = partial.zip(path) {
         partial.complete(path).map_err(Error::io(&name))?;
     }
+
     if records == 0 {
         let which = if args.prefix.is_some() {
             " with this prefix"
@@ -75,6 +81,7 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
             records,
         }))?;
     }
+
     match lost {
         0 => Ok(()),
         _ => Err(Error::Failed(format!(

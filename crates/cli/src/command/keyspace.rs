@@ -116,6 +116,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     Keyspace::new(&args.name).map_err(|error| Error::Usage(error.to_string()))?;
     let admin = args.connect.admin().await?;
     let settings = args.settings();
+
     // Fetch the members first: their failure must not look like a failure of the change.
     let members = admin.members().await?;
     // The node would keep a kind in silence. One without a catalog sends all keyspaces anyway.
@@ -127,6 +128,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
         let message = format!("--kind: keyspace {:?} has another kind", args.name);
         return Err(Error::Refused(message).with_hint(NEW_NAME));
     }
+
     let value = match (&change, order::catalog_in(&known).is_some()) {
         (Change::Create, true) => format!("create {settings}"),
         (Change::Update(changes), true) => format!("update {}", changes.join(" ")),
@@ -141,17 +143,20 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
         }
         (Change::Create | Change::Set, _) => settings.to_string(),
     };
+
     let name = KeyspaceSettings::name_of(&args.name);
     let mut answer = only(
         order::change_setting(&admin, name, Some(value), CHECK).await?,
         &args.name,
     );
+
     let replaced = answer
         .settings
         .first()
         .and_then(|setting| setting.replaced.as_ref());
     before = replaced.and_then(|text| text.parse().ok()).or(before);
     let after = settings_of(&answer, &args.name).unwrap_or_default();
+
     if matches!(change, Change::Set) {
         if before.is_none() {
             note(&format!(
@@ -172,6 +177,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     {
         note("warning: keys of this name that only such a member has are discarded");
     }
+
     if after.pending {
         answer = created(&admin, args).await?;
     }
@@ -195,6 +201,7 @@ async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse>
     let keyspace = &args.name;
     let began = Instant::now();
     let mut told = String::new();
+
     loop {
         let answer = only(admin.settings(true).await?, keyspace);
         let members = admin.members().await?;
@@ -210,6 +217,7 @@ async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse>
             );
             return Err(Error::Refused(message).with_hint(NEW_NAME));
         }
+
         let down = members
             .iter()
             .filter(|member| !member.live)
@@ -226,6 +234,7 @@ async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse>
         if !down.is_empty() && std::mem::replace(&mut told, names.clone()) != names {
             note(&format!("waiting for {names}"));
         }
+
         if began.elapsed()
             > if down.is_empty() {
                 CREATION_MAX

@@ -81,16 +81,19 @@ async fn confirm_and_run(
         ));
     }
     config.bootstrap = false;
+
     let loaded = config.security().load();
     let (_, security) =
         loaded.map_err(|(key, reason)| Error::Usage(format!("`{key}` {reason}")))?;
     let admin = Connect::to(config.seeds.clone(), security).admin().await?;
     let members = admin.members().await?;
+
     let subject = dead.map(|dead| find(&members, dead)).transpose()?.cloned();
     config.replace = subject
         .as_ref()
         .map(|dead| dead.node.clone())
         .or(config.replace);
+
     let joining = PlannedNode {
         node: String::new(),
         weight: Some(config.weight.get()),
@@ -106,6 +109,7 @@ async fn confirm_and_run(
         node: config.id.clone().unwrap_or_else(|| "a new node".to_owned()),
         ..Default::default()
     };
+
     let plan = Plan {
         order,
         admin: &admin,

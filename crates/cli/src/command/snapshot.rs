@@ -25,6 +25,7 @@ pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()>
                 .map(|member| member.node),
         );
     }
+
     let reach = async |address: &String| {
         let unreached = |reason| Error::NotDone(format!("cannot connect to {address}: {reason}"));
         connect.admin_of(address).await.map_err(unreached)
@@ -34,6 +35,7 @@ pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()>
         (true, 1) => vec![connect.admin().await],
         (true, _) => join_all(connect.nodes().map(reach)).await,
     };
+
     // All at once, so that the snapshots are of nearly one moment.
     let results = join_all(
         admins
@@ -41,6 +43,7 @@ pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()>
             .map(async |admin| write(admin?, &args.name).await),
     )
     .await;
+
     let asked = results.len();
     let mut written = Vec::new();
     let mut failures = Vec::new();
@@ -50,12 +53,14 @@ pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()>
             Err(error) => failures.push(error),
         }
     }
+
     if let Some(first) = written.first().cloned() {
         printed(screen.show(&Snapshots {
             first,
             snapshots: written,
         }))?;
     }
+
     let Some(last) = failures.pop() else {
         return Ok(());
     };

@@ -53,6 +53,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         let value = Some("revoked".to_owned());
         order::change_setting(&admin, name, value, REPEAT).await
     };
+
     let id = u64::from_str_radix(&args.revoked, 16)
         .ok()
         .filter(|id| format!("{id:016x}") == args.revoked);
@@ -61,6 +62,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         let found = page(&admin, request).await.ok()?.tokens.pop();
         found.filter(|token| token.id == args.revoked)
     };
+
     let mut named = Vec::from_iter(by_id().await);
     if named.is_empty() {
         named = tokens(&admin).await?;
@@ -83,6 +85,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
             Err(error) => return Err(error),
         }
     }
+
     let token = match named.as_slice() {
         [token] => token.clone(),
         [] => {
@@ -99,6 +102,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
             )));
         }
     };
+
     if has_catalog {
         revoke_in_catalog(token.id.clone()).await?;
     } else {
@@ -106,6 +110,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         let call = async |mut client: Client, request| client.revoke_token(request).await;
         admin.change(RevokeTokenRequest { id }, call, CHECK).await?;
     }
+
     let revoked = TokenInfo {
         revoked: true,
         ..token

@@ -63,6 +63,7 @@ impl View for ShownTop {
     fn human(&self, ink: Ink) -> String {
         let rate = |rate: f64| format!("{rate:.*}", usize::from(rate > 0.0 && rate < 10.0));
         let known = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+
         let mut table = ink.table(&[
             "KEYSPACE", "READS/S", "WRITES/S", "ERRORS/S", "P50", "P99", "KEYS", "DATA",
         ]);
@@ -81,6 +82,7 @@ impl View for ShownTop {
             let size = known(size.map(bytes));
             table.add_row([name.clone(), reads, writes, errors, p50, p99, keys, size]);
         }
+
         let mut text = lines(table);
         let how = if self.estimated {
             "estimated"
@@ -91,6 +93,7 @@ impl View for ShownTop {
             "keys and data were {how} {} ago\n",
             span(self.counted_ms_ago)
         );
+
         let mut hottest = ink.table(&["REQUESTS/S", "KEYSPACE", "HOTTEST KEYS"]);
         for of in &self.hottest {
             hottest.add_row([
@@ -99,6 +102,7 @@ impl View for ShownTop {
                 short(&of.key),
             ]);
         }
+
         let mut largest = ink.table(&["SIZE", "KEYSPACE", "LARGEST KEYS"]);
         for of in &self.largest {
             let sort = of
@@ -108,6 +112,7 @@ impl View for ShownTop {
             let key = short(&of.key) + &sort.unwrap_or_default();
             largest.add_row([bytes(of.bytes), of.keyspace.clone(), key]);
         }
+
         for (table, what) in [(hottest, "hot"), (largest, "stored")] {
             text += &match table.is_empty() {
                 true => format!("\nno {what} key to show\n"),

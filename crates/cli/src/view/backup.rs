@@ -155,6 +155,7 @@ impl View for BackupList {
         let mut table = ink.table(&[
             "NAME", "KIND", "CLUSTER", "KEYS", "DATA", "STORED", "REMARKS",
         ]);
+
         for backup in &self.backups {
             let id = backup.cluster_id.get(..8).unwrap_or_default();
             let sizes = [
@@ -169,10 +170,12 @@ impl View for BackupList {
                     "-".to_owned()
                 }
             });
+
             let mut remarks = backup.remarks();
             remarks.retain(|remark| {
                 backup.kind != "unfinished" || Some(remark) != backup.problem.as_ref()
             });
+
             let cells = [
                 backup.name.clone(),
                 backup.kind.to_owned(),
@@ -283,6 +286,7 @@ impl View for Restoration {
         if let Some(records) = &self.records {
             return format!("restored: {}\n", records.text());
         }
+
         let backup = &self.backup;
         let nodes = counted(self.nodes as u64, "node", "nodes");
         let mut text = format!(
@@ -297,6 +301,7 @@ impl View for Restoration {
             ""
         };
         let _ = writeln!(text, "into cluster {} with {nodes}{again}", self.cluster);
+
         let mut table = ink.table(&["KEYSPACE", "INTO", "KEYS", "DATA", "MODE", "CREATED WITH"]);
         for keyspace in &self.keyspaces {
             let created = match keyspace.created_with.as_deref() {
@@ -315,6 +320,7 @@ impl View for Restoration {
             ]);
         }
         text += &lines(table);
+
         for (name, value) in &self.settings {
             let _ = writeln!(text, "sets {name}={value}");
         }

@@ -55,10 +55,12 @@ impl Preview {
             losses: share.losses,
             bytes_in: share.bytes_in,
         });
+
         let crowded = preview.crowded.into_iter().map(|zone| Crowded {
             zone: zone.zone,
             partitions: zone.partitions,
         });
+
         Self {
             fingerprint: preview.fingerprint,
             moves: preview.moves,
@@ -84,6 +86,7 @@ impl View for Preview {
             counted(self.keys, "object", "objects"),
             self.excess
         );
+
         if !self.nodes.is_empty() {
             let mut table =
                 ink.table(&["NAME", "NODE", "COPIES NOW", "GAINS", "LOSES", "RECEIVES"]);
@@ -100,6 +103,7 @@ impl View for Preview {
             text.push('\n');
             text.push_str(&lines(table));
         }
+
         for warning in &self.warnings {
             let _ = writeln!(
                 text,

@@ -101,6 +101,7 @@ impl View for Exchanges {
             "DIFFERS FOR",
         ];
         let mut table = ink.table(&columns);
+
         for node in &self.nodes {
             let differs = node.oldest_difference_ms;
             let counting = node.buckets_counted < node.buckets;
@@ -132,6 +133,7 @@ impl View for Exchanges {
         }
         let mut text = lines(table);
         text.push('\n');
+
         let columns = [
             "NAME",
             "WITH",
@@ -142,6 +144,7 @@ impl View for Exchanges {
             "DIFFERS FOR",
         ];
         let mut table = ink.table(&columns);
+
         for (node, peer) in self
             .nodes
             .iter()
@@ -167,6 +170,7 @@ impl View for Exchanges {
                 ),
             ]);
         }
+
         text.push_str(&lines(table));
         text + &unreachable_lines(&self.unreachable, ink)
     }

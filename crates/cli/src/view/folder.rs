@@ -153,6 +153,7 @@ impl Verified {
             family: family.to_string(),
             reason: reason.to_string(),
         });
+
         let losses = report.losses.iter();
         let (named, unknown): (Vec<_>, Vec<_>) = losses.partition(|loss| loss.entry.is_some());
         let lost_entries = named.len();
@@ -161,6 +162,7 @@ impl Verified {
         let meta = meta.into_iter().take(META_LISTED_MAX);
         let listed = unknown.into_iter().chain(meta).chain(named);
         let listed = listed.take(LOST_LISTED_MAX);
+
         Self {
             folder: folder.display().to_string(),
             intact: report.is_intact(),
@@ -218,6 +220,7 @@ impl View for Verified {
             text.push('\n');
             return text;
         }
+
         text += &ink.paint(Tone::Bad, "damaged:");
         text.push('\n');
         for record in &self.damaged {
@@ -227,6 +230,7 @@ impl View for Verified {
         if unlisted > 0 {
             let _ = writeln!(text, "  and {unlisted} more records");
         }
+
         for name in &self.damaged_entries {
             let _ = writeln!(text, "  node metadata {name}");
         }
@@ -236,6 +240,7 @@ impl View for Verified {
                 "  a part of column family {family} is unreadable, so its records are unknown: {reason}"
             );
         }
+
         for lost in &self.lost {
             let _ = writeln!(text, "  {}", lost.line());
         }
@@ -243,6 +248,7 @@ impl View for Verified {
         if self.lost_entries > listed {
             let _ = writeln!(text, "  and {} more are lost", self.lost_entries - listed);
         }
+
         if self.keys_unknown {
             text +=
                 "  synced writes are missing: any key may have an older value than its last one\n";

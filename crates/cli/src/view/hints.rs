@@ -68,6 +68,7 @@ impl View for Hints {
             let none = "no hints, and none since the start\n";
             return none.to_owned() + &unreachable_lines(&self.unreachable, ink);
         }
+
         let columns = [
             "HELD BY",
             "FOR",
@@ -78,6 +79,7 @@ impl View for Hints {
             "LAST",
         ];
         let mut table = ink.table(&columns);
+
         for (holder, target) in rows {
             let held = target.objects > 0 || target.dirty_ranges > 0;
             let ago = |ms: Option<u64>| ms.map_or("-".to_owned(), span);

@@ -71,6 +71,7 @@ impl Keyspaces {
                 .zip(setting.bytes)
                 .or_else(|| UsageReport::total(&reports.collect::<Vec<_>>()));
             let (keys, bytes) = total.unzip();
+
             Some(Keyspace {
                 name: name.to_owned(),
                 created: true,
@@ -96,6 +97,7 @@ impl Keyspaces {
                 waits_for: setting.unaware,
             })
         });
+
         Self {
             keyspaces: shown.collect(),
             has_sizes: false,
@@ -175,6 +177,7 @@ impl View for Keyspaces {
             columns.extend(["KEYS", "SIZE", ""]);
         }
         let mut table = ink.table(&columns);
+
         let (waiting, others): (Vec<&Keyspace>, Vec<&Keyspace>) = self
             .keyspaces
             .iter()
@@ -200,6 +203,7 @@ impl View for Keyspaces {
             } else {
                 "all"
             };
+
             let mut row = vec![
                 ink.cell(Tone::Plain, &keyspace.name),
                 match keyspace.ttl_s.or(keyspace.ttl_max_s) {
@@ -222,6 +226,7 @@ impl View for Keyspaces {
             }
             table.add_row(row);
         }
+
         let mut text = if others.is_empty() && !waiting.is_empty() {
             String::new()
         } else {
@@ -233,6 +238,7 @@ impl View for Keyspaces {
                 let _ = writeln!(text, "{}: {}", keyspace.name, limits.join(", "));
             }
         }
+
         for Keyspace {
             name,
             waits_for_names,

@@ -23,6 +23,7 @@ impl View for Load {
             "RUN", "ACTION", "A SECOND", "MEAN", "50 %", "90 %", "99 %", "99.9 %", "99.99 %", "MAX",
         ];
         let mut table = ink.table(&columns);
+
         for run in &self.results.runs {
             for result in &run.actions {
                 let latency = &result.latency;
@@ -44,11 +45,13 @@ impl View for Load {
                 table.add_row(row);
             }
         }
+
         let mut text = lines(table);
         text.push_str("(latencies in milliseconds)\n");
         for run in &self.results.runs {
             remarks(run, &mut text, ink);
         }
+
         if let Some(compared) = &self.compared {
             text.push('\n');
             text.push_str(&comparison(compared, ink));
@@ -66,6 +69,7 @@ fn remarks(run: &RunResult, text: &mut String, ink: Ink) {
             ink.paint(tone, &format!("{}: {line}", run.name))
         );
     };
+
     for failure in &run.failures {
         let count = counted(failure.count, "request", "requests");
         note(
@@ -73,6 +77,7 @@ fn remarks(run: &RunResult, text: &mut String, ink: Ink) {
             format!("{count} {}, such as: {}", failure.kind, failure.example),
         );
     }
+
     if let Some(cpu) = &run.cpu
         && let Some(servers) = cpu.servers_ms_per_operation
         && let Some(load_tool) = cpu.load_tool_ms_per_operation
@@ -85,6 +90,7 @@ fn remarks(run: &RunResult, text: &mut String, ink: Ink) {
             ),
         );
     }
+
     if run.unsent > 0 {
         let count = counted(run.unsent, "request", "requests");
         note(
@@ -92,6 +98,7 @@ fn remarks(run: &RunResult, text: &mut String, ink: Ink) {
             format!("{count} not sent: the rate exceeds the capacity of the cluster"),
         );
     }
+
     if run.missing > 0 {
         note(
             Tone::Warn,
@@ -101,12 +108,14 @@ fn remarks(run: &RunResult, text: &mut String, ink: Ink) {
             ),
         );
     }
+
     if run.values_max > 1 {
         note(
             Tone::Warn,
             format!("up to {} siblings of a key", run.values_max),
         );
     }
+
     if run.lag.p99_us >= LAG_US {
         let lag = milliseconds(run.lag.p99_us as f64);
         note(

@@ -146,6 +146,7 @@ impl Located {
                 }
             })
             .collect();
+
         Self {
             keyspace: keyspace.to_owned(),
             key: Content::of(key),
@@ -188,10 +189,12 @@ fn agreed(copies: &[Copy]) -> bool {
 impl View for Located {
     fn human(&self, ink: Ink) -> String {
         let mut text = format!("token {}, partition {}\n\n", self.token, self.partition);
+
         let columns = [
             "ROLE", "NAME", "NODE", "LIVE", "STATE", "VALUES", "VERSIONS",
         ];
         let mut table = ink.table(&columns);
+
         for copy in &self.copies {
             let (live, live_mood) = if copy.live {
                 ("live", Tone::Good)
@@ -216,6 +219,7 @@ impl View for Located {
         }
         text.push_str(&lines(table));
         text.push('\n');
+
         text.push_str(&if self.agreed {
             ink.paint(Tone::Good, "all owners have equal copies")
         } else {
@@ -225,6 +229,7 @@ impl View for Located {
             )
         });
         text.push('\n');
+
         for copy in &self.copies {
             if let Some(error) = &copy.error {
                 let line = format!("{}: {error}", copy.name);

@@ -68,6 +68,7 @@ impl View for Members {
             "NAME", "NODE", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "LIVE", "RING", "PROBLEMS",
         ];
         let mut table = ink.table(&columns);
+
         for member in &self.members {
             let (live, live_mood) = match (member.status, member.live) {
                 ("left", _) => ("-", Tone::Dim),
@@ -83,6 +84,7 @@ impl View for Members {
                 (false, true) => "next",
                 (false, false) => "-",
             };
+
             table.add_row([
                 ink.cell(Tone::Plain, &member.name),
                 ink.cell(Tone::Dim, &member.node),

@@ -79,6 +79,7 @@ impl Ring {
             .iter()
             .map(|share| u64::from(weight(&share.node)))
             .sum();
+
         let share = |share: &dynamokv_rpc::pb::RingShare| {
             let member = of(&share.node);
             Share {
@@ -94,15 +95,18 @@ impl Ring {
             }
         };
         let members: Vec<Share> = ring.shares.iter().map(share).collect();
+
         let ratios = members.iter().filter(|share| share.fair_share > 0.0);
         let balance = ratios
             .map(|share| share.share / share.fair_share)
             .fold(0.0, f64::max);
+
         let pending = ring.pending.into_iter().map(|pending| Pending {
             node: pending.node,
             wish: pending.wish,
             waits_for: pending.waits_for,
         });
+
         Self {
             partitions: ring.partitions,
             replicas: ring.replicas,
@@ -158,6 +162,7 @@ impl View for Ring {
             "{} partitions with {} copies each; change {}, fingerprint {}; balance {:.3} (1 is perfect)\n\n",
             self.partitions, self.replicas, self.change, self.fingerprint, self.balance
         );
+
         let mut table = ink.table(&[
             "NAME", "NODE", "ZONE", "WEIGHT", "COPIES", "FIRST", "SHARE", "FAIR",
         ]);
@@ -176,6 +181,7 @@ impl View for Ring {
         }
         text.push_str(&lines(table));
         text.push('\n');
+
         let mut table = ink.table(&["ZONE", "NODES", "WEIGHT", "SHARE"]);
         for zone in &self.zones {
             table.add_row([
@@ -186,6 +192,7 @@ impl View for Ring {
             ]);
         }
         text.push_str(&lines(table));
+
         self.changes(&mut text, ink);
         text
     }
@@ -213,6 +220,7 @@ impl Ring {
                 open.partitions_gained
             );
             let _ = writeln!(text, "\n{}", ink.paint(Tone::Warn, &line));
+
             if !open.duty.is_empty() {
                 let _ = writeln!(text, "next: {}", open.duty);
             }
@@ -221,6 +229,7 @@ impl Ring {
                 let _ = writeln!(text, "{}", ink.paint(Tone::Bad, &line));
             }
         }
+
         for pending in &self.pending {
             let _ = writeln!(
                 text,

@@ -67,6 +67,7 @@ impl View for ClusterSettings {
                 ink.cell(Tone::Dim, &setting.meaning),
             ]);
         }
+
         let mut text = lines(table);
         for setting in &self.settings {
             // A dropped keyspace waits for them, and `dynamokv keyspace list` shows that.
@@ -80,6 +81,7 @@ impl View for ClusterSettings {
                 );
             }
         }
+
         if self.writer.is_some() {
             let _ = writeln!(
                 text,

@@ -157,6 +157,7 @@ impl Status {
         } else {
             ", after a crash"
         };
+
         let rows = [
             (
                 "node",
@@ -203,6 +204,7 @@ impl Status {
             ),
             ("hints", format!("{} objects", self.hints), Tone::Plain),
         ];
+
         let mut table = ink.grid();
         for (name, value, tone) in rows {
             table.add_row([ink.cell(Tone::Dim, name), ink.cell(tone, value)]);

@@ -74,6 +74,7 @@ impl Transfers {
                 })
                 .collect(),
         });
+
         Self { nodes, unreachable }
     }
 
@@ -105,6 +106,7 @@ impl View for Transfers {
             let nothing = "no transfers since the nodes were started\n".to_owned();
             return nothing + &unreachable_lines(&self.unreachable, ink);
         }
+
         let columns = [
             "TO",
             "CHANGE",
@@ -117,6 +119,7 @@ impl View for Transfers {
             "FAILURES",
         ];
         let mut table = ink.table(&columns);
+
         for node in shown {
             let (state, tone) = if node.running {
                 ("running", Tone::Warn)
@@ -139,6 +142,7 @@ impl View for Transfers {
             ]);
         }
         let mut text = lines(table);
+
         let streams: Vec<_> = self
             .nodes
             .iter()

@@ -71,6 +71,7 @@ impl Additions {
             other.cluster_id == backup.cluster_id && other.began_ms > backup.began_ms
         };
         let later: Vec<&Catalog> = all.filter(is_later).map(|other| &other.catalog).collect();
+
         let records = |catalog: &Catalog| {
             let lines = catalog.tokens.iter().flatten();
             let records = lines.filter_map(|line| line.parse::<TokenRecord>().ok());
@@ -85,6 +86,7 @@ impl Additions {
                 tokens.insert(id, record);
             }
         }
+
         let denials = later
             .iter()
             .copied()
@@ -99,6 +101,7 @@ impl Additions {
         let settings = denials
             .chain(required)
             .filter(|(name, _)| !present.settings.contains_key(*name));
+
         Ok(Self {
             settings: settings
                 .map(|(name, value)| (name.clone(), value.clone()))

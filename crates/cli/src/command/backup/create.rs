@@ -106,6 +106,7 @@ async fn draft(args: &CreateBackupArgs, repository: &Repository, plan: Manifest)
             Found::Complete(other) | Found::Unfinished(other, _) => other.is_same_series(&plan),
             _ => false,
         });
+
     if let Some((name, Found::Unfinished(begun, saved_ms))) = last
         && !args.anew
         && *saved_ms >= since_ms
@@ -127,6 +128,7 @@ async fn draft(args: &CreateBackupArgs, repository: &Repository, plan: Manifest)
         );
         return Err(Error::NotFound(message).with_hint("leave out --resume to begin one"));
     }
+
     let base = base(args, repository, &plan).await;
     Ok(repository.begin(plan, base, random).await?)
 }

@@ -49,12 +49,14 @@ pub(super) fn targets(
             .map(|name| (name.clone(), name.clone()))
             .collect();
     }
+
     let required = |catalog: &Catalog| {
         catalog
             .settings
             .get(ClusterSettings::REQUIRE_KEYSPACES)
             .is_some_and(|value| value == "on")
     };
+
     let mut targets = Targets::new();
     let mut taken = BTreeSet::new();
     for (old, name) in named {
@@ -68,6 +70,7 @@ pub(super) fn targets(
                 "--keyspaces: {old}={name} names a keyspace a second time"
             )));
         }
+
         let saved = backup
             .catalog
             .keyspaces
@@ -84,6 +87,7 @@ pub(super) fn targets(
                 format!("keyspace {name:?} is of another kind than {old:?} in the backup");
             return Err(Error::Refused(message).with_hint(OTHER_NAME));
         }
+
         let needed = (required(present) && name != "default").then(KeyspaceSettings::default);
         let creation = saved.or(needed).filter(|_| existing.is_none());
         let target = Target {
@@ -126,10 +130,12 @@ pub(super) async fn check_empty(nodes: &Nodes, targets: &mut Targets) -> Result<
     let mut scanned: BTreeMap<String, &mut Target> = scanned
         .map(|target| (target.name.clone(), target))
         .collect();
+
     let request = ReadRecordsRequest {
         keyspaces: scanned.keys().cloned().collect(),
         ..ReadRecordsRequest::default()
     };
+
     let pages = Pages::new(nodes, Pace::new(0.0));
     let mut next = (!scanned.is_empty()).then_some((Bytes::new(), 0));
     while let Some((cursor, near)) = next {

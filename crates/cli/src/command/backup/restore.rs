@@ -145,6 +145,7 @@ async fn prepare(nodes: &Nodes, backup: &Backup, targets: &Targets) -> Result<()
             order::change_setting(&nodes.admin().await?, name, settings, REPEAT).await?;
         }
     }
+
     let manifest = backup.manifest();
     let saved = targets
         .keys()

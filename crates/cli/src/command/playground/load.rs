@@ -64,6 +64,7 @@ pub(super) async fn run(client: &Client) {
     let mut ticks = interval(EVERY);
     let mut sent = FuturesUnordered::new();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
     for number in 0_usize.. {
         loop {
             tokio::select! {
@@ -104,6 +105,7 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
     let mut serving = nodes.serving();
     serving.sort_by_key(|(node, _)| node.is_cut_off);
     let sides = serving.first().into_iter().chain(serving.last());
+
     let mut read = Vec::new();
     for (shown, node) in sides {
         let request = Request::new("default", "cart", Get::default());
@@ -111,6 +113,7 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
         let cart: Option<Values> = node.send(&Access::default(), request).await.ok();
         read.push((shown, node, cart));
     }
+
     let mut said = Vec::new();
     for (side, (shown, node, cart)) in read.into_iter().enumerate() {
         let context = cart
@@ -122,9 +125,11 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
         let mut items: Vec<String> = lists.flatten().collect();
         items.sort();
         items.dedup();
+
         // The sides never choose the same product, whatever they have read.
         let product = PRODUCTS[(2 * items.len() + side) % PRODUCTS.len()];
         items.push(product.to_owned());
+
         let mut put = Put::new(serde_json::json!(items).to_string());
         put.context = context;
         put.content_type = Some(JSON.to_owned());
@@ -133,6 +138,7 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
         written.map_err(|failure| failed(format!("{}: {failure}", shown.name)))?;
         said.push(format!("{product} through {}", shown.name));
     }
+
     Ok(format!(
         "The cart got {}, and neither write has seen the other.",
         said.join(" and ")

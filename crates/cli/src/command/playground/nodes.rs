@@ -219,6 +219,7 @@ impl Nodes {
         let others = self.all().into_iter().filter(|other| other.is_running);
         config.seeds = others.map(|other| other.address).collect();
         config.bootstrap = config.seeds.is_empty();
+
         config.cluster = "playground".to_owned();
         config.name = shown.name.clone();
         config.listen = shown.address.clone();
@@ -228,9 +229,11 @@ impl Nodes {
         config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
         config.partitions = PARTITIONS;
         config.redis_listen = Some(shown.redis.clone());
+
         let own = shown.address.clone();
         let cut_off = Arc::clone(&self.cut_off);
         let plug = Plug { own, cut_off };
+
         let began = Instant::now();
         loop {
             match Node::builder(config.clone()).start_over(plug.clone()).await {

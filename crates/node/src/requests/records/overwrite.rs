@@ -30,6 +30,7 @@ impl Gate {
         });
         let reads: Vec<GetRequest> = reads.collect();
         let found: Vec<_> = core.coordinator.get_all(reads.into_iter()).collect().await;
+
         let mut outcomes = Outcomes::new();
         let mut writes = Vec::new();
         let mut places = Vec::new();
@@ -42,6 +43,7 @@ impl Gate {
             });
             outcomes.push((records[at].index, outcome));
         }
+
         let mut written = core.coordinator.write_all(writes.into_iter());
         while let Some((at, reply)) = written.next().await {
             if let Err(error) = reply {
@@ -71,6 +73,7 @@ impl Gate {
                     (state, context)
                 }
             };
+
         let present = values(&present);
         let lasts =
             keyspaces::ttl_or_default(&record.settings, ttl).is_none_or(|ttl| ttl.is_zero());
@@ -83,6 +86,7 @@ impl Gate {
         if present.len() == record.values.len() && record.values.iter().all(is_present) {
             return Ok((Done::Unchanged, Vec::new()));
         }
+
         let mut writes = Vec::new();
         for value in &record.values {
             writes.push(
@@ -90,6 +94,7 @@ impl Gate {
                     .await?,
             );
         }
+
         let done = if present.is_empty() {
             Done::Written
         } else {
@@ -123,6 +128,7 @@ impl Gate {
                 Some(Duration::from_millis(left_ms))
             }
         };
+
         let mut request =
             Request::new(key.keyspace().as_str(), key.key().clone(), Action::Put(put));
         request.sort = key.sort().cloned();
@@ -130,6 +136,7 @@ impl Gate {
         let (call, _) = parse(request, core.config.value_bytes_max)?;
         let admitted = self.admit(&core.cluster.view(), call)?;
         let (put, mut terms) = admitted.into_write(context).await?;
+
         core.store.check_value(&Value {
             content_type: put.content_type.clone(),
             ..Value::tombstone(HybridTime(0))

@@ -65,15 +65,18 @@ impl Gate {
             let prefix = request.prefix.clone();
             caller.authorize(&Request::new(name, prefix, ListKeys::default()))?;
         }
+
         let tokens = shard(&request)?;
         let mut cursor = Cursor::decode(request.cursor.clone()).map_err(|_| {
             Failure::malformed("cursor: malformed; pass back `next` of the last page")
         })?;
         cursor.token = cursor.token.clamp(tokens.first.0, tokens.last.0);
+
         self.await_start().await?;
         if !self.core.keyspaces.is_known() {
             return Err(Error::NoCatalog.into());
         }
+
         request.keyspaces.sort();
         let named = request.keyspaces.iter().map(|name| Keyspace::new(name));
         let reading = Reading {
@@ -94,6 +97,7 @@ impl Gate {
             given: None,
             page: pb::ReadRecordsResponse::default(),
         };
+
         reading.page(cursor).await.map_err(|error| {
             let mut failure = error.into();
             self.name_nodes(&mut failure);
@@ -136,6 +140,7 @@ impl Reading<'_> {
     async fn page(mut self, mut at: Cursor) -> Result<pb::ReadRecordsResponse, Error> {
         let began = Instant::now();
         let mut start = at.clone();
+
         let next = loop {
             let Some(next) = self.step(&at).await? else {
                 break None;
@@ -152,10 +157,12 @@ impl Reading<'_> {
                 break Some(shown);
             }
         };
+
         if let Some(next) = next {
             self.page.next_token = next.token;
             self.page.next = next.encode_to_vec().into();
         }
+
         let absent = self.absent.into_iter();
         let absent = absent.map(|(node, kind)| pb::Answer::from(&Answer { node, kind }));
         self.page.absent = absent.collect();
@@ -172,12 +179,14 @@ impl Reading<'_> {
         let (_, _permit) = coordinator.reserve(Some(TIMEOUT))?;
         // A membership change waits for the guard.
         let (guard, view) = coordinator.begin();
+
         options.quorum = self.quorum;
         coordinator.check_read_quorum(&view, &options)?;
         let usual = match at.is_linearizable {
             true => view.read_ring().replicas_wanted() / 2 + 1,
             false => self.core.read_quorum(&view).get(),
         };
+
         let first = view.current.partition_of(Token(at.token));
         let last = view.current.partition_of(self.tokens.last).0;
         let last = last.min(first.0 + at.further.min(WIDTH_MAX));
@@ -190,10 +199,12 @@ impl Reading<'_> {
             bytes_max: self.bytes_max,
             ..Scan::default()
         };
+
         let needed = self.quorum.unwrap_or(usual);
         let absent = std::mem::take(&mut self.absent);
         let gathered = gather(self.core, &view, scan, first.0..=last, needed, absent).await?;
         drop(guard);
+
         self.absent = gathered.absent;
         self.page.scanned_bytes += gathered.bytes;
         self.page.version_floor = self.page.version_floor.max(gathered.version_floor);
@@ -215,6 +226,7 @@ impl Reading<'_> {
             }
             end
         };
+
         let last = view.current.range_of(dynamokv_ring::PartitionId(last)).last;
         Ok(match end {
             Some(end) => Some(Cursor {
@@ -278,6 +290,7 @@ impl Reading<'_> {
     ) -> Result<(), Error> {
         let mut record = named(&key);
         self.given = Some(key);
+
         let joined = || {
             let mut whole = State::new();
             for state in &states {
@@ -285,6 +298,7 @@ impl Reading<'_> {
             }
             Ok::<_, Error>(whole)
         };
+
         match states.as_slice() {
             [] => {
                 self.page.lost.push(record);
@@ -318,6 +332,7 @@ impl Reading<'_> {
                 registers::requests::get(&core.registers, request).await,
             )
         };
+
         let mut reads = stream::iter(keys).map(read).buffered(REGISTERS_AT_ONCE);
         let mut bytes = 0;
         while let Some((key, reply)) = reads.next().await {
@@ -336,6 +351,7 @@ impl Reading<'_> {
                     }
                 }
             }
+
             self.given = Some(key);
             if bytes >= self.bytes_max {
                 return Ok(self.given.clone());

@@ -118,12 +118,14 @@ pub(crate) fn own(core: &DataPath, view: &View, scan: &Scan) -> Result<Scanned, 
         known: known.iter().copied().map(u128::from_le_bytes).collect(),
         scanned: Scanned::default(),
     };
+
     let damaged_before = core.store.counters().damaged_records;
     if scan.is_linearizable {
         page.list_registers(core, view, &partitions)?;
     } else {
         page.read_objects(core, view, &partitions)?;
     }
+
     let lost = core.store.lost_records();
     let has_unknown_loss =
         lost.is_empty() && core.store.counters().damaged_records > damaged_before;
@@ -134,6 +136,7 @@ pub(crate) fn own(core: &DataPath, view: &View, scan: &Scan) -> Result<Scanned, 
             && scan.filter.accepts(&lost.key)
     });
     page.scanned.lost = lost.map(|lost| lost.key.encode()).collect();
+
     for id in partitions.into_iter().filter(|_| !has_unknown_loss) {
         let is_whole = match scan.is_linearizable {
             _ if !view.answers(ring.range_of(id).first) => false,

@@ -79,10 +79,12 @@ impl Gate {
             let key = record.key.clone();
             caller.authorize(&Request::new(&record.keyspace, key, Write::default()))?;
         }
+
         self.await_start().await?;
         if !self.core.cluster.view().has_member(self.core.me) {
             return Err(Error::NotMember.into());
         }
+
         let mut outcomes = Outcomes::new();
         let mut written = BTreeSet::new();
         let mut registers = Vec::new();
@@ -101,12 +103,14 @@ impl Gate {
                 Ok(record) => overwrites.push(record),
             }
         }
+
         let ttl = match mode {
             Mode::Import(ttl) => ttl,
             _ => None,
         };
         outcomes.extend(self.join(joins).await);
         outcomes.extend(self.overwrite(overwrites, ttl).await);
+
         let registers = stream::iter(registers).map(|record| async move {
             (record.index, self.write_register(record, mode, ttl).await)
         });
@@ -133,11 +137,13 @@ impl Gate {
                 "version: {version}; the limit is {VERSION_MAX}"
             )));
         }
+
         let name = Some(record.keyspace.as_str()).filter(|name| !name.is_empty());
         let mut key = ObjectKey::new(name.unwrap_or("default"), record.key)?;
         if !record.sort.is_empty() {
             key = key.with_sort(record.sort)?;
         }
+
         let (settings, later) = core.keyspaces.admit(key.keyspace())?;
         if matches!(mode, Mode::Import(_))
             && key.keyspace().as_str() == dynamokv_redis::DEFAULT_KEYSPACE
@@ -147,6 +153,7 @@ impl Gate {
                 "keyspace: Redis clients could not use these keys; first run `dynamokv keyspace create redis --kind linearizable`",
             ));
         }
+
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
         let joins = matches!(mode, Mode::Merge | Mode::Fill);
         if settings.linearizable && !core.metadata.is_on(Feature::Receipts) {
@@ -156,6 +163,7 @@ impl Gate {
                 "keyspace: it is of another kind than the record",
             ));
         }
+
         let mut checked = Checked {
             index,
             key: match later {
@@ -183,12 +191,14 @@ impl Gate {
             }
             None => {}
         }
+
         let end_ms = |value: &pb::RecordValue| value.expires_ms.filter(|end_ms| *end_ms > 0);
         if checked.values.iter().any(|value| end_ms(value).is_some()) {
             let now_ms = expiry::hidden_until_ms(&core.clock)?;
             let is_live = |value: &pb::RecordValue| end_ms(value).is_none_or(|end| end > now_ms);
             checked.values.retain(is_live);
         }
+
         let count = checked.values.len();
         if count > 1 && (settings.linearizable || settings.last_writer) {
             let message = format!("values: {count}, but a key of this keyspace has only one");
@@ -248,9 +258,11 @@ impl Gate {
             .admit_value(&record, &value, ttl, Default::default())
             .await?;
         let PutRequest { options, .. } = put;
+
         let now_ms = self.core.clock.read().time.latest_ms;
         let of_ttl = |ttl: Duration| now_ms.saturating_add(ttl.as_millis() as u64);
         let of_ttl = options.ttl.filter(|ttl| !ttl.is_zero()).map(of_ttl);
+
         let mut function = Restore::default();
         function.keeps_present = matches!(mode, Mode::Merge | Mode::Fill);
         function.old = Register {
@@ -261,6 +273,7 @@ impl Gate {
             expires_ms: value.expires_ms.filter(|end_ms| *end_ms > 0).or(of_ttl),
             ..Register::default()
         };
+
         let answer = restore::restore(&self.core.registers, &record.key, function, TIMEOUT).await?;
         Ok(match answer {
             _ if answer == Restore::UNCHANGED => Done::Unchanged,
