@@ -170,7 +170,7 @@ pub(crate) async fn read(
     }
 
     let register = match options {
-        Some(options) => requests::read(registers, key, options).await?.0,
+        Some(options) => requests::read(registers, key, options).await?.register,
         None => Register::default(),
     };
 
@@ -201,7 +201,7 @@ pub(crate) async fn write(
     let command = command(call, attempt.repeated, attempt.age, &registers.now());
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
     let slot = attempt.key().filter(|_| !planted::is(Bug::ProgramRepeated));
-    let decided = decide(registers, key, command, (slot, id), deadline).await;
+    let decided = decide(registers, key, command, slot, id, deadline).await;
     let decided = match attempt.repeated {
         true => decided?,
         false => decided.map_err(lost::refusal)?,

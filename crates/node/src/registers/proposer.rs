@@ -121,6 +121,8 @@ pub(super) struct Proposer<'a> {
     pauses: u32,
     /// The answers to the last phase.
     pub(super) answers: Vec<Answer>,
+    /// Whether an owner has responded in that phase, even as a learner or with a higher ballot.
+    has_response: bool,
 }
 
 impl<'a> Proposer<'a> {
@@ -135,6 +137,7 @@ impl<'a> Proposer<'a> {
             deadline,
             pauses: 0,
             answers: Vec::new(),
+            has_response: false,
         }
     }
 
@@ -193,11 +196,10 @@ impl<'a> Proposer<'a> {
     /// Fails if the disk of this node is full, and no owner took part in the last attempt. Their
     /// disks are then most likely full too, and further attempts would only end at the deadline.
     fn refuse_if_full(&self) -> Result<(), Error> {
-        let has_failed = |answer: &Answer| match &answer.kind {
-            AnswerKind::Failed(reason) => reason != OUTBID && reason != LEARNER,
-            other => matches!(other, AnswerKind::Down),
-        };
-        if self.answers.iter().all(has_failed) && self.has_live_quorum() {
+        let is_silent = |answer: &Answer| answer.kind == AnswerKind::Silent;
+        let have_all_failed = !self.has_response && !self.answers.iter().any(is_silent);
+
+        if have_all_failed && self.has_live_quorum() {
             self.electorate.registers.store.engine().check_room()?;
         }
         Ok(())
@@ -332,6 +334,7 @@ impl<'a> Proposer<'a> {
             };
             Answer { node, kind }
         };
+        self.has_response = false;
         self.answers = electorate
             .owners
             .nodes()
@@ -392,6 +395,7 @@ impl<'a> Proposer<'a> {
             let kind = match answered {
                 Ok(response) => {
                     electorate.registers.ballots.see(response.slot.promised);
+                    self.has_response = true;
                     tally.add(node, response)
                 }
                 Err(error) => AnswerKind::Failed(error.to_string()),

@@ -30,27 +30,37 @@ pub(crate) async fn get(
     registers: &Arc<Registers>,
     request: GetRequest,
 ) -> Result<RegisterReply, Error> {
-    let (register, answers, proposer) = read(registers, &request.key, &request.options).await?;
+    let found = read(registers, &request.key, &request.options).await?;
     Ok(RegisterReply {
-        content: content_of(register),
-        answers,
-        proposer,
+        content: content_of(found.register),
+        answers: found.answers,
+        proposer: found.proposer,
     })
 }
 
-/// Returns the register, with the answers and the node that have decided it.
+/// A register, with the answers and the node that have decided it.
+pub(super) struct Found {
+    pub(super) register: Register,
+    answers: Vec<Answer>,
+    proposer: NodeId,
+}
+
 pub(super) async fn read(
     registers: &Arc<Registers>,
     key: &ObjectKey,
     options: &Options,
-) -> Result<(Register, Vec<Answer>, NodeId), Error> {
+) -> Result<Found, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
     let mut proposer = Proposer::new(registers, key, deadline);
     let chosen = proposer.read_chosen().await;
 
     // A round must decide an expiry, or a node with a slower clock would return the value again.
     if let Some(register) = chosen.filter(|found| !found.may_have_expired(|| registers.now())) {
-        return Ok((register, proposer.answers, registers.me));
+        return Ok(Found {
+            register,
+            answers: proposer.answers,
+            proposer: registers.me,
+        });
     }
     if tokio::time::Instant::now() >= deadline {
         let answers = proposer.answers;
@@ -61,8 +71,11 @@ pub(super) async fn read(
     let read = Command::new(Read::default().call());
     let decided = Box::pin(forward::submit(registers, key, read, deadline)).await?;
     let register = Register::decode(applied(decided.outcome, None)?.answer);
-    let register = register.map_err(super::unreadable)?;
-    Ok((register, decided.answers, decided.proposer))
+    Ok(Found {
+        register: register.map_err(super::unreadable)?,
+        answers: decided.answers,
+        proposer: decided.proposer,
+    })
 }
 
 /// The context of the request has no effect: there are no siblings to tell apart.
@@ -83,7 +96,7 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
     let command = command(call(&write)?, write.repeated, write.age, &now);
     let id = |key: &Bytes| write_id(key, &write);
     let slot = request.idempotency_key.clone();
-    let decided = decide(registers, &request.key, command, (slot, id), deadline).await;
+    let decided = decide(registers, &request.key, command, slot, id, deadline).await;
     let decided = match write.repeated {
         // A lost register has lost its receipts too, so it cannot refuse the earlier attempts.
         true => decided?,
@@ -128,7 +141,8 @@ pub(super) async fn decide(
     registers: &Arc<Registers>,
     key: &ObjectKey,
     mut command: Command,
-    (idempotency_key, id): (Option<Bytes>, impl FnOnce(&Bytes) -> u64),
+    idempotency_key: Option<Bytes>,
+    id: impl FnOnce(&Bytes) -> u64,
     deadline: tokio::time::Instant,
 ) -> Result<Decided, Error> {
     let (slot, ticket) = match idempotency_key {

@@ -27,7 +27,7 @@ pub(crate) async fn restore(
     check_copies(registers)?;
     let command = command(function.call(), false, None, &registers.now());
     let id = |_: &Bytes| registers.ballots.random();
-    let decided = decide(registers, key, command, (None, id), deadline).await?;
+    let decided = decide(registers, key, command, None, id, deadline).await?;
     Ok(applied(decided.outcome, None)?.answer)
 }
 
