@@ -1,7 +1,11 @@
-//! Draws how nodes go through membership changes: `cargo run -p dynamokv-sim --profile sim --example stages > docs/membership-changes.svg`.
+//! Draws how nodes go through membership changes.
 //!
-//! Four nodes in the simulator; a fifth joins, the second gets twice the weight, the third dies and is replaced, the fourth
-//! leaves. The picture has a lane for each place and a bar for each stage.
+//! ```sh
+//! cargo run -p dynamokv-sim --profile sim --example stages > docs/membership-changes.svg
+//! ```
+//!
+//! Four nodes in the simulator; a fifth joins, the second gets twice the weight, the third dies and
+//! is replaced, the fourth leaves. The picture has a lane for each place and a bar for each stage.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fmt::Write;
@@ -128,7 +132,7 @@ async fn rest(world: &World) {
     sleep(Duration::from_millis(500)).await;
 }
 
-/// Looks at everybody's stage all the time; never completes.
+/// Records the stage of each node; never completes.
 async fn watch(world: &World, bars: &mut Vec<Bar>) {
     loop {
         let now = world.now();

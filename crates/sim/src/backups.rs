@@ -1,5 +1,5 @@
-//! An operator who makes one backup after the other, in small pages and through any node. A backup
-//! has each key once, and each earlier value that a member holds which has answered throughout.
+//! An operator that makes one backup after the other, in small pages and through any node. A backup
+//! must have each key once, and each earlier value of the members that have answered throughout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -147,8 +147,8 @@ impl Backup {
         }
     }
 
-    /// A value that a witness had must be there if it still has it. If all members are witnesses, it
-    /// may also have moved to any other.
+    /// A value that a witness had before the backup and still has must be in the backup. If all
+    /// members are witnesses, so must one that has moved to another member.
     fn check(&self, world: &World, before: &[(Values, Admin)]) {
         let is_witness =
             |node: &Admin| self.witnesses.contains(&node.parts.id()) && node.lasts(world);

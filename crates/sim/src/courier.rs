@@ -19,8 +19,8 @@ pub(crate) struct Request {
     pub(crate) what: String,
     /// The bytes of its message.
     pub(crate) bytes: usize,
-    /// Whether it may arrive twice. One that may not goes over a single connection, like its cancellation: where that is as late, the
-    /// request is not begun.
+    /// Whether the request may arrive twice. If not, it shares one connection with its
+    /// cancellation, and is not begun if both arrive together.
     pub(crate) repeatable: bool,
     /// Whether it is begun in spite of its cancellation, if its connection has held it.
     pub(crate) outlives_caller: bool,
@@ -41,13 +41,13 @@ impl Request {
 /// Why no answer came. A message that was lost gives no failure, but silence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
-    /// Nobody listens there: the request was not carried out.
+    /// No node listens at the address, so the request was not carried out.
     #[error("no connection")]
     NotSent,
     /// Another node listens there than the one that was meant: the request was not carried out.
     #[error("another node")]
     WrongNode,
-    /// The other side went down meanwhile: nobody knows.
+    /// The node went down during the request, so the outcome is unknown.
     #[error("connection reset")]
     Cut,
     /// The other side does not read so large a request: it was not carried out.
@@ -58,8 +58,8 @@ pub(crate) enum Failure {
     AnswerTooLarge(TooLarge),
 }
 
-/// Carries a request to an address, which is that of a machine, has it served there, and carries the answer back. Goes on when the
-/// caller does not wait any more; never completes where a message is lost.
+/// Carries a request to the machine at an address, has it served, and carries the answer back. The
+/// request continues if the caller stops waiting. Never completes if a message is lost.
 ///
 /// # Errors
 /// See [`Failure`].
@@ -83,11 +83,13 @@ where
     let limit = world.message_bytes_max(from);
     let fate = world.fate(from, Place::Node(place));
     let is_blocked = world.network(|network| network.blocks_calls(from, Place::Node(place)));
+
     let Some(arrives) = fate.arrives.filter(|_| !is_blocked) else {
         world.note(from, format_args!("-> n{place} {what}: lost"));
         return std::future::pending().await;
     };
     world.note(from, format_args!("-> n{place} {what}: takes {arrives:?}"));
+
     let (answer, answered) = oneshot::channel();
     let world = Arc::clone(world);
     tokio::spawn(async move {
@@ -100,6 +102,7 @@ where
             world.count("attempts that arrived late", 1);
         }
         let served = visit(&world, &to, (bytes, limit), &serve).await;
+
         // A second copy of the request finds that the first was served.
         let again = fate.again.filter(|_| repeatable);
         match served {
@@ -121,10 +124,11 @@ where
                 Place::Node(place),
                 format_args!("once more from {from}: {what}"),
             );
-            // Nobody waits for this answer.
+            // The answer to a duplicate is discarded.
             let _ = visit(&world, &to, (bytes, limit), &serve).await;
         }
     });
+
     match answered.await {
         Ok(reply) => reply,
         // The answer was lost.
@@ -132,8 +136,8 @@ where
     }
 }
 
-/// Serves a request of so many bytes at its destination, unless or until the node there is down; neither the request nor its answer
-/// may exceed the limit.
+/// Serves a request at its destination, and fails if the node is or goes down. Neither the request
+/// nor its answer may exceed the limit.
 async fn visit<R, F>(
     world: &World,
     (place, address): &(usize, String),
@@ -177,7 +181,7 @@ async fn return_to<R>(
     match world.fate(Place::Node(place), to).arrives {
         Some(arrives) => {
             sleep(arrives).await;
-            // Whoever asked may have stopped waiting.
+            // The caller may have stopped waiting.
             let _ = answer.send(reply);
         }
         None => world.note(Place::Node(place), format_args!("-> {to} answer: lost")),

@@ -6,8 +6,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A stream of chance. Each concern draws from a stream of its own, so that one that draws more does not change the luck
-/// of the others: a run with fewer operations or without a fault stays like the run that it was made from.
+/// A stream of random numbers. Each concern has its own, so that further draws of one do not shift
+/// the others: a run with fewer operations or faults stays similar to its original.
 #[derive(Debug)]
 pub struct Dice(ChaCha8Rng);
 

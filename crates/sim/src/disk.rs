@@ -134,6 +134,7 @@ impl Disk {
             return Ok(None);
         };
         *files = files.take_over();
+
         let options = LogOptions {
             // Small, so that files are completed and compacted within a short run.
             segment_bytes_max: [2 << 10, 8 << 10, 32 << 10][self.dice.index(3)],
@@ -143,6 +144,7 @@ impl Disk {
         let open = |files: &SimDisk| {
             LogEngine::open_on(Arc::new(files.clone()), Family::CLUSTER, &options)
         };
+
         if let Some((_, crash)) = &self.before
             && self.dice.chance(CRASHES_DURING_RECOVERY)
         {
@@ -158,6 +160,7 @@ impl Disk {
             LogEngine::rebuild_on(Arc::new(files.clone()), Family::CLUSTER, &options)?;
             self.is_damaged = false;
         }
+
         let engine = open(files)?;
         self.content = content_of(&engine)?;
         Ok(Some(Log {
@@ -241,8 +244,8 @@ impl Disk {
         Self::new(engine, Dice::new(self.dice.number(), "another")).with_reserve(self.reserve_bytes)
     }
 
-    /// Makes the next `times` calls at `point` fail. On the files of the log engine, one call of any
-    /// kind fails after `times` others.
+    /// Makes the next `times` calls at `point` fail. On the files of the log engine, one call of
+    /// any kind fails after `times` others.
     pub fn fail(&self, point: FaultPoint, times: u32) {
         match &self.files {
             Some(files) => files.fail_after(times.into()),
@@ -346,8 +349,8 @@ impl Disk {
         self.content.unsynced()
     }
 
-    /// The states of these keys that survive the worst possible crash: a power loss, or only the end of
-    /// the process.
+    /// The states of these keys that survive the worst possible crash: a power loss, or only the
+    /// end of the process.
     pub fn safe_copies(&mut self, keys: &[Key], power_may_go: bool) -> BTreeMap<Key, State> {
         let kept = if power_may_go {
             0

@@ -1,5 +1,5 @@
-//! Tells many that a node went down, in the order in which they began to wait. (A `watch` channel wakes them in an order of
-//! its own.)
+//! Tells waiting tasks that a node went down, in the order in which they began to wait. A `watch`
+//! channel would wake them in an order that the seed does not decide.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

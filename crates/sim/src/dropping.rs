@@ -1,8 +1,8 @@
-//! A client of a keyspace that is dropped now and then, in a cluster without the catalog. Between two
-//! drops it may switch the catalog on, and drops nothing afterwards.
+//! A client of a keyspace that is dropped now and then, in a cluster without the catalog. Between
+//! two drops it may switch the catalog on, and drops nothing afterwards.
 //!
-//! Each of its values has a key of its own, so it knows without the history what must be there: every
-//! value since the last drop, and none from before.
+//! Each of its values has a key of its own, so it knows without the history what must be there:
+//! every value since the last drop, and none from before.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +120,9 @@ impl Dropping {
             }],
             ..Default::default()
         };
-        // The end of the workload may cancel the call, and the order may be carried out all the same.
+
+        // The end of the workload may cancel the call, and the order may be carried out all the
+        // same.
         let known = parts
             .gossip()
             .with(|gossip| gossip.newer_settings().unwrap_or_else(|| gossip.settings()));
@@ -128,6 +130,7 @@ impl Dropping {
         self.is_ordering = true;
         let answer = parts.service().change_settings(request).await;
         self.is_ordering = false;
+
         match answer {
             Ok(settings) => self.open = Some(settings.version),
             // The order may be on the disk of a node that has stopped.

@@ -44,7 +44,7 @@ pub struct End {
     pub replicas_max: usize,
     /// The members of the ring.
     pub nodes: BTreeMap<NodeId, NodeEnd>,
-    /// Who owns each key, in the ring that all members agree on.
+    /// The owners of each key, in the ring that all members agree on.
     pub owners: BTreeMap<Key, BTreeSet<NodeId>>,
     /// How long after the last fault everything was at rest; `None` if it never was, and then why.
     pub settled_after: Option<Duration>,

@@ -1,8 +1,8 @@
-//! **A full disk empties itself.** A client fills all disks with values that expire, and nothing else
-//! makes room. After their expiry the cluster must take at least half as many again.
+//! **A full disk empties itself.** A client fills all disks with values that expire, and nothing
+//! else makes room. After their expiry the cluster must take at least half as many again.
 //!
-//! This follows the end of all other faults. Before that, hints and transfers could fill a small disk
-//! with data that has to stay.
+//! This follows the end of all other faults. Before that, hints and transfers could fill a small
+//! disk with data that has to stay.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -78,7 +78,7 @@ pub struct Quorum {
 /// One attempt to write or delete. A retry is another attempt.
 #[derive(Debug, Clone)]
 pub struct Write {
-    /// Who tried.
+    /// The client that wrote.
     pub client: u32,
     /// The key.
     pub key: Key,
@@ -105,7 +105,7 @@ pub enum WriteOutcome {
     Acknowledged(Dot),
     /// Not applied, on the word of the node: it must never be seen.
     Refused(String),
-    /// No answer (yet), or one that says that nobody knows.
+    /// There is no answer yet, or the answer leaves the outcome open.
     Unknown,
 }
 
@@ -141,7 +141,7 @@ pub struct Shown {
 /// A read that was answered. Those that failed show nothing and are not kept.
 #[derive(Debug, Clone)]
 pub struct Read {
-    /// Who asked.
+    /// The client that read.
     pub client: u32,
     /// The key.
     pub key: Key,
@@ -169,7 +169,8 @@ struct Unstable {
     from: Moment,
     /// `None` as long as it lasts.
     to: Option<Moment>,
-    /// Whether the node itself goes on and is refilled: then all that is missing is its own copies, and reads do not count them.
+    /// Whether the same node continues and is refilled. Then only its own copies are missing, and
+    /// reads do not count them.
     refilled: bool,
 }
 
@@ -208,7 +209,8 @@ pub struct History {
 }
 
 impl History {
-    /// An empty history of a cluster that remembers deleted keys for so long; `None` for longer than the run.
+    /// Creates an empty history. `grace` is the grace time of tombstones, or `None` if it outlasts
+    /// the run.
     pub fn remembering(grace: Option<Duration>) -> Self {
         Self {
             grace,
@@ -286,7 +288,7 @@ impl History {
         self.begin_unstable(from, false);
     }
 
-    /// Notes that a node has lost what it had, or that its copies are in doubt, and that it will have them again itself.
+    /// Notes that the copies of a node are lost or in doubt, and that the node will be refilled.
     pub fn unsettle_one(&mut self, from: Moment) {
         self.begin_unstable(from, true);
     }
@@ -317,7 +319,8 @@ impl History {
         self.unstable_between(from, to).next().is_none()
     }
 
-    /// Whether a strict read sees what was written strictly, with both between these moments: also while a node is refilled.
+    /// Returns whether strict reads must see strict writes between these moments. They must during
+    /// a refill too.
     pub fn is_read(&self, from: Moment, to: Moment) -> bool {
         self.unstable_between(from, to).all(|time| time.refilled)
     }
@@ -328,9 +331,10 @@ impl History {
         self.unstable.iter().filter(within)
     }
 
-    /// So many disks must have a write that nothing has replaced: W; but where hints grow old a fallback lets go of its copy
-    /// when all other owners have it, which are N - 1, and who is away for the grace time comes back without those that it held.
-    /// One less where a node has lost its disk since, and is refilled.
+    /// Returns the number of disks that must have a write that nothing has replaced. It is W, with
+    /// three exceptions. A stand-in deletes an expired hint once the N - 1 other owners have the
+    /// write. A node that was away for the grace time returns without its hints. A node that has
+    /// lost its disk lacks its copy until it is refilled.
     pub fn copies_owed(&self, write: &Write, now: Moment) -> usize {
         let owed = match self.grace {
             Some(grace) if write.invoked + grace <= now => 1,
@@ -340,8 +344,8 @@ impl History {
         owed - usize::from(!self.stable(write.invoked, now)).min(owed)
     }
 
-    /// Whether the cluster may have forgotten a write by then, because its key was deleted: by this write, or by one whose
-    /// client had seen it.
+    /// Whether the cluster may have forgotten a write by then, because its key was deleted: by this
+    /// write, or by one whose client had seen it.
     pub fn forgettable(&self, write: &Write, by: Moment) -> bool {
         let Some(grace) = self.grace else {
             return false;

@@ -37,7 +37,7 @@ pub struct Host {
     life: u64,
     /// Where others reach the node.
     pub(crate) address: String,
-    /// How many addresses the place has had that were nobody's before.
+    /// Number of fresh addresses that the place has had.
     addresses: u64,
     starts: u64,
     pub(crate) id: Option<NodeId>,
@@ -47,17 +47,18 @@ pub struct Host {
     pub(crate) backup: Option<Disk>,
     /// A copy of the disk as the last clean stop left it.
     pub(crate) cold_copy: Option<Disk>,
-    /// Whether the node does not start on this disk any more, because the cluster knows more of it than the disk does.
+    /// Whether the node refuses to start on this disk, because the disk is too old or damaged.
     pub(crate) turned_away: bool,
     /// Whether this is the copy of another place's node, started beside it.
     pub(crate) clone: bool,
     /// What the node said when it had to stop by itself.
     pub(crate) ended: Option<String>,
-    /// Whether the node has said what its disk does not know: the disk is an older copy, or a copy of the node went on without it.
+    /// Whether the cluster has heard more from this id than the disk knows: the disk is an older
+    /// copy, or a clone has run.
     pub(crate) outrun: bool,
     /// Whether it is being stopped cleanly.
     pub(crate) stopping: bool,
-    /// Whether nobody is expected here.
+    /// Whether no node is expected here.
     pub(crate) vacant: bool,
     /// Whether the node that is here was asked to leave.
     pub(crate) leaving: bool,
@@ -65,11 +66,11 @@ pub struct Host {
 
 struct Running {
     parts: Arc<Parts<Wires>>,
-    /// Tells those who wait for its answers that it went down.
+    /// Tells the callers that wait for an answer that the node went down.
     down: Down,
     standstill: Standstill,
     accepts: bool,
-    /// Aborted with it.
+    /// These are aborted when the node goes down.
     tasks: JoinSet<()>,
 }
 
@@ -115,7 +116,7 @@ impl Host {
         !self.vacant && self.parts().map_or(self.leaving, says)
     }
 
-    /// Who it meets first at its next start.
+    /// Sets the seeds of the node's next start.
     pub fn set_seeds(&mut self, seeds: Vec<String>) {
         if !self.config.bootstrap {
             self.config.seeds = seeds;
@@ -134,7 +135,7 @@ impl Host {
         Some(running.parts.tasks() + running.tasks.len())
     }
 
-    /// Whether this is the address of the node that runs here, and if so its parts and what tells that it went down.
+    /// Returns the running node if it accepts requests at this address.
     pub fn answers(&self, address: &str) -> Option<(Arc<Parts<Wires>>, Down, Standstill)> {
         let running = self.running.as_ref()?;
         if address != self.address || !running.accepts {
@@ -154,7 +155,7 @@ impl Host {
         &self.address
     }
 
-    /// The node is reached at an address that was nobody's before, from its next start on.
+    /// Gives the node a fresh address from its next start on.
     pub fn renew_address(&mut self) {
         self.addresses += 1;
         self.address = address(self.place, self.addresses);
@@ -192,8 +193,8 @@ impl Host {
         self.disk.copy()
     }
 
-    /// Restores the older copy, if there is one, as an operator does from a snapshot. One that is too old is refused, and the disk is
-    /// empty then.
+    /// Restores the older copy, if there is one, as an operator does from a snapshot. One that is
+    /// too old is refused, and the disk is empty then.
     pub fn restore_snapshot(&mut self, now: Duration, grace: Option<Duration>) {
         let Some(mut snapshot) = self.backup.take() else {
             return;
@@ -227,11 +228,13 @@ impl Host {
         self.ended = None;
         self.stopping = false;
         let random_seed = world.draw_seed();
+
         let plug = self.disk.plug_in().map_err(|error| {
             self.turned_away |= self.disk.explains(&error);
             error.to_string()
         })?;
         world.keep(self.disk.check());
+
         if world.plan().has(Fault::Upgrade) && self.config.bootstrap && self.id.is_none() {
             // A node that has settings of an earlier release begins no catalog.
             let mut batch = Batch::new();
@@ -242,6 +245,7 @@ impl Host {
             );
             plug.write(batch).map_err(|error| error.to_string())?;
         }
+
         let clock = Arc::clone(world);
         let around = Surroundings {
             engine: Arc::clone(&plug) as Arc<dyn Engine>,
@@ -250,6 +254,7 @@ impl Host {
             wall_clock: wall_clock(move || clock.now(), &self.clock_skew_ms),
             address: self.address.clone(),
         };
+
         let down = Down::default();
         let standstill = Standstill::default();
         let life = (down.clone(), standstill.clone());
@@ -261,12 +266,14 @@ impl Host {
                 self.turned_away |= self.disk.explains(reason);
             }
             let reason = error.to_string();
-            // As one that hears of it only after its start.
+            // The operator treats this like a node that learns of its removal while it runs.
             self.ended = matches!(error, Error::Removed).then(|| reason.clone());
             reason
         })?;
         let parts = Arc::new(parts);
         self.id = Some(parts.id());
+
+        // These tasks end with the process: its syncs, and the watchers of its end.
         let mut tasks = JoinSet::new();
         let clock = Arc::clone(world);
         let syncing = Arc::clone(&plug);
@@ -285,6 +292,7 @@ impl Host {
             self.start_number(),
             Arc::clone(&plug),
         ));
+
         self.running = Some(Running {
             parts,
             down,
@@ -333,7 +341,8 @@ impl Host {
         running.standstill.end();
         let store = Arc::clone(running.parts.store());
         self.disk.crash(crash);
-        // What goes on of the dead process fails: nobody syncs for it any more, and it would wait for ever.
+        // Nothing syncs for a dead process, so its remaining tasks would wait for ever on an open
+        // store.
         let _ = store.close();
     }
 
@@ -371,7 +380,8 @@ impl Host {
         }
     }
 
-    /// Throws the disk away: the next node here is a new one, at a new address, and may take the place of a dead one.
+    /// Throws the disk away: the next node here is a new one, at a new address, and may take the
+    /// place of a dead one.
     pub fn replace_disk(&mut self, seeds: Vec<String>, replace: Option<NodeId>) {
         let empty = self.disk.another();
         self.change_disk(empty);
@@ -430,7 +440,8 @@ impl Host {
         self.config.bootstrap = false;
     }
 
-    /// A node has ended for good. If it was a copy of the one that is here, it may have gone on where the disk here ends.
+    /// Notes that a node has ended for good. If it was a clone of this one, the cluster may know
+    /// more of their id than this disk does.
     pub fn note_end_of(&mut self, node: NodeId) {
         self.outrun |= self.id == Some(node);
     }
@@ -461,18 +472,22 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
     config.replicas = plan.replicas;
     config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
     config.exchange_interval_ms = EXCHANGE_INTERVAL_MS;
+
     if let Some(grace) = plan.grace {
         config.tombstone_grace_s = grace.as_secs();
         config.hint_age_max_s = HELD_FOR.as_secs();
         config.tombstone_interval_ms = TOMBSTONE_INTERVAL_MS;
     }
+
     // Small and slow, so that faults meet transfers half-way.
     config.transfer_page_kib = 1;
     config.transfer_mib_per_second = 1;
     config.hints_max = plan.hints_max;
+
     if plan.has(Fault::LargeValues) {
         config.value_bytes_max = LARGE_VALUE_BYTES_MAX;
-        // As small as it goes: a part of a key's values, and a value. The siblings of a key may exceed it.
+        // The least limit, which holds one part of a key's values and one more value. All siblings
+        // of a key may exceed it.
         config.peer_message_mib_max = 1;
         config.siblings_bytes_max = config.peer_message_bytes_max() + 2 * LARGE_VALUE_BYTES_MAX;
     }
@@ -482,6 +497,7 @@ pub(crate) fn config(plan: &Plan, place: usize) -> NodeConfig {
     }
     // The manual asks for this where a disk may go back without `restore`.
     config.require_catch_up = plan.has(Fault::OlderDisk);
+
     config.bootstrap = place == 0;
     if place != 0 {
         config.seeds = vec![address(0, 0)];
@@ -511,7 +527,7 @@ async fn watch_end(world: Arc<World>, place: usize, start: (u64, u64), parts: Ar
 async fn watch_power(world: Arc<World>, place: usize, start: (u64, u64), plug: Arc<Plug>) {
     plug.power_lost().await;
     let kept = world.host(place, |host| host.disk().unsynced());
-    // Not from within: the crash aborts this task.
+    // The crash aborts this task, so it needs one of its own.
     tokio::spawn(async move { world.crash_at(place, start, kept) });
 }
 
@@ -543,7 +559,8 @@ pub(crate) fn home_of(address: &str) -> Option<usize> {
 
 /// The greatest value, where some are large.
 pub(crate) const LARGE_VALUE_BYTES_MAX: usize = 3 << 20;
-/// The reserve of a disk that must empty itself: more than is written between two checks of its space.
+/// The reserve of a disk that must empty itself: more than is written between two checks of its
+/// space.
 const RESERVE_BYTES: u64 = 256 << 10;
 const FIRST_PORT: u64 = 7_000;
 const GOSSIP_INTERVAL_MS: u64 = 200;

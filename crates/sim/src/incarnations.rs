@@ -85,6 +85,7 @@ impl Incarnations {
             }
             return;
         }
+
         let order = if self.dice.chance(700) {
             "clear"
         } else {
@@ -103,6 +104,7 @@ impl Incarnations {
             }
             self.confirmed = now.incarnation;
         }
+
         if let Some((key, _)) = self.written.last()
             && let Ok(found) = self.get(admin.place, ORDINARY, key, Some(1)).await
             && !found.values.is_empty()
@@ -133,6 +135,7 @@ impl Incarnations {
             let Ok(Some(version)) = self.put(admin.place, LINEARIZABLE, &key).await else {
                 return;
             };
+
             if version <= self.version {
                 self.broken(format!("version {version} follows {}", self.version));
             }
@@ -181,12 +184,14 @@ impl Incarnations {
         self.kv.get(place, request).await
     }
 
-    /// Reads everything after the end of all faults, and waits until no disk has an ended incarnation.
+    /// Reads everything after the end of all faults, and waits until no disk has an ended
+    /// incarnation.
     pub(crate) async fn end(&self) {
         let admins = Admin::all(&self.world);
         let Some(first) = admins.first().filter(|_| !self.written.is_empty()) else {
             return;
         };
+
         // After a drop, the next incarnation is shown once the keyspace is created again.
         let _ = first.order(&self.world, ORDINARY, "create").await;
         let present = first
@@ -199,6 +204,7 @@ impl Incarnations {
                 self.confirmed
             ));
         };
+
         let all = Some(self.world.plan().replicas as u32);
         for (key, incarnation) in &self.written {
             let exists = self
@@ -211,6 +217,7 @@ impl Incarnations {
                 ));
             }
         }
+
         let deadline = self.world.now() + PURGING_MAX;
         let has_ended =
             |keyspace: &Keyspace| keyspace.as_str() == ORDINARY && keyspace.incarnation() < present;

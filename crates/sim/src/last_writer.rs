@@ -112,9 +112,11 @@ impl LastWriter {
             true => Bytes::new(),
             false => known.context.clone(),
         };
+
         let keyspace = KEYSPACE.to_owned();
         let key = name(at);
         let mode = QuorumMode::Strict.into();
+
         known.unknown.push(value.clone());
         let reply = if let Some(value) = value {
             let request = PutRequest {
@@ -138,6 +140,7 @@ impl LastWriter {
             let reply = self.kv.delete(place, request).await;
             reply.map(|reply| (reply.context, reply.answers, reply.coordinator))
         };
+
         match reply {
             Ok((context, answers, coordinator)) => {
                 known.context = context;

@@ -1,12 +1,13 @@
 //! The DynamoKV cluster in one thread and in virtual time, from one seed, under faults.
 //!
-//! A run is decided by its seed: the cluster, its clients, and everything that goes wrong. The nodes are the shipping
-//! composition ([`dynamokv::Parts`]); around them are a simulated [network], [disks](disk), clocks and chance. In the
-//! safety phase clients [work](workload) while the [nemesis] rages; in the liveness phase nothing more goes wrong, and
-//! everything must come to [rest]. What clients were told stands in the [history]; the [invariants] look at it and at
-//! how the cluster stands in the [end].
+//! A seed decides a run: the cluster, its clients, and all faults. The nodes are the code that
+//! ships ([`dynamokv::Parts`]), on a simulated [network], [disks](disk) and clocks. In the safety
+//! phase clients [work](workload) while the [nemesis] injects faults. In the liveness phase the
+//! faults end, and the cluster must come to [rest]. The [invariants] check the [history] of the
+//! clients, and the state at the [end].
 //!
-//! That is the fast path, for most seeds. The full path, for fewer, has gRPC between the nodes and from the clients: [wire].
+//! That is the fast path, for most seeds. The full path, for fewer, has gRPC between the nodes and
+//! from the clients: [wire].
 //!
 //! ```
 //! use dynamokv_sim::{Plan, run};

@@ -18,7 +18,8 @@ use crate::sum::Sum;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Runs the DynamoKV cluster in virtual time, from a seed, under faults, and checks what it promises.
+/// Runs the DynamoKV cluster in virtual time, from a seed, under faults, and checks what it
+/// promises.
 #[derive(Parser)]
 #[command(name = "sim")]
 struct Options {
@@ -102,7 +103,7 @@ fn main() -> ExitCode {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         options.seed = since.as_nanos() as u64 >> 10;
     }
-    // What the nodes log, for who asks for it by RUST_LOG.
+    // The logs of the nodes are off unless `RUST_LOG` is set.
     let level = std::env::var("RUST_LOG").unwrap_or_else(|_| "off".to_owned());
     tracing_subscriber::fmt()
         .with_env_filter(tracing_subscriber::EnvFilter::new(level))
@@ -160,6 +161,7 @@ fn many(options: &Options) -> ExitCode {
         Some(seconds) => began.elapsed() < Duration::from_secs(seconds),
         None => seed < options.seed.saturating_add(options.seeds),
     };
+
     println!("from seed {}", options.seed);
     std::thread::scope(|threads| {
         for _ in 0..options.jobs.max(1) {
@@ -184,6 +186,7 @@ fn many(options: &Options) -> ExitCode {
             });
         }
     });
+
     let sum = sum.into_inner();
     sum.print(began.elapsed());
     if sum.is_clean() {

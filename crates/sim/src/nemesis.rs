@@ -1,4 +1,4 @@
-//! Who makes things go wrong: one fault after the other, as the plan has them, and all of them mended in the end.
+//! Injects the faults of a plan one after the other, and ends them all before the liveness phase.
 
 mod half_dead;
 mod identity;
@@ -22,11 +22,11 @@ use crate::world::{SLOW_DISK_SYNC, World};
 pub struct Nemesis {
     world: Arc<World>,
     dice: Dice,
-    /// What ends when.
+    /// The present faults, each with its end and its place.
     ending: Vec<(Duration, Fault, usize)>,
     /// Nodes that stay down until then.
     down_until: BTreeMap<usize, Duration>,
-    /// Whose wall clock is off by far, and by how much.
+    /// The place whose wall clock has leapt, and the leap in milliseconds.
     leapt: Option<(usize, i64)>,
     /// When the last process that stands still for long goes on.
     suspended_until: Duration,
@@ -64,7 +64,8 @@ impl Nemesis {
         }
     }
 
-    /// Mends everything: the network, the disks, the nodes that are down, the replacement that is under way.
+    /// Ends all faults of network and disks, starts the nodes that are down, and finishes an open
+    /// replacement.
     pub async fn mend(&mut self) {
         self.world.note(EVERYBODY, format_args!("all faults end"));
         self.ending.clear();
@@ -76,12 +77,15 @@ impl Nemesis {
             self.world.host(place, |host| host.disk_faults.clear());
             self.heal_disk(place);
         }
+
         // A node that does not know how old its disk is waits until its operator has set the clock.
         if let Some((place, by_ms)) = self.leapt.take() {
             self.world.jump_clock(place, -by_ms);
         }
+
         if self.world.plan().has(Fault::Suspension) {
-            // A process notices its pause by its next heartbeat, and then closes all connections for a moment.
+            // A process notices its pause by its next heartbeat, and then closes all connections
+            // for a moment.
             sleep(2 * TENDING).await;
         }
         if self.world.plan().has(Fault::SlowDisk) {
@@ -93,6 +97,7 @@ impl Nemesis {
         if let Some(time) = self.world.network(|network| network.held_arrive_in(now)) {
             sleep(time).await;
         }
+
         while self.tend().await {
             sleep(TENDING).await;
         }
@@ -121,13 +126,14 @@ impl Nemesis {
         }
     }
 
-    /// Starts what is down and carries on with a replacement; whether there is something left to do.
+    /// Starts the nodes that are down, and advances a replacement. Returns whether work is left.
     async fn tend(&mut self) -> bool {
         let now = self.world.now();
         self.down_until.retain(|_, until| *until > now);
         let on_older = self.operator.on_older();
         self.operator.see_off();
         self.operator.renew_outsiders().await;
+
         for place in self.world.occupied() {
             if Some(place) == on_older {
                 continue;
@@ -147,6 +153,7 @@ impl Nemesis {
                 }
             }
         }
+
         self.operator.replace(&mut self.dice).await;
         let unsettled = |place: &usize| {
             self.world.host(*place, |host| {
@@ -244,7 +251,7 @@ impl Nemesis {
             Fault::HeldConnections => self.hold_connections(place, other),
             // Each sync looks at the faults of its disk.
             Fault::SlowDisk => {}
-            // The clients see to it, or the nodes were told.
+            // These change the workload or the settings, for the whole run.
             Fault::RepeatedRequests
             | Fault::LargeValues
             | Fault::BlindWrites
@@ -279,6 +286,7 @@ impl Nemesis {
                 self.world.jump_clock(place, by);
             }
         }
+
         let over = self.world.now() + self.dice.duration(SHORT, LONG * 3);
         self.ending.push((over, fault, place));
     }
@@ -316,8 +324,9 @@ impl Nemesis {
         self.world.host(place, |host| host.disk().on_read(wait));
     }
 
-    /// Whether the node at `place` may be down, or stand still, for longer than by a crash: one at a time, or soon nobody would be there;
-    /// and not while it could come back too late because a copy of it has gone on.
+    /// Returns whether the node at `place` may be down or suspended for long. Only one node at a
+    /// time may, or soon none would run. A node whose clone has run may not: its disk could be too
+    /// old when it returns.
     fn may_be_away(&self, place: usize) -> bool {
         let soon = self.world.now() + LONG;
         let suspended = self.suspended_until > soon;
@@ -410,7 +419,7 @@ impl Nemesis {
     }
 }
 
-/// Who notes what concerns everybody.
+/// The place of events that concern the whole cluster.
 const EVERYBODY: Place = Place::Everybody;
 const SHORTEST_CALM: Duration = Duration::from_millis(50);
 const SHORT: Duration = Duration::from_millis(100);

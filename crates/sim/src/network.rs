@@ -52,7 +52,7 @@ pub struct Weather {
     pub jitter: Duration,
 }
 
-/// Who reaches whom, and how well.
+/// The links between all places, and their faults.
 #[derive(Debug)]
 pub struct Network {
     dice: Dice,
@@ -61,7 +61,7 @@ pub struct Network {
     /// Links of one direction that lose so many messages of a thousand.
     lossy: BTreeMap<(Place, Place), u32>,
     slow: BTreeSet<Place>,
-    /// Who stands still, and until when.
+    /// The paused places, and the end of each pause.
     paused: BTreeMap<Place, Duration>,
     /// Links on which calls are lost, and answers are not.
     blocked: BTreeSet<(Place, Place)>,
@@ -203,7 +203,7 @@ impl Network {
         self.paused.insert(place, until);
     }
 
-    /// Everybody goes on.
+    /// Ends all pauses.
     pub fn go_on(&mut self) {
         self.paused.clear();
     }
@@ -224,7 +224,7 @@ impl Network {
         self.slow.insert(place);
     }
 
-    /// Nobody is slow any more.
+    /// Ends the slowness of all places.
     pub fn hurry(&mut self) {
         self.slow.clear();
     }

@@ -1,4 +1,5 @@
-//! Operators that give rival orders through different nodes, and check that each confirmed one holds.
+//! Operators that give rival orders through different nodes, and check that each confirmed one
+//! holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +33,8 @@ pub(crate) struct Orders {
 struct Told {
     /// For each keyspace whose creation was confirmed, its settings.
     created: BTreeMap<String, String>,
-    /// For each operator, the values that its own setting of [`SHARED`] may have: the last confirmed
-    /// one, and unconfirmed ones since.
+    /// For each operator, the values that its own setting of [`SHARED`] may have: the last
+    /// confirmed one, and unconfirmed ones since.
     shared: [BTreeSet<Option<u64>>; RIVALS],
     /// The confirmed tokens in their order, each with whether its revocation is confirmed.
     tokens: Vec<(String, bool)>,
@@ -88,6 +89,7 @@ impl Orders {
         let Some(answer) = self.confirmed(answer) else {
             return;
         };
+
         if let Some(rival) = self
             .told
             .lock()
@@ -98,6 +100,7 @@ impl Orders {
                 "{keyspace} was created twice: {rival}, and {settings}"
             ));
         }
+
         let ring = admin.parts.view().current.clone();
         let undisputed = self.world.knowing();
         for other in others {
@@ -115,6 +118,7 @@ impl Orders {
         if admin.keyspace(SHARED).await.is_none() {
             let _ = admin.order(&self.world, SHARED, "create").await;
         }
+
         // The call may be cancelled.
         let before = self.told.lock().shared[number].clone();
         self.told.lock().shared[number].insert(Some(beat));
@@ -132,6 +136,7 @@ impl Orders {
             return;
         };
         self.told.lock().shared[number] = [Some(beat)].into();
+
         let replaced = keyspace_in(&answer, SHARED).and_then(|setting| setting.replaced.as_deref());
         let found = field(replaced.unwrap_or_default(), number);
         if !before.contains(&found) {
@@ -234,6 +239,7 @@ impl Orders {
             for (keyspace, settings) in &told.created {
                 self.expect(&admin, keyspace, settings).await;
             }
+
             let shared = admin.keyspace(SHARED).await.unwrap_or_default().value;
             for (number, allowed) in told.shared.iter().enumerate() {
                 if !allowed.contains(&field(&shared, number)) {
@@ -243,6 +249,7 @@ impl Orders {
                     ));
                 }
             }
+
             let tokens = admin
                 .parts
                 .service()
@@ -262,6 +269,7 @@ impl Orders {
                 }
             }
         }
+
         self.check_quota().await;
     }
 

@@ -1,4 +1,4 @@
-//! A client's way to the nodes: the gRPC face of their services, called through the simulated network.
+//! A client's connection to the nodes: it calls their gRPC services through the simulated network.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a run consists of: everything that its seed decides beforehand, and what a caller may take away from it.
+//! The plan of a run: cluster, workload and faults, as the seed decides them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -52,7 +52,7 @@ pub enum Fault {
     Join,
     /// A member hands its data over and goes for good.
     Leave,
-    /// A node loses its disk and is removed; nobody comes instead.
+    /// A node loses its disk, and is removed without a replacement.
     Removal,
     /// A node loses its disk, and another one takes its place in the same change that removes it.
     Replacement,
@@ -74,21 +74,23 @@ pub enum Fault {
     EmptiedDisk,
     /// A copy of a node's disk is started beside the node.
     ClonedDisk,
-    /// A process stands still, for up to a minute and a half, and goes on with what it had begun and what is in its sockets.
+    /// A process is suspended for up to 90 s, and then continues its work and reads its sockets.
     Suspension,
-    /// A node's wall clock leaps by up to ten years, either way, now and then while the node is down. The others' are right.
+    /// One node's wall clock leaps by up to ten years, either way, often while the node is down.
     ClockLeap,
-    /// Clients wait for a second, and then have the same write done by another node, under one idempotency key.
+    /// Clients wait for a second, and then have the same write done by another node, under one
+    /// idempotency key.
     RepeatedRequests,
-    /// The nodes fall into two halves, a node is asked to leave and others to remove it; and who is being replaced is removed as well.
+    /// During a partition, a node is asked to leave and others to remove it. A node that is being
+    /// replaced is removed as well.
     RivalOrders,
     /// A node loses its disk, and a snapshot of it is restored in its place.
     RestoredSnapshot,
-    /// A node loses its disk, and another node's snapshot is restored in its place, until somebody notices.
+    /// A node loses its disk, and another node's snapshot runs in its place for a while.
     ForeignSnapshot,
     /// The values of one key are so large that only a few fit into a message between nodes.
     LargeValues,
-    /// Nobody merges the values of one key: each write adds one.
+    /// No client merges the values of one key: each write adds one.
     BlindWrites,
     /// The ring has so many partitions that a message cannot list all that two nodes share.
     ManyPartitions,
@@ -118,7 +120,8 @@ pub enum Fault {
     FailingUpkeep,
     /// Each read of the log engine's files takes milliseconds, for which the node is silent.
     SlowReads,
-    /// At the end, values that expire fill the disks of the log engine, and nothing else makes room.
+    /// At the end, values that expire fill the disks of the log engine, and nothing else makes
+    /// room.
     SmallDisks,
     /// An operator makes one backup after the other.
     Backups,
@@ -160,7 +163,7 @@ impl Fault {
         Self::DamagedRecord,
     ];
 
-    /// Those that mislead the nodes about who is who, about their own past, or about the time.
+    /// Those that mislead the nodes about identities, their own past, or the time.
     pub const IDENTITY: [Self; 13] = [
         Self::ReusedAddress,
         Self::PermutedAddresses,
@@ -177,7 +180,7 @@ impl Fault {
         Self::ForeignSnapshot,
     ];
 
-    /// Those that change who is a member and how much of the data it has, or keep others from doing so.
+    /// Those that change the members or their shares of the data, or delay such a change.
     pub const MEMBERSHIP: [Self; 7] = [
         Self::Join,
         Self::Leave,
@@ -304,17 +307,17 @@ pub struct Plan {
     pub think_max: Duration,
     /// The longest pause between two faults.
     pub calm_max: Duration,
-    /// How long deleted keys are remembered, where that is shorter than the run. Wall clocks are right then: what they
-    /// may be off by is part of the grace time.
+    /// The grace time of tombstones, if it is shorter than the run. Clocks do not jump then, since
+    /// the grace time must cover their skew.
     pub grace: Option<Duration>,
-    /// Keys that a node remembers one by one for another: in every third run so few that whole ranges are held.
+    /// The setting `hints-max`. In every third run it is so low that hints cover whole ranges.
     pub hints_max: u64,
     /// The faults of this run, each with its weight against the others.
     pub faults: BTreeMap<Fault, u64>,
 }
 
 impl Plan {
-    /// The plan of a seed: five nodes mostly, a workload and a mixture of faults as random as each other.
+    /// Returns the plan of a seed: mostly five nodes, with a random workload and random faults.
     pub fn new(seed: u64, operations: usize) -> Self {
         let mut plan = Self::draw(seed, operations);
         if !plan.has(Fault::Applications) {
@@ -335,7 +338,7 @@ impl Plan {
     }
 
     fn draw(seed: u64, operations: usize) -> Self {
-        // Apart from the others, which stay as they were for each seed.
+        // Separate dice keep the other choices of a seed independent of this one.
         let mut hints = Dice::new(seed, "hints");
         let mut dice = Dice::new(seed, "plan");
         let nodes = if dice.chance(700) {
@@ -348,6 +351,7 @@ impl Plan {
             1 => Durability::Os,
             _ => Durability::Sync,
         };
+
         // A replacement needs a further node to be a cluster of at least N meanwhile.
         let spare = nodes > 3;
         let calm = dice.chance(50);
@@ -361,12 +365,14 @@ impl Plan {
             .filter(|fault| spare || !fault.loses_a_disk())
             .filter(|fault| grace.is_none() || *fault != Fault::ClockJump)
             .filter_map(|fault| {
-                // Dice of its own: a further kind of fault changes only the runs that it is part of.
+                // Each fault has its own dice, so that a new one changes only the runs that have
+                // it.
                 let mut dice = Dice::new(seed, &fault.name());
                 let weight = dice.within(1, 10);
                 (dice.chance(fault.frequency()) && !calm).then_some((fault, weight))
             })
             .collect();
+
         let plan = Self {
             seed,
             nodes,
@@ -406,7 +412,7 @@ impl Plan {
         self.without(&[])
     }
 
-    /// The same without some faults, and without free places if nobody is to come.
+    /// Removes faults, and the free places if no remaining fault adds a node.
     #[must_use]
     pub fn without(mut self, faults: &[Fault]) -> Self {
         self.faults.retain(|fault, _| !faults.contains(fault));
@@ -529,7 +535,8 @@ impl fmt::Display for Plan {
     }
 }
 
-/// One question may name 4,096 places: of three nodes each compares 8,192 partitions with another, and of five a restored one 4,915.
+/// Enough to exceed the 4,096 places of one anti-entropy request: two of three nodes compare 8,192
+/// partitions, and a restored one of five 4,915.
 const MANY_PARTITIONS: u32 = 16_384;
 const SPARE_PLACES: usize = 2;
 /// The weight of a fault that the seed does not have: the mean of those that it has.

@@ -154,6 +154,7 @@ impl Ranges {
             limit: Some(self.dice.within(1, 30) as u32),
             ..RangeRequest::default()
         };
+
         let mut items = Vec::new();
         let mut is_degraded = false;
         loop {
@@ -166,15 +167,18 @@ impl Ranges {
                 next => request.from = next,
             }
         }
+
         self.world.count("ranges read", 1);
         self.world.count("ranges degraded", u64::from(is_degraded));
         if range.reverse {
             items.reverse();
         }
+
         let what = format!("{range:?} of {:?} through n{place}", name(at));
         if !items.is_sorted_by(|one, next| one.sort < next.sort) {
             self.broken(format!("{what} is out of order"));
         }
+
         let shown = items.into_iter().flat_map(|item| {
             let values = item.values.into_iter();
             values.map(move |value| (item.sort.clone(), value.value))
@@ -205,6 +209,7 @@ impl Ranges {
             limit: Some(self.dice.within(1, 5) as u32),
             ..ListKeysRequest::default()
         };
+
         let mut listed = Vec::new();
         loop {
             let page = match self.kv.list_partition_keys(place, request.clone()).await {
@@ -223,6 +228,7 @@ impl Ranges {
                 break;
             }
         }
+
         self.world.count("listings of partition keys", 1);
         for (at, queue) in self.queues.iter().enumerate().filter(|_| self.is_exact) {
             let least = usize::from(queue.values().any(|known| *known == Known::Present));
@@ -271,6 +277,7 @@ impl Ranges {
                 .then_some(self.world.plan().replicas as u32),
             ..DeleteRangeRequest::default()
         };
+
         let mut doomed = Vec::new();
         for (item, known) in &mut self.queues[at] {
             if *known == Known::Present && range.contains(&item.0) {
@@ -278,6 +285,7 @@ impl Ranges {
                 doomed.push(item.clone());
             }
         }
+
         let reply = self.kv.delete_range(place, request).await;
         if matches!(reply, Err(Unanswered::Silence)) {
             // The request may still arrive, and delete what is written from now on.
@@ -285,6 +293,7 @@ impl Ranges {
         }
         let from = reply?.into_inner().next;
         let rest = (!from.is_empty()).then_some(ItemRange { from, ..range });
+
         self.world
             .count("ranges deleted", u64::from(rest.is_none()));
         self.world

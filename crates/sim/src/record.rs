@@ -1,4 +1,5 @@
-//! The record of a run: what was decided, what happened, what clients were told, and what was counted.
+//! The record of a run: what was decided, what happened, what clients were told, and what was
+//! counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +21,7 @@ use crate::network::Place;
 use crate::plan::{Fault, Plan};
 use crate::trace::Trace;
 
-/// What everybody who takes part in a run notes. One thread works on it; the locks are never waited for.
+/// The notes of all parts of a run. One thread uses them, so no lock is ever waited for.
 pub struct Record {
     plan: Plan,
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
@@ -107,12 +108,12 @@ impl Record {
         }
     }
 
-    /// Checks that nobody rises again in a node's view.
+    /// Checks that no node that has left is a member again in the observer's view.
     pub fn see_view(&self, observer: NodeId, seen: &Snapshot) {
         self.keep(self.farewells.lock().see(observer, seen));
     }
 
-    /// Checks that nobody is ahead in a membership change.
+    /// Checks that no node runs ahead in a membership change.
     pub fn see_steps(&self, steps: &BTreeMap<NodeId, Step>) {
         self.keep(self.given_up.lock().see(steps));
     }

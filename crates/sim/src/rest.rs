@@ -45,8 +45,8 @@ impl World {
     }
 }
 
-/// Whether a node runs at each of these places, and all agree on the ring, have nothing under way, hold nothing for
-/// others, want no change, and have equal copies.
+/// Checks that the cluster is at rest: a node runs at each of these places, all agree on the ring,
+/// and all copies are equal. No operation, hint or requested change is left.
 ///
 /// `runtime_of` returns the runtime of a place, unless that is the caller's. Outside of its runtime
 /// a node would read the real time, and take it for a leap of its clock.
@@ -68,6 +68,7 @@ pub fn at_rest<T: Transport>(
     };
     let agreed = first.view();
     let known = known(first);
+
     for (place, parts) in nodes {
         let runtime = runtime_of(*place);
         let _entered = runtime.as_ref().map(Handle::enter);
@@ -78,8 +79,10 @@ pub fn at_rest<T: Transport>(
         if view.fence != agreed.fence || view.next.is_some() {
             restless.push(format!("n{place} sees another ring, or an open change"));
         }
+
         let pending = parts.gossip().with(|gossip| gossip.pending());
-        // Who is down here is one that lost its disk before it was let in: all nodes that there are run.
+        // All existing nodes run, so a candidate that is down has lost its disk before it was
+        // admitted.
         if let Some(pending) = pending
             .iter()
             .find(|pending| pending.waits_for != Some(WaitReason::Down))
@@ -92,6 +95,7 @@ pub fn at_rest<T: Transport>(
         {
             restless.push(format!("n{place} has another catalog, or an unsettled one"));
         }
+
         if parts.store().engine().failure().is_some() {
             restless.push(format!("n{place} must open its storage engine again"));
         }
@@ -108,6 +112,7 @@ pub fn at_rest<T: Transport>(
         if parts.partitions_without_vote() > 0 || !matches!(damage, Ok(None)) {
             restless.push(format!("n{place} has not all of its registers again"));
         }
+
         let incomplete = parts.store().incomplete_keys().len();
         if incomplete > 0 {
             restless.push(format!("n{place} may lack writes to {incomplete} keys"));
@@ -119,11 +124,13 @@ pub fn at_rest<T: Transport>(
         if hints > 0 {
             restless.push(format!("n{place} holds {hints} hints"));
         }
+
         let live = view.live.len();
         if live != places.len() {
             restless.push(format!("n{place} sees {live} live nodes"));
         }
     }
+
     if restless.is_empty() {
         restless.extend(differences(nodes, &agreed));
     }
@@ -134,7 +141,7 @@ pub fn at_rest<T: Transport>(
     }
 }
 
-/// Everybody's generation and version, and who left.
+/// Returns the generation and version of each member, and the nodes that left.
 fn known<T: Transport>(parts: &Parts<T>) -> (BTreeMap<NodeId, (u64, u64)>, Vec<NodeId>) {
     let seen = parts.gossip().with(|gossip| gossip.snapshot());
     let members = seen.members.into_iter();
@@ -154,6 +161,7 @@ pub fn end_state<T: Transport>(record: &Record, nodes: &[(usize, &Parts<T>)]) ->
         replicas_max: most as usize,
         ..End::default()
     };
+
     for (_, parts) in nodes {
         let view = parts.view();
         let (copies, damaged) = copies(parts);
@@ -176,11 +184,12 @@ pub fn end_state<T: Transport>(record: &Record, nodes: &[(usize, &Parts<T>)]) ->
     end
 }
 
-/// Keys whose owners differ, or that somebody has who does not own them, and records that cannot be read.
+/// Lists the keys whose owners differ, copies outside of the owners, and unreadable records.
 fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<String> {
     let mut found: BTreeMap<Key, Vec<(usize, bool, StateHash)>> = BTreeMap::new();
     let mut owned: BTreeMap<Key, usize> = BTreeMap::new();
     let mut unreadable = Vec::new();
+
     for (place, parts) in nodes {
         let (copies, damaged) = copies(parts);
         if damaged > 0 {
@@ -197,6 +206,7 @@ fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<S
             found.entry(key).or_default().push((*place, owns, hash));
         }
     }
+
     let different = found
         .into_iter()
         .filter(|(key, copies)| {

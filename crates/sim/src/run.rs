@@ -110,8 +110,9 @@ async fn play(world: &Arc<World>) -> Report {
             ..End::default()
         },
     };
+
     if world.plan().grace.is_some() {
-        // At any moment one owner may have let go of it and another not yet.
+        // Owners delete a tombstone at different moments, which is no difference between replicas.
         end.forget_tombstones();
     }
     conclude(world.record(), &end)
@@ -158,6 +159,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         let share = (plan.operations + number) / plan.clients;
         clients.spawn(client(world, number as u32).work(share));
     }
+
     let gauge = async {
         loop {
             for _ in 0..GAUGINGS {
@@ -176,6 +178,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
             world.look_at_disks();
         }
     };
+
     tokio::select! {
         biased;
         () = async { while clients.join_next().await.is_some() {} } => {}
@@ -209,6 +212,8 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
         never = nemesis.keep_tending() => match never {},
     };
     let settled_after = world.now() - began;
+
+    // The further clients check their own keyspaces.
     beside.applications.end().await;
     beside.expiring.end().await;
     beside.dropping.end().await;
@@ -218,15 +223,20 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     beside.incarnations.end().await;
     beside.ranges.end().await;
     beside.last_writer.end().await;
+
+    // Merging the heavy key and filling the disks need a cluster without faults.
     let merged = merge(world).await;
     let emptied = match Filling::new(world).filter(|_| rested.is_ok()) {
         Some(filling) => fill(world, nemesis, filling).await,
         None => Ok(()),
     };
+
+    // Each key must be readable, and no work may be left.
     let mut failed_probes = probe(world, client(world, READER), &world.occupied()).await;
     failed_probes.extend(merged.err());
     let tasks_left = tasks_left(world).await;
     operations_ended(world).await;
+
     let mut end = world.end_state();
     match rested.and(emptied) {
         Ok(()) if mended => end.settled_after = Some(settled_after),
@@ -270,7 +280,7 @@ async fn fill(
     }
 }
 
-/// Somebody merges the values of the heavy key, however many and large they are, and all replicas come to agree on the result.
+/// Merges all values of the heavy key, and waits until the replicas agree on the result.
 async fn merge(world: &Arc<World>) -> Result<(), String> {
     let key = world.plan().heavy_key();
     let written = key.filter(|key| world.history(|history| history.writes_to(*key).count() > 0));
@@ -300,8 +310,8 @@ pub(crate) async fn probe(
     failed
 }
 
-/// Tasks beyond those that every node has, when what is under way has had the time to end. Exchanges of gossip come and go:
-/// the least of all looks counts.
+/// Returns the number of leaked tasks. Gossip exchanges come and go, so the least of many samples
+/// counts.
 async fn tasks_left(world: &World) -> usize {
     let deadline = world.now() + ENDING_MAX;
     let mut least = usize::MAX;
@@ -318,7 +328,8 @@ async fn tasks_left(world: &World) -> usize {
     least
 }
 
-/// Waits until no node coordinates anything, for as long as an operation may take: all of them confirm tombstones now and then.
+/// Waits for a moment at which no node coordinates an operation. Even idle nodes confirm tombstones
+/// now and then.
 async fn operations_ended(world: &World) {
     let deadline = world.now() + ENDING_MAX;
     let operations = |place: &usize| {
@@ -371,7 +382,7 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let of_backups = u64::from(plan.has(Fault::Backups));
     let applications = u64::from(plan.has(Fault::Applications)) * u64::from(APPLICATIONS);
     vec![
-        // A request and its retries, each with a read's or a write's tail behind it, until the deadline at the latest.
+        // Each attempt of a request may leave repairs or late copies running until its deadline.
         of(
             OPERATIONS,
             (clients + applications) * OPERATIONS_A_CLIENT + of_ranges + of_backups,
@@ -395,7 +406,7 @@ fn fingerprint(end: &End) -> Vec<String> {
         .collect()
 }
 
-/// Who notes what concerns everybody.
+/// The place of events that concern the whole cluster.
 const EVERYBODY: Place = Place::Everybody;
 const FORMING_MAX: Duration = Duration::from_secs(120);
 /// The bound of virtual time within which everything must be at rest after the last fault.
@@ -403,7 +414,7 @@ pub const SETTLING_MAX: Duration = Duration::from_secs(120);
 const GAUGING: Duration = Duration::from_millis(250);
 /// Gaugings between two looks at all disks.
 const GAUGINGS: usize = 2;
-/// The longest deadline of anything that a node does by itself, and of what a crashed one had under way.
+/// The longest deadline of background work, also of that which a crashed node has left.
 const ENDING_MAX: Duration = Duration::from_secs(30);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(7);
 /// The number of the client that reads everything in the end.

@@ -1,10 +1,11 @@
-//! The shortest workload and the fewest faults that still break the same promise, where that is cheap to find.
+//! The shortest workload and the fewest faults that still break the same promise, where that is
+//! cheap to find.
 
 use crate::plan::{Fault, Plan};
 use crate::run::Report;
 
-/// Makes a plan that breaks a promise smaller, as long as `run` shows that it still breaks the same one. Greedy, and
-/// bounded by some dozens of runs; what it finds may not be the least.
+/// Makes a plan that breaks a promise smaller, as long as `run` shows that it still breaks the same
+/// one. Greedy, and bounded by some dozens of runs; what it finds may not be the least.
 ///
 /// Gives the report of the smallest plan found; `failed` itself where nothing smaller fails.
 pub fn shrink(failed: Report, run: impl Fn(Plan) -> Report) -> Report {

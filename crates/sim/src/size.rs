@@ -1,4 +1,4 @@
-//! How many bytes a message takes, and who refuses one of too many.
+//! The sizes of messages, and their limits.
 
 use bytes::Bytes;
 use dynamokv::antientropy::ExchangeResponse;

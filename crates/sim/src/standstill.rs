@@ -1,5 +1,5 @@
-//! A process that stands still, as one that was suspended does: none of its tasks gets on, while the time of all others passes. When it
-//! goes on it finds every timer overdue, and in its sockets what was sent to it meanwhile.
+//! A suspended process: none of its tasks runs, while time passes. Afterwards its timers are
+//! overdue, and its sockets hold what was sent meanwhile.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -16,7 +16,7 @@ pub struct Standstill(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     still: bool,
-    /// Whom to wake when it goes on, in the order in which they would have got on.
+    /// The tasks to wake afterwards, in the order in which they became ready.
     waiting: Vec<Waker>,
 }
 

@@ -1,4 +1,4 @@
-//! What happened, event by event: a digest always, and the words for who wants to read them.
+//! The events of a run: always their digest, and on request their text.
 
 use std::fmt;
 use std::fmt::Write as _;

@@ -127,8 +127,8 @@ impl Wires {
     }
 }
 
-/// The length of what has none that could be too large: copies travel in parts between a coordinator and a replica, as
-/// [`Peers`](dynamokv::rpc::Peers) cuts them, and gossip has a limit of its own.
+/// The size of messages that cannot be too large: [`Peers`](dynamokv::rpc::Peers) sends copies in
+/// parts, and gossip has its own limit.
 const IN_PARTS: usize = 0;
 
 /// Hands a copy to the service, each time that the request arrives.
@@ -183,7 +183,8 @@ impl ReplicaTransport for Wires {
     ) -> Result<Bytes, ReplicaError> {
         let of_round = dynamokv::register::Request::decode(request.clone());
         let asked = Request {
-            // A write that is passed on would be another attempt, of which its sender knows nothing.
+            // A duplicate of a forwarded write would be an attempt that its sender does not know
+            // of.
             repeatable: of_round.is_ok_and(|request| request.action.is_some()),
             ..Request::new("register".to_owned(), request.len())
         };

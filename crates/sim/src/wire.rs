@@ -1,13 +1,14 @@
-//! The full path: whole nodes with their servers and connections, and clients with theirs, in turmoil's simulated network and
-//! virtual time.
+//! The full path: whole nodes with their servers and connections, and clients with theirs, in
+//! turmoil's simulated network and virtual time.
 //!
-//! It runs what the fast path replaces: tonic, hyper and h2 on both sides, the reading and writing of messages, deadlines that
-//! travel in headers, connections that break and are made again. Each node is a host of its own with a disk that outlives
-//! it. Faults of the plan that cannot be made here are left out.
+//! It runs what the fast path replaces: tonic, hyper and h2 on both sides, the reading and writing
+//! of messages, deadlines that travel in headers, connections that break and are made again. Each
+//! node is a host of its own with a disk that outlives it. Faults of the plan that cannot be made
+//! here are left out.
 //!
-//! A seed repeats, but for what these libraries take from the machine: the `date` header of each reply is the real time of day
-//! (it shows in no event), and h2 remembers the streams that it reset for one real second (in a run that is so slow that a
-//! message for such a stream comes later, it is answered by one segment more).
+//! A seed repeats, except where these libraries read the real clock. The `date` header of a reply
+//! shows in no event. But h2 remembers a reset stream for one real second, so a very slow run may
+//! answer a late message with one more segment.
 
 mod cell;
 mod grpc;
@@ -84,16 +85,19 @@ impl Stage {
             let between_steps = || Duration::from_micros(clock.load(Ordering::Relaxed));
             turmoil::sim_elapsed().unwrap_or_else(between_steps)
         });
+
         // The messages between nodes are not looked into here.
         record.history(|history| history.hides_tombstones = true);
         let cells: Vec<Arc<Cell>> = (0..record.places())
             .map(|place| Arc::new(Cell::new(&record, place)))
             .collect();
+
         let looked_at: Vec<Weak<Cell>> = cells.iter().map(Arc::downgrade).collect();
         record.show_disks(move |keys| {
             let cells = looked_at.iter().filter_map(Weak::upgrade);
             cells.map(|cell| cell.safe_copies(keys)).collect()
         });
+
         for cell in &cells {
             let living = Arc::clone(cell);
             sim.host(cell.name(), move || Arc::clone(&living).live());
@@ -153,7 +157,8 @@ impl Stage {
         Ok(nemesis)
     }
 
-    /// The liveness phase: no more faults; everything must come to rest, and every request be answered.
+    /// The liveness phase: no more faults; everything must come to rest, and every request be
+    /// answered.
     fn settle(&mut self, nemesis: &mut Nemesis, registers: Arc<Registers>) -> Result<End, Broken> {
         let began = self.record.now();
         nemesis.mend(&mut self.sim);
@@ -243,7 +248,8 @@ impl Stage {
         Ok(done)
     }
 
-    /// Looks at what must be bounded, and at the network: two runs that differ in a single message are told apart.
+    /// Measures what must be bounded. It also notes the traffic, so that one differing message
+    /// changes the digest.
     fn gauge(&self) {
         self.with_nodes(|nodes| {
             for (_, parts) in nodes {
@@ -287,7 +293,8 @@ const REPAIR_RATE: f64 = 0.1;
 /// Segments of a connection under way at once; more than any burst of the nodes has.
 const SEGMENTS_MAX: usize = 4_096;
 const FORMING_MAX: Duration = Duration::from_secs(120);
-/// Turmoil sends nothing again: a connection that lost a segment is dead until the keep-alive of the nodes says so.
+/// Turmoil does not retransmit, so a connection that lost a segment hangs until its keep-alive
+/// fails.
 const DEAD_CONNECTIONS: Duration = Duration::from_secs(5);
 const GAUGING: Duration = Duration::from_millis(250);
 /// Far beyond any run.

@@ -25,9 +25,10 @@ pub struct Client<K> {
     number: u32,
     dice: Dice,
     kv: K,
-    /// Whether it repeats its writes elsewhere under an idempotency key, as the client library does.
+    /// Whether it repeats its writes elsewhere under an idempotency key, as the client library
+    /// does.
     repeats: bool,
-    /// Whether nobody writes while it reads.
+    /// Whether no other client writes while it reads.
     is_alone: bool,
     /// What it holds of each key, newest last.
     held: BTreeMap<Key, Vec<Held>>,
@@ -92,7 +93,8 @@ impl<K: Kv> Client<K> {
         }
     }
 
-    /// Replaces all values of a key with one, while nobody else writes; whether that was acknowledged.
+    /// Replaces all values of a key with one, while no other client writes. Returns whether that
+    /// was acknowledged.
     pub async fn merge(&mut self, key: Key, place: usize) -> bool {
         if !self.probe(key, place, self.record.plan().replicas).await {
             return false;
@@ -110,7 +112,7 @@ impl<K: Kv> Client<K> {
         })
     }
 
-    /// Reads a key strictly from as many replicas as asked, while nobody writes; whether it was answered.
+    /// Reads a key strictly, while no client writes. Returns whether the read was answered.
     pub async fn probe(&mut self, key: Key, place: usize, r: usize) -> bool {
         self.is_alone = true;
         let quorum = Quorum {
@@ -168,11 +170,13 @@ impl<K: Kv> Client<K> {
             token: Bytes::new(),
             context: CausalContext::new(),
         };
+
         let plan = self.record.plan();
         let is_blind = plan.has(Fault::BlindWrites) && plan.heavy_key() == Some(key);
         if is_blind && !self.dice.chance(SEEING_PER_MILLE) {
             return Given::Good(nothing);
         }
+
         match kind {
             0..10 => Given::Good(nothing),
             10..25 => Given::Good(self.dice.pick(held).cloned().unwrap_or(nothing)),
@@ -254,6 +258,7 @@ impl<K: Kv> Client<K> {
             timeout_ms,
             ..GetRequest::default()
         };
+
         let mut read = Vec::new();
         loop {
             let page = match self.kv.get(place, request.clone()).await {
@@ -271,7 +276,8 @@ impl<K: Kv> Client<K> {
             }
             read.extend(page.values);
             if is_first || self.is_alone {
-                // Who has not read to the end may have missed anything.
+                // A read that stops before the last page may miss any write, so it claims no
+                // quorum.
                 let size = if page.more { 0 } else { quorum.size };
                 let quorum = Quorum { size, ..quorum };
                 self.note_values(key, quorum, invoked, &read, &page.context);
@@ -279,6 +285,7 @@ impl<K: Kv> Client<K> {
                 // What came with an earlier page may have been replaced meanwhile.
                 self.hold(key, &page.context);
             }
+
             let ends = !self.is_alone && page.more && self.dice.chance(FIRST_PAGE_PER_MILLE);
             if !page.more || ends {
                 self.record.count("reads answered", 1);
@@ -342,7 +349,7 @@ impl<K: Kv> Client<K> {
         }
     }
 
-    /// A write that is sent to one node after the other, each of which has a second, until one has answered.
+    /// Sends a write to one node after the other, for a second each, until one answers.
     async fn repeat(&mut self, key: Key, mut place: usize, body: Bytes, given: &Given) {
         let idempotency_key = Bytes::copy_from_slice(&self.dice.number().to_be_bytes());
         let since = self.record.now();
@@ -362,7 +369,7 @@ impl<K: Kv> Client<K> {
         self.attempt(key, place, None, &given).await;
     }
 
-    /// A write, tried again now and then where nobody knows what became of it.
+    /// Sends a write, and sometimes retries it if its outcome is unknown.
     async fn attempt(&mut self, key: Key, mut place: usize, body: Option<Bytes>, given: &Given) {
         for attempt in 0..ATTEMPTS_MAX {
             let nth = if attempt == 0 {
@@ -396,6 +403,7 @@ impl<K: Kv> Client<K> {
         let (quorum, said) = self.quorum(least);
         let timeout_ms = self.timeout();
         let now = self.record.now();
+
         let (invoked, timeout_ms, idempotency_key) = match &attempt {
             Attempt::Repeatable(since, key, _) => (*since, Some(ATTEMPT_TIMEOUT_MS), key.clone()),
             _ => (now, timeout_ms, Bytes::new()),
@@ -404,6 +412,7 @@ impl<K: Kv> Client<K> {
             Given::Good(held) => (held.token.clone(), held.context.clone()),
             Given::Bad(token) => (token.clone(), CausalContext::new()),
         };
+
         let repeatable = !idempotency_key.is_empty();
         let id = self.record.history(|history| {
             history.begin(Write {
@@ -418,6 +427,7 @@ impl<K: Kv> Client<K> {
                 outcome: WriteOutcome::Unknown,
             })
         });
+
         let w = said.then_some(quorum.size as u32);
         let mode = mode(quorum);
         let return_values = attempt == Attempt::First && body.is_some() && self.dice.chance(150);
@@ -425,6 +435,7 @@ impl<K: Kv> Client<K> {
         self.note(format_args!(
             "{id} {words} {key} through n{place} having seen {context}"
         ));
+
         let (name, item) = key.request();
         let replied = match body.clone() {
             Some(value) => {
@@ -461,6 +472,7 @@ impl<K: Kv> Client<K> {
                 reply.map(|reply| (reply.context, Vec::new(), reply.coordinator))
             }
         };
+
         let outcome = match replied {
             Ok((token, values, coordinator)) => {
                 if let Given::Bad(_) = given {
@@ -470,8 +482,8 @@ impl<K: Kv> Client<K> {
                         story: format!("{id} was accepted with a bad context"),
                     });
                 }
-                // Where they could not be read there are none, and the reply is a plain one; a concurrent delete may also
-                // have left none.
+                // The reply has no values if the coordinator could not read them, or after a
+                // concurrent delete.
                 let dot = if return_values && !values.is_empty() {
                     let read = Quorum { size: 1, ..quorum };
                     self.note_values(key, read, invoked, &values, &token);
@@ -480,7 +492,8 @@ impl<K: Kv> Client<K> {
                     let replied = self.hold(key, &token);
                     new_dot(&context, &replied)
                 };
-                // With all values in the reply one's own may be missing: replaced already, under a dot that nobody tells.
+                // The reply lacks the client's value if it is replaced already. Its dot is unknown
+                // then.
                 dot.map_or(WriteOutcome::Unknown, WriteOutcome::Acknowledged)
             }
             Err(Unanswered::NotSent) => WriteOutcome::Refused("not sent".to_owned()),
@@ -523,7 +536,8 @@ fn mode(quorum: Quorum) -> i32 {
     }
 }
 
-/// The dot by which the context of a reply exceeds that of the request; `None` if it exceeds it by more.
+/// The dot by which the context of a reply exceeds that of the request; `None` if it exceeds it by
+/// more.
 fn new_dot(asked: &CausalContext, replied: &CausalContext) -> Option<Dot> {
     let dot = replied
         .actors()
@@ -544,7 +558,8 @@ fn own_value(values: &[Value], body: Option<&Bytes>, coordinator: &str) -> Optio
         .filter(|_| own.clock.starts_with(coordinator))
 }
 
-/// How many of a thousand requests go to the heavy key, if its values are large, and if they are not.
+/// How many of a thousand requests go to the heavy key, if its values are large, and if they are
+/// not.
 const LARGE_PER_MILLE: u32 = 70;
 const BLIND_PER_MILLE: u32 = 200;
 /// So many of a thousand writes replace something even where nearly all are blind.

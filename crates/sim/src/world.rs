@@ -66,7 +66,7 @@ impl World {
         world
     }
 
-    /// What is noted of it.
+    /// The record of the run.
     pub fn record(&self) -> &Arc<Record> {
         &self.record
     }
@@ -129,8 +129,8 @@ impl World {
         (0..self.places()).filter(runs).collect()
     }
 
-    /// Those of the [running](Self::running) nodes that have their id to themselves: of a node and its clone the others decide who is the
-    /// member, and only the operator, who has yet to notice, knows which is which.
+    /// Returns the [running](Self::running) nodes that have no clone. The cluster may take either
+    /// of a node and its clone for the member.
     pub fn undisputed(&self) -> Vec<usize> {
         // What a clone has said holds while it is down, too.
         let clone_of = |place| self.host(place, |host| host.id.filter(|_| host.clone));
@@ -148,8 +148,8 @@ impl World {
         places
     }
 
-    /// Ends the node at a place for good. If it was the copy of another one, the others may have taken it for that one, which does not
-    /// know what the copy has said.
+    /// Ends the node at a place for good. If it was a clone, its original may not know what the
+    /// cluster has heard under their id.
     pub fn end_for_good(&self, place: usize) {
         self.crash(place, 0);
         let Some(id) = self.host(place, |host| host.id) else {
@@ -181,7 +181,7 @@ impl World {
         started
     }
 
-    /// Ends the node at a place without warning. Power takes what was not synced, except so much as the log kept.
+    /// Crashes the node at a place. A power loss keeps only `kept` of the unsynced writes.
     pub fn crash(&self, place: usize, kept: usize) {
         let crash = if self.plan().loses_power() {
             Crash::Power { kept }
@@ -209,6 +209,7 @@ impl World {
         let Some((parts, standstill)) = running else {
             return;
         };
+
         self.note(Place::Node(place), format_args!("stops"));
         let world = Arc::clone(self);
         tokio::spawn(standstill.hold(async move {
@@ -275,17 +276,19 @@ impl World {
             .collect()
     }
 
-    /// Checks that the owners in each ring that somebody reads from have what was acknowledged.
+    /// Checks that the owners in each ring that a node reads from have the acknowledged writes.
     pub fn look_at_owners(&self) {
         let running = self.undisputed().into_iter();
         let views: Vec<Arc<View>> = running
             .filter_map(|place| self.host(place, |host| Some(host.parts()?.view())))
             .collect();
+
         let mut rings: BTreeMap<u64, &dyn Placement> = BTreeMap::new();
         for view in views.iter().filter(|view| is_waited_for(view)) {
             let ring = view.read_ring();
             rings.insert(ring.fingerprint(), ring);
         }
+
         let keys: Vec<Key> = self.history(|history| history.keys().collect());
         let power_may_go = self.plan().loses_power();
         let disk = |place: usize| {
@@ -303,7 +306,7 @@ impl World {
         });
     }
 
-    /// Takes all nodes out of the world: they hold on to it.
+    /// Ends all nodes, whose references would keep the world from being dropped.
     pub fn end(&self) {
         for place in 0..self.places() {
             self.host(place, |host| host.crash(Crash::Process));
@@ -330,10 +333,11 @@ impl Machines for World {
     }
 }
 
-/// Whether the others go on only together with who has this view. Who waits to be let in reads nothing. Who leaves and has said its
-/// last stage may be many changes behind: it reads the ring of the first of them, as the others do, until they double the next
-/// one's writes, and is refused by them from then on. A node that a change adds counts from the first doubled write on: until then
-/// another change may win, and nobody waits for this node, which is refused as soon as it reads by the ring that it remembers.
+/// Returns whether membership changes wait for the node with this view. Other nodes may be many
+/// changes behind, and their reads are refused, so their rings need not have the data.
+///
+/// A joining node is waited for once it writes to both rings: until then a rival change may win. A
+/// leaving node is waited for until its last stage.
 fn is_waited_for(view: &View) -> bool {
     let stays = |next: &dyn Placement| view.writes != WriteRings::Next || next.contains(view.me);
     let is_admitted = view.current.contains(view.me) || view.writes != WriteRings::Current;

@@ -67,8 +67,8 @@ impl Plug {
         }
     }
 
-    /// Runs syncs and background work after each write until nothing is left, with a pause of `time`
-    /// before each. Never completes.
+    /// Runs syncs and background work after each write until nothing is left, with a pause of
+    /// `time` before each. Never completes.
     pub async fn keep_synced(&self, store: &ObjectStore, mut time: impl FnMut() -> Duration) {
         loop {
             self.written.notified().await;
@@ -105,8 +105,8 @@ impl Plug {
         }
     }
 
-    /// Cuts the power in the middle of a later call. `logged` says whether the memory engine keeps the
-    /// batch of that call.
+    /// Cuts the power in the middle of a later call. `logged` says whether the memory engine keeps
+    /// the batch of that call.
     pub(super) fn lose_power_after(&self, calls: u64, logged: bool) {
         match &self.log {
             Some(log) => log.files.cut_power_after(calls),

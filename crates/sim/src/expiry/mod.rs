@@ -1,5 +1,5 @@
-//! A client whose values expire, on keys that nobody else writes. So it knows without the history
-//! what must be there: every value that it wrote for ever and has not replaced, and none that has
+//! A client whose values expire. No other client writes its keys, so it knows without the history
+//! what must be there: each value without a ttl that it has not replaced, and none that has
 //! expired.
 
 mod lifetimes;
@@ -139,6 +139,7 @@ impl Renewing {
             .dice
             .chance(600)
             .then(|| self.dice.within(1, TTL_MAX_MS));
+
         let known = &mut self.keys[at];
         let request = PutRequest {
             key: known.name.clone(),
@@ -156,6 +157,7 @@ impl Renewing {
             // Whatever becomes of the write, it may replace them.
             known.lasting.retain(|value| !known.seen.contains(value));
         }
+
         let Ok(reply) = self.kv.put(place, request).await else {
             return;
         };

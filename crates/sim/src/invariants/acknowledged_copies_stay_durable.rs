@@ -1,10 +1,10 @@
-//! **An acknowledged write is on W disks.** When a write is acknowledged, W different nodes have it where a power loss
-//! cannot reach it; and so it stays, whatever is handed over to whom, until a later write replaces it. (A copy counts if the
-//! node's state covers the write: it has it, or what replaced it.)
+//! **An acknowledged write is on W disks.** From its acknowledgement until a later write replaces
+//! it, W nodes have a write where a power loss cannot reach it. Handoffs and transfers must not
+//! change that. A copy counts if it has the write, or one that replaced it.
 //!
-//! Unlike the others this is looked at during the run, with the disks before it: [`at_acknowledgement`] for the one
-//! write, [`ever_after`] for all. While a node is refilled that has lost its disk, one disk less is
-//! demanded; while another node takes its place, nothing is, except of the other checks.
+//! This check reads the disks during the run: [`at_acknowledgement`] for one write, [`ever_after`]
+//! for all. It demands one disk less while a node is refilled, and nothing while a node is
+//! replaced.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,8 @@ pub fn at_acknowledgement(
     }
 }
 
-/// At any moment: all writes that nothing has replaced, and that were acknowledged since disks were lost last.
+/// Checks all writes that nothing has replaced, and that were acknowledged since the last loss of a
+/// disk.
 ///
 /// # Errors
 /// One that is on fewer than W disks.

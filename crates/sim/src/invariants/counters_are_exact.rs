@@ -30,6 +30,7 @@ pub(crate) fn check(told: &[Told], unknown: &[Duration]) -> Result<(), String> {
             return Err(format!("the versions do not follow the numbers: {pair:?}"));
         }
     }
+
     let mut applied = 0;
     let mut latest = Duration::ZERO;
     for told in told {

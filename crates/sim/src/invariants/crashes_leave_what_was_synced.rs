@@ -1,6 +1,6 @@
-//! **A crash leaves what was synced.** After a crash an engine has a prefix of its batches, and that
-//! prefix holds all batches that were synced, or flushed if only the process has ended. Checked at
-//! each start of a node on the log engine.
+//! **A crash leaves what was synced.** After a crash an engine has a prefix of its batches, and
+//! that prefix holds all batches that were synced, or flushed if only the process has ended.
+//! Checked at each start of a node on the log engine.
 
 use dynamokv::storage::engine::EVERYTHING;
 use dynamokv::storage::{Engine, Family, FaultEngine, Result, Snapshot};
@@ -9,8 +9,8 @@ use super::Violation;
 
 const NAME: &str = "crashes_leave_what_was_synced";
 
-/// Compares `found` with each allowed prefix of `before`, the account of the batches up to the crash.
-/// At least `kept_min` unsynced batches must have survived.
+/// Compares `found` with each allowed prefix of `before`, the account of the batches up to the
+/// crash. At least `kept_min` unsynced batches must have survived.
 ///
 /// # Errors
 /// `found` is none of them.

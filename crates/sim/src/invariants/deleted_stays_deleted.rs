@@ -1,4 +1,4 @@
-//! "What I deleted does not come back, whoever was away meanwhile."
+//! "What I deleted does not come back, whichever node was away meanwhile."
 //!
 //! At the end no node at all, owner or not, keeps a value that the client of an acknowledged delete
 //! had seen; and no strict read that must see the delete shows one.

@@ -1,8 +1,8 @@
 //! "Two writes are never taken for one", which all else stands on.
 //!
-//! No two acknowledged writes of a key have the same dot. And during the run a [`Ledger`] is shown
-//! every value that travels or is stored: under one dot of a key it is always the same value, to the
-//! last byte, time and content type included.
+//! No two acknowledged writes of a key have the same dot. During the run a [`Ledger`] sees each
+//! value that is sent or stored: one dot of a key must always have the same body, time and content
+//! type.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,6 +1,6 @@
 //! **No loss in silence.** An engine whose files were cut short or deleted has all that it had
-//! synced, or reports a loss. If it names the lost entries, no other one has changed. Checked at the
-//! first start after such a fault.
+//! synced, or reports a loss. If it names the lost entries, no other one has changed. Checked at
+//! the first start after such a fault.
 
 use dynamokv::storage::{Batch, Engine, FaultEngine, Loss};
 
@@ -8,8 +8,8 @@ use super::{Violation, crashes_leave_what_was_synced};
 
 const NAME: &str = "losses_are_reported";
 
-/// Compares `found`, the readable content, with `before`, the account of the batches up to `damage`.
-/// `reported` has the losses of an engine that reports lost writes.
+/// Compares `found`, the readable content, with `before`, the account of the batches up to
+/// `damage`. `reported` has the losses of an engine that reports lost writes.
 ///
 /// # Errors
 /// More was lost than the engine reports.

@@ -2,29 +2,29 @@
 //!
 //! | file | promise |
 //! |---|---|
-//! | `acknowledged_copies_stay_durable` | what is acknowledged is on W disks, and stays on as many |
-//! | `owners_have_acknowledged_writes` | W owners of each ring that is read have what was acknowledged |
-//! | `no_acknowledged_write_lost` | an acknowledged write is there until a later write replaces it |
+//! | `acknowledged_copies_stay_durable` | an acknowledged write stays on W disks |
+//! | `owners_have_acknowledged_writes` | it is on W owners of each ring that is read |
+//! | `no_acknowledged_write_lost` | it is there until a later write replaces it |
 //! | `no_value_from_nowhere` | only what was written to a key is ever seen of it |
 //! | `siblings_are_concurrent` | a value that its successor had seen is not its sibling |
 //! | `strict_reads_see_acknowledged_writes` | R + W > N reads the last acknowledged write |
 //! | `deleted_stays_deleted` | nothing brings back what a delete had seen |
-//! | `repeated_writes_are_one` | a write that was sent again is not done again after it was replaced |
+//! | `repeated_writes_are_one` | a repeat does not bring a replaced write back |
 //! | `in_order` | where the last writer wins, no late attempt undoes a later write |
 //! | `available` | a call succeeds if its node reaches enough healthy nodes |
 //! | `not_found_needs_an_owner` | stand-ins without a copy never make a key missing |
 //! | `dots_are_issued_once` | a dot names one write |
-//! | `replicas_converge` | the owners of a key end with equal copies, and nobody else has one |
+//! | `replicas_converge` | the owners of a key end with equal copies, other nodes with none |
 //! | `nothing_is_left` | no hint, operation or task outlives the work |
 //! | `settles_in_time` | without faults the cluster comes to rest and answers |
-//! | `stages_stay_in_step` | nobody goes ahead of the others through a membership change |
-//! | `views_agree` | all know the same members; who left stays away, and nobody else is taken for left |
+//! | `stages_stay_in_step` | no node runs ahead of the others in a membership change |
+//! | `views_agree` | all nodes agree on the members, and on the nodes that left |
 //! | `crashes_leave_what_was_synced` | an engine has after a crash what it had synced before |
-//! | `losses_are_reported` | an engine whose files were cut short or deleted says what it has lost |
-//! | `registers_are_linearizable` | the calls on a linearizable key have an order that respects real time |
-//! | `counters_are_exact` | a counter is the sum of the increments that were answered, and of some unknown ones |
+//! | `losses_are_reported` | an engine reports what it has lost with a cut or deleted file |
+//! | `registers_are_linearizable` | the calls on a key have an order that respects real time |
+//! | `counters_are_exact` | a counter sums all answered increments, and some unknown ones |
 //! | `leases_last` | no lease ends before its ttl has passed |
-//! | `../backups.rs` | a backup has each key once, and the earlier values of the members that answer |
+//! | `../backups.rs` | a backup has each key once, and the values of the members that answer |
 //! | `../dropping.rs` | a dropped keyspace stays empty, and keeps what is written later |
 //! | `../expiry.rs` | expired values are not shown, and are deleted; no other value is |
 //! | `../filling.rs` | disks that values have filled take writes again after their expiry |
@@ -116,7 +116,8 @@ const ALL: &[Invariant] = &[
     bounded::check,
 ];
 
-/// Checks all; the first that does not hold is reported, with what was not at rest: that explains most differences between owners.
+/// Checks all invariants. The first violation is returned together with what was not at rest, which
+/// explains most differences between owners.
 pub fn check(history: &History, end: &End) -> Result<(), Violation> {
     ALL.iter()
         .try_for_each(|invariant| invariant(history, end))

@@ -1,11 +1,12 @@
-//! "You said that my write is safe: it is there until somebody replaces it."
+//! "You said that my write is safe: it is there until another write replaces it."
 //!
 //! At the end every owner of the key holds each acknowledged write, unless a write that may have
-//! been applied had seen it. On the way no answer claims to have seen what it does not show: the
-//! context of a read covers everything that it shows, nothing that had not begun, and an
-//! acknowledged write that it covers and does not show is a delete, is shown under another dot (of
-//! equal values one is shown), or was seen by a write that began before the answer. A context that
-//! claimed more would make the next write of its client remove a value that nobody has seen.
+//! been applied had seen it.
+//!
+//! The context of a read covers all that the read shows, and no write that had not begun. If it
+//! covers an acknowledged write that is not shown, that write is a delete, or equals a shown value,
+//! or was seen by a write that began before the answer. A context that covered more would let the
+//! client's next write remove a value that no client has seen.
 
 use bytes::Bytes;
 use dynamokv::vclock::Dot;
@@ -80,6 +81,7 @@ fn is_honest(read: &Read, promises: &[Promise<'_>]) -> Result<(), String> {
             beyond.dot
         ));
     }
+
     for promise in promises {
         let Promise { attempt, dot, .. } = promise;
         if !read.context.covers(dot) {

@@ -1,4 +1,4 @@
-//! "I only ever see what somebody wrote to this key, and nothing that I was told was refused."
+//! "I only see what a client wrote to this key, and no write that was refused."
 //!
 //! Each value that a read shows has the body of a write to that key that began before the answer
 //! and was not refused; each value that any node keeps at the end has the body of such a write, and
@@ -48,6 +48,7 @@ fn has_origin(
     {
         return Err(format!("{dot} stands for {owner}"));
     }
+
     let begun = |invoked: Moment| invoked <= moment;
     let written = match body {
         Some(body) => view
@@ -61,6 +62,7 @@ fn has_origin(
     if written {
         return Ok(());
     }
+
     let Some(body) = body else {
         return Err(format!("nobody deleted the key, but {dot} is a tombstone"));
     };

@@ -1,10 +1,9 @@
-//! **Whoever is read from has what was acknowledged.** At any time W owners of each ring that some node reads from have every write
-//! that was acknowledged strictly with W copies, or what replaced it, where a power loss cannot reach it. So no ring is read before
-//! its owners have everything: a transfer that leaves something out, or is taken for complete too early, shows here before
-//! anybody misses anything.
+//! **The owners that are read have the acknowledged writes.** In each ring that a node reads from,
+//! W owners durably have each strict write, or one that replaced it. So a transfer that skips a key
+//! or ends too early shows here, before a read misses the key.
 //!
-//! Sloppy writes may be with fallbacks; `acknowledged_copies_stay_durable` sees to those. While a lost disk is made up for nothing
-//! is demanded.
+//! Sloppy writes may be at stand-ins, and are left to `acknowledged_copies_stay_durable`. Nothing
+//! is demanded while the data of a lost disk is restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +18,8 @@ const NAME: &str = "owners_have_acknowledged_writes";
 /// What each node's disk would have after a power loss.
 pub type NodeDisks = BTreeMap<NodeId, BTreeMap<Key, State>>;
 
-/// Looks at all writes that nothing has replaced; `owners` gives those of a key in each ring that is read from.
+/// Looks at all writes that nothing has replaced; `owners` gives those of a key in each ring that
+/// is read from.
 ///
 /// # Errors
 /// A write that fewer than W of the owners have.

@@ -1,5 +1,5 @@
-//! Random histories of one perfect copy, told truly: every invariant must hold. Then one thing about
-//! them is made wrong: it must be noticed.
+//! Tests of the checkers. Every invariant must hold for a random history of one perfect copy, and
+//! one must fail after a single falsification.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -99,6 +99,7 @@ impl Run {
         let held = operation.held.index(perfect.handed_out.len() + 1);
         let held = perfect.handed_out.get(held).cloned().unwrap_or_default();
         let fresh = || Bytes::from(format!("value {step}"));
+
         let (body, context) = match operation.what {
             What::Read => {
                 let read = read(operation.key, step, &perfect.state);
@@ -115,6 +116,7 @@ impl Run {
         if let Some(body) = &body {
             perfect.last_put = Some((body.clone(), context.clone()));
         }
+
         let actor = ActorId::new(operation.node, Epoch(1));
         let dot = Dot::new(actor, perfect.state.context().highest(&actor) + 1);
         let (invoked, returned) = times(step);
@@ -129,6 +131,7 @@ impl Run {
             returned: None,
             outcome: WriteOutcome::Unknown,
         });
+
         if matches!(operation.fate, Fate::Acknowledged | Fate::AppliedUnheard) {
             let time = HybridTime::new(step, 0);
             let value = Value {

@@ -67,13 +67,16 @@ pub(crate) fn check(calls: &[Call]) -> Result<(), String> {
     } = steps(calls)?;
     let writes: Vec<Step> = writes.into_values().collect();
     let all = |steps: &[Step]| (0..steps.len()).collect::<Vec<_>>();
+
     let mut open = vec![(0, 0, all(&looks), all(&deletes))];
     let mut tried = BTreeSet::new();
     let mut furthest = Duration::ZERO;
+
     while let Some((present, written, mut unseen, unused)) = open.pop() {
         let fits = |step: &Step, until| {
             step.began <= until && step.needs.is_none_or(|version| version == present)
         };
+
         // A call that changes nothing is best placed at once.
         let until = loop {
             let left = unseen
@@ -90,6 +93,7 @@ pub(crate) fn check(calls: &[Call]) -> Result<(), String> {
             }
         };
         furthest = furthest.max(until);
+
         // A delete with a condition fits nowhere else, and those without one are alike.
         let fitting = unused
             .iter()
@@ -118,6 +122,7 @@ pub(crate) fn check(calls: &[Call]) -> Result<(), String> {
                 .filter(|state| tried.insert(state.clone())),
         );
     }
+
     let stuck = calls.iter().filter(|call| call.ended == furthest);
     Err(format!("no order explains {:?}", stuck.collect::<Vec<_>>()))
 }
@@ -132,6 +137,7 @@ fn steps(calls: &[Call]) -> Result<Steps, String> {
             }
         }
     }
+
     let mut steps = Steps::default();
     let mut unread = Vec::new();
     for call in calls {
@@ -141,6 +147,7 @@ fn steps(calls: &[Call]) -> Result<Steps, String> {
             needs,
             leaves,
         };
+
         let (value, if_version, outcome) = match call.event {
             Event::Read { version, .. } => (None, Some(!version), Outcome::Refused(version)),
             Event::Write {
@@ -175,6 +182,7 @@ fn steps(calls: &[Call]) -> Result<Steps, String> {
     if let Some(version) = read.values().next() {
         return Err(format!("no client wrote the value of version {version}"));
     }
+
     // A version that only a refusal shows belongs to some put whose value was never read.
     unread.sort_unstable();
     let mut unread = unread.into_iter();

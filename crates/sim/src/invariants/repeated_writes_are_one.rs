@@ -1,8 +1,8 @@
 //! "What I had done elsewhere in the end is not done once more."
 //!
 //! A write may be sent to several nodes: by its client, with an idempotency key, or by the node
-//! that forwards it. When somebody who had seen one of its attempts has replaced or deleted it, no
-//! node keeps the value at the end, unless more requests have followed than a record remembers.
+//! that forwards it. Once a client that saw one attempt has replaced or deleted it, no node keeps
+//! the value at the end, unless more requests have followed than a record remembers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::history::WriteOutcome;
 
-    /// Sent to two nodes, acknowledged by the second, and deleted by who had seen that.
+    /// A write is sent to two nodes, acknowledged by the second, and then read and deleted.
     fn repeated(repeatable: bool) -> Scene {
         let mut scene = Scene::new();
         scene.repeatable = repeatable;

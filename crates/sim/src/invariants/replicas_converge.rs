@@ -1,8 +1,7 @@
 //! "When all is quiet, it does not matter which replica I ask."
 //!
-//! At the end each key has as many owners as there should be, all of them members; their copies are
-//! equal in values and context, and so are the canonical hashes; nobody else has a copy; and no
-//! record is damaged.
+//! At the end each key has N owners, all of them members. Their copies are equal in values, context
+//! and hash. No other node has a copy, and no record is damaged.
 
 use dynamokv::ring::NodeId;
 use dynamokv::storage::{State, StateHash};

@@ -1,7 +1,7 @@
 //! "When the trouble is over, the cluster recovers by itself, soon."
 //!
-//! After the last fault everything comes to rest within the patience of the run, and each request of
-//! that phase is answered well.
+//! After the last fault the cluster comes to rest within the time limit, and each request of that
+//! phase succeeds.
 
 use super::{Violation, story};
 use crate::end::End;

@@ -1,12 +1,12 @@
 //! "I get several values only if their writers did not know of each other."
 //!
 //! No read shows a value beside another one whose writer had seen it, nor a value that was seen by
-//! the client of an acknowledged write that the read's own context covers. At the end no owner keeps a
-//! value, or a tombstone, that the client of an acknowledged write had seen. The other half, that
-//! all concurrent values are there, is `no_acknowledged_write_lost`.
+//! the client of an acknowledged write that the read's own context covers. At the end no owner
+//! keeps a value, or a tombstone, that the client of an acknowledged write had seen. The other
+//! half, that all concurrent values are there, is `no_acknowledged_write_lost`.
 //!
-//! Where no acknowledgement says which attempt stands under a dot (a retry has the body of its first
-//! attempt), all of them must have seen the other value.
+//! Where no acknowledgement says which attempt stands under a dot (a retry has the body of its
+//! first attempt), all of them must have seen the other value.
 
 use super::view::{Attempt, View};
 use super::{Violation, story};
@@ -58,7 +58,7 @@ fn writers<'a>(view: &View<'a>, read: &Read, shown: &Shown) -> Vec<Attempt<'a>> 
     writers
 }
 
-/// Whoever has seen a write has seen all that its client had seen.
+/// A client that has seen a write has also seen all that the writer had seen.
 fn shows_nothing_replaced(view: &View<'_>, read: &Read) -> Result<(), String> {
     for (attempt, dot) in view.acknowledged() {
         if !read.context.covers(&dot) {

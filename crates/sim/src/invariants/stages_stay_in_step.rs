@@ -1,7 +1,8 @@
-//! "Nobody goes ahead of the others through a membership change."
+//! "No node runs ahead of the others in a membership change."
 //!
-//! At any time, whoever is at a stage of the open change, all needed nodes have come to the one before at least: only then does
-//! everybody write to the ring that anybody reads from. Those that everybody has given up are not needed.
+//! While a node is at a stage of the open change, all needed nodes have reached at least the stage
+//! before. Otherwise one node could read from a ring that another does not write to. A node that
+//! all have given up is not needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +20,12 @@ pub struct Step {
     pub facts: ClusterFacts,
     /// What it has said.
     pub mark: Option<StageMark>,
-    /// Whom it does not wait for.
+    /// The nodes that it does not wait for.
     pub excused: BTreeSet<NodeId>,
 }
 
-/// Whom a node did not wait for, by change. It went on rightly, also if a crash makes somebody forget the request to remove them.
+/// The nodes that a node did not wait for, by change. They stay excused even if a crash loses the
+/// request to remove them.
 #[derive(Debug, Default)]
 pub struct GivenUp(BTreeMap<ChangeId, BTreeSet<NodeId>>);
 
@@ -59,7 +61,7 @@ fn check(
             let Some(other) = steps.get(needed) else {
                 continue;
             };
-            // Who has finished the change may be at a stage of the next one.
+            // A node that has finished the change may be at a stage of the next one.
             let has_finished = other.facts.current.number >= change.number;
             if !has_finished && at(other.mark) < stage.before() {
                 let behind = at(other.mark).map_or("none".to_owned(), |stage| stage.to_string());

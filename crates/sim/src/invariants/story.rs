@@ -9,7 +9,8 @@ use dynamokv::storage::{State, Value};
 use super::view::Attempt;
 use crate::history::{Moment, Read, WriteOutcome};
 
-/// `w12 (client 3 put "tea" to key-4 at 1.000000s, having seen {}, strict W=2; acknowledged at 1.200000s as a.1@1)`
+/// `w12 (client 3 put "tea" to key-4 at 1.000000s, having seen {}, strict W=2; acknowledged at
+/// 1.200000s as a.1@1)`
 impl fmt::Display for Attempt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let write = self.write;
@@ -41,7 +42,8 @@ impl fmt::Display for Attempt<'_> {
     }
 }
 
-/// `client 3's read of key-4 (strict R=2, 1.000000s to 1.200000s, context {a.1@1}) showed "tea" as a.1@1`
+/// `client 3's read of key-4 (strict R=2, 1.000000s to 1.200000s, context {a.1@1}) showed "tea" as
+/// a.1@1`
 pub(super) fn read(read: &Read) -> String {
     let shown = read
         .shown

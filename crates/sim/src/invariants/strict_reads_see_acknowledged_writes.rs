@@ -1,8 +1,9 @@
 //! "With R + W > N I read what was acknowledged before I asked."
 //!
-//! Holds for strict reads and strict writes, from the beginning of the write to the answer of the read, also while
-//! a node is refilled that has lost its disk, but not while another one takes its place. The context of such a read
-//! covers the write, and the read shows nothing that the write's client had seen.
+//! Holds for strict reads and strict writes, from the beginning of the write to the answer of the
+//! read, also while a node is refilled that has lost its disk, but not while another one takes its
+//! place. The context of such a read covers the write, and the read shows nothing that the write's
+//! client had seen.
 
 use super::view::View;
 use super::{Violation, story};

@@ -17,16 +17,16 @@ pub(super) struct Attempt<'a> {
     pub(super) write: &'a Write,
 }
 
-/// One key: what clients did to it and who keeps what of it in the end.
+/// One key: the requests of clients, and the copies at the end.
 #[derive(Default)]
 pub(super) struct View<'a> {
     /// All attempts, in the order of asking.
     pub(super) attempts: Vec<Attempt<'a>>,
     /// The reads that were answered.
     pub(super) reads: Vec<&'a Read>,
-    /// Who keeps a copy at the end, owner or not.
+    /// The copies at the end, of owners and other nodes.
     pub(super) copies: BTreeMap<NodeId, &'a State>,
-    /// Who owns it at the end; `None` if the ring does not say.
+    /// The owners at the end; `None` if the ring does not say.
     pub(super) owners: Option<&'a BTreeSet<NodeId>>,
     by_dot: BTreeMap<Dot, Attempt<'a>>,
     by_body: BTreeMap<&'a Bytes, Vec<Attempt<'a>>>,

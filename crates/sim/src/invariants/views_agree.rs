@@ -1,8 +1,8 @@
-//! "Everybody knows who is there, and who left stays away."
+//! "All nodes know the members, and a node that left stays away."
 //!
-//! At the end all nodes know the same lives of the same members (`settles_in_time` waits for their latest words) and remember the same ones as left, none of
-//! whom is still there (no false removal). At any time: whom a node remembers as left, it does not take for a
-//! member again (no resurrection; the memory of the left outlasts every run).
+//! At the end all nodes know the same generations of the same members, and remember the same nodes
+//! as left. None of these still runs. At no time does a node list a member that it remembered as
+//! left: that memory outlasts every run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,14 +35,14 @@ pub(super) fn check(_: &History, end: &End) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The members with their generations, and who left.
+/// Returns the members with their generations, and the nodes that left.
 fn known(seen: &Snapshot) -> (BTreeMap<NodeId, u64>, &[NodeId]) {
     let members = seen.members.iter();
     let lives = members.map(|(id, seen)| (*id, seen.state.generation));
     (lives.collect(), &seen.left)
 }
 
-/// Whom each life of a node knows to have left.
+/// The nodes that each start of a node knows to have left.
 #[derive(Debug, Default)]
 pub struct Farewells {
     gone: BTreeMap<(NodeId, u64), BTreeSet<NodeId>>,
@@ -52,7 +52,7 @@ impl Farewells {
     /// Takes the view that a node has now.
     ///
     /// # Errors
-    /// If it takes somebody for a member whom it remembered as left.
+    /// If the observer lists a member that it remembered as left.
     pub fn see(&mut self, observer: NodeId, seen: &Snapshot) -> Result<(), Violation> {
         let Some(own) = seen.members.get(&observer) else {
             return Ok(());
@@ -78,7 +78,7 @@ mod tests {
     use super::super::testing::{Scene, story};
     use super::*;
 
-    /// A view of the given members, all of that generation, and of who left.
+    /// Creates a view of these members, all of one generation, and of the nodes that left.
     fn view(members: &[NodeId], generation: u64, left: &[NodeId]) -> Snapshot {
         let seen = |id: &NodeId| {
             let local = LocalNode::new(*id, generation, "a:1");

@@ -1,5 +1,5 @@
-//! Faults that mislead the nodes about who is who, and since when: addresses that change hands; restarts of all nodes at once, after which
-//! nobody remembers more of the others than what is on its disk; processes that stand still; clocks that are off by years.
+//! Faults that mislead nodes about identity and time: swapped addresses, restarts of all nodes at
+//! once, suspended processes, and clocks that are off by years.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use super::{CLOCK_LEAP_MAX_MS, LONG, LONG_ABSENCE, Nemesis, SHORT};
 use crate::host::Host;
 
 impl Nemesis {
-    /// The node at `place` comes back at the address of the one at `other`, which is down, and will have a new one.
+    /// The node at `place` comes back at the address of the one at `other`, which is down, and will
+    /// have a new one.
     pub(super) fn reuse_address(&mut self, place: usize, other: usize) {
         let occupied = self.world.occupied();
         if place == other || !occupied.contains(&place) || !occupied.contains(&other) {
@@ -55,7 +56,7 @@ impl Nemesis {
         true
     }
 
-    /// The same, and the node at `place` has lost its disk, a part of its past, or never comes back.
+    /// Restarts all nodes, while the one at `place` loses its disk or its latest writes.
     pub(super) fn restart_cluster_with_loss(&mut self, place: usize) {
         const LOSSES: [Loss; 4] = [
             Loss::Removed,

@@ -1,4 +1,4 @@
-//! What an operator does: lets nodes come and go, moves data, and replaces those that lost their disks.
+//! The operator: adds and removes nodes, moves data, and replaces nodes that lost their disks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ use crate::plan::Fault;
 use crate::transport::Wires;
 use crate::world::World;
 
-/// Sees to the membership of one cluster, within what it promises: one disk at a time, and never fewer than N members.
+/// Changes the membership within the limits of the promises: one lost disk at a time, and at least
+/// N members.
 pub(super) struct Operator {
     world: Arc<World>,
     /// Whether a disk was lost in this run.
@@ -44,7 +45,8 @@ pub(super) enum Loss {
     Emptied,
     /// The same node starts on a snapshot that was restored.
     Restored,
-    /// Another node's snapshot is restored in its place; later it is removed, and a further node comes.
+    /// Another node's snapshot is restored in its place; later it is removed, and a further node
+    /// comes.
     Foreign,
     /// Nothing is lost, but a copy of the node runs beside it.
     Cloned,
@@ -77,13 +79,15 @@ struct Replacement {
     place: usize,
     gone: NodeId,
     loss: Loss,
-    /// Until when the node runs on an older copy of its disk, if it does; then the disk is thrown away.
+    /// Until when the node runs on an older copy of its disk, if it does; then the disk is thrown
+    /// away.
     older_until: Option<Duration>,
     /// Where a copy of the node runs, and until when.
     clone: Option<(usize, Duration)>,
     /// Where the node is whose snapshot was restored at the place by mistake.
     copied: Option<usize>,
-    /// Another node that ran at the place meanwhile, on another one's snapshot: it is gone as well, and a change may wait for it.
+    /// A node that ran at the place on a foreign snapshot. It must be removed too, since a change
+    /// may wait for it.
     interim: Option<NodeId>,
     /// The node whose snapshot ran in its name for so long that its own disk is refused.
     outdated: Option<NodeId>,
@@ -109,14 +113,15 @@ impl Operator {
         replacement.older_until.map(|_| replacement.place)
     }
 
-    /// Whether a snapshot of the node at `place` runs elsewhere by mistake, or did, and that is not made up for yet. If the node were away
-    /// for longer than deletes are remembered, the copy would have gone on in its name, and its own disk would be too old: a second one lost.
+    /// Returns whether a snapshot of the node at `place` has run elsewhere, and the cluster has not
+    /// recovered yet. If the node were now away for the grace time, its own disk would be refused
+    /// as too old, and two disks would be lost at once.
     pub(super) fn is_copied(&self, place: usize) -> bool {
         let replacing = self.replacing.as_ref();
         replacing.is_some_and(|lost| lost.copied == Some(place))
     }
 
-    /// Nobody runs on an older disk any longer.
+    /// Ends the time of nodes that run on an older or cloned disk.
     pub(super) fn hurry(&mut self) {
         if let Some(replacement) = &mut self.replacing {
             replacement.older_until = replacement.older_until.map(|_| Duration::ZERO);
@@ -136,7 +141,8 @@ impl Operator {
         dice.pick(&vacant).copied()
     }
 
-    /// A further node comes to a free place, if there is one. It is started by and by, as whatever is down.
+    /// Adds a node at a free place, if there is one. The nemesis starts it like any node that is
+    /// down.
     pub(super) fn join(&mut self, dice: &mut Dice) {
         let Some(place) = self.free_place(dice) else {
             return;
@@ -172,11 +178,12 @@ impl Operator {
         );
     }
 
-    /// Takes note of those that are gone as they were asked to: nobody is expected there any more.
+    /// Vacates the places of the nodes that have left as ordered.
     pub(super) fn see_off(&mut self) {
         for place in self.world.occupied() {
             let (asked, gone, id) = self.world.host(place, |host| {
-                // One whose disk failed may have been let in meanwhile, and goes on with leaving after its next start.
+                // A node that ended by a disk failure may be a member, and continues to leave after
+                // its next start.
                 let ended = host.ended.as_deref();
                 let gone = ended.is_some_and(|reason| !reason.starts_with("storage"));
                 (host.leaving, gone, host.id)
@@ -196,8 +203,8 @@ impl Operator {
         }
     }
 
-    /// Removes a node that is turned away before it is a member, and empties its disk, as its error
-    /// says. Nobody waited for it, so it may have missed the drop of a keyspace.
+    /// Removes a node that is refused before it is a member, and empties its disk, as its error
+    /// says. Drops of keyspaces do not wait for such a node, so it may have missed one.
     pub(super) async fn renew_outsiders(&self) {
         for place in self.world.occupied() {
             let refused = |host: &mut Host| host.id.filter(|_| host.turned_away);
@@ -255,15 +262,18 @@ impl Operator {
         }
     }
 
-    /// One at a time: the next disk goes only when what this one had is on enough disks again. Whether this one went.
+    /// Loses a disk, unless the data of the last one is not yet on enough disks again. Returns
+    /// whether it did.
     pub(super) fn lose_disk(&mut self, place: usize, loss: Loss, dice: &mut Dice) -> bool {
         if self.replacing.is_some() || (self.lost_a_disk && !self.everybody_is_well()) {
             return false;
         }
-        // Somebody must go on with the data meanwhile.
+        // Enough members must remain to hold the data.
         if !self.can_spare(place) {
             return false;
         }
+
+        // Some losses need an earlier copy of the disk. The first attempt only makes it.
         let needs_backup = matches!(loss, Loss::Older | Loss::Restored);
         if needs_backup && !self.world.host(place, |host| host.backup.is_some()) {
             self.world
@@ -273,7 +283,7 @@ impl Operator {
         }
         let needs_copy = matches!(loss, Loss::RolledBack | Loss::Cloned);
         if needs_copy && !self.world.host(place, |host| host.cold_copy.is_some()) {
-            // Which makes one.
+            // A clean stop makes the copy.
             self.world.stop(place);
             return false;
         }
@@ -287,6 +297,8 @@ impl Operator {
             },
             _ => None,
         };
+
+        // The checkers demand fewer copies until the cluster has recovered.
         let now = self.world.now();
         self.world.history(|history| {
             if loss.is_recovered_in_place() {
@@ -307,6 +319,8 @@ impl Operator {
             interim: None,
             outdated: None,
         };
+
+        // These losses leave the disk in place.
         if let Some((free, _)) = clone {
             self.clone_node(place, free);
             self.replacing = Some(replacement);
@@ -326,6 +340,8 @@ impl Operator {
             self.replacing = Some(replacement);
             return true;
         }
+
+        // The others end the process, and exchange its disk.
         self.world.crash(place, 0);
         if loss.is_recovered_in_place() {
             self.world.note(
@@ -342,6 +358,8 @@ impl Operator {
             self.replacing = Some(replacement);
             return true;
         }
+
+        // A wrong disk may run for a while before it is thrown away.
         if loss == Loss::Foreign {
             replacement.copied = self.restore_foreign(place, dice);
             let until = |_| now + dice.duration(SHORT, LONG * 3);
@@ -353,7 +371,7 @@ impl Operator {
                 format_args!("goes back to an older disk"),
             );
             self.world.host(place, Host::restore_backup);
-            // Turned away sooner or later, or at once.
+            // The start may be refused at once, or only later by the other members.
             if self.world.start(place).is_ok() {
                 let until = now + dice.duration(SHORT, LONG);
                 replacement.older_until = Some(until);
@@ -366,7 +384,8 @@ impl Operator {
         true
     }
 
-    /// The snapshot of another node is restored where one has lost its disk; says where that other one is, if a node runs on it then.
+    /// Restores another node's snapshot at `place`. Returns the place of that node if its copy
+    /// starts.
     fn restore_foreign(&self, place: usize, dice: &mut Dice) -> Option<usize> {
         let mut others = self.world.running();
         // A process that stands still makes no snapshot.
@@ -390,7 +409,7 @@ impl Operator {
         self.world.start(place).is_ok().then_some(other)
     }
 
-    /// Another node is to start on the copy that was made of the one at `place` when that had stopped cleanly.
+    /// Gives the place `free` a copy of the disk at `place`, as its last clean stop left it.
     fn clone_node(&self, place: usize, free: usize) {
         let Some(disk) = self.world.host(place, |host| host.duplicate_cold_copy()) else {
             return;
@@ -403,7 +422,7 @@ impl Operator {
         );
     }
 
-    /// The next node at the place, if one comes, is a new one, and is started by and by, as whatever is down.
+    /// Empties the place. Unless the node is only removed, the nemesis starts a new one there.
     fn throw_disk_away(
         &self,
         Replacement {
@@ -418,7 +437,7 @@ impl Operator {
             return;
         }
         let seeds = self.addresses_but(place);
-        // Who was no member has no place to take.
+        // Only a member can be replaced.
         let member = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, gone);
         let takes_place = loss == Loss::Replaced && self.others(place).iter().any(member);
         let replace = takes_place.then_some(gone);
@@ -426,11 +445,14 @@ impl Operator {
             .host(place, |host| host.replace_disk(seeds, replace));
     }
 
-    /// One step of making up for a lost disk: the operator removes the dead node, unless another one asks for its place.
+    /// Advances the recovery from a lost disk. The operator removes the dead node, unless a new one
+    /// asks to replace it.
     pub(super) async fn replace(&mut self, dice: &mut Dice) {
         let Some(replacement) = &mut self.replacing else {
             return;
         };
+
+        // A wrong disk is thrown away when its time is over.
         if let Some(until) = replacement.older_until {
             if self.world.now() < until {
                 return;
@@ -443,6 +465,7 @@ impl Operator {
             let replacement = *replacement;
             self.throw_disk_away(replacement);
         }
+
         self.tend_clone();
         self.give_up_outdated();
         let Some(Replacement {
@@ -460,6 +483,8 @@ impl Operator {
             self.recover_in_place();
             return;
         }
+
+        // The recovery ends once no member knows the lost nodes, and the cluster is at rest.
         let others = self.others(place);
         let asked = dice.pick(&others).cloned();
         let is_left = |gone: &NodeId| others.iter().any(|parts| is_known(parts, *gone));
@@ -484,7 +509,9 @@ impl Operator {
             }
             return;
         }
-        // Who was in no ring yet when the disk was lost may have come into one since: then nobody was told to take its place.
+
+        // A node that was in no ring when it lost its disk may have entered one since. No node
+        // replaces it then, so the operator must remove it.
         let told = self.world.host(place, |host| host.config.replace.is_some());
         let by_heir = told && others.iter().any(|parts| is_in_a_ring(parts, gone));
         let rivals = self.world.plan().has(Fault::RivalOrders);
@@ -492,15 +519,17 @@ impl Operator {
         let Some(asked) = asked.filter(|_| !by_heir) else {
             return;
         };
+
         for node in left {
-            // Refused where it is not known yet or any more, and asked again until it is gone.
+            // A member that does not know the node refuses, so each step asks again.
             let request = RemoveRequest {
                 node: node.to_string(),
                 without_majority: outdated == Some(node),
             };
             let mut answer = asked.service().remove(request.clone()).await;
-            // A node that ran on a foreign snapshot has nothing of its own, so the operator insists.
-            // So too if the copied node has become a learner by it: its own disk is whole.
+
+            // The operator forces the removal if no data is at risk: a node on a foreign snapshot
+            // has none of its own, and the copied node has a whole disk even as a learner.
             let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
             if loss == Loss::Foreign && answer.as_ref().is_err_and(warns) {
                 let request = RemoveRequest {
@@ -516,8 +545,9 @@ impl Operator {
         }
     }
 
-    /// Other faults may keep a copied node from learning of its copy for longer than the grace time.
-    /// Its disk is then refused, and so is the second one lost. It is emptied, as the error says.
+    /// Other faults may keep a copied node from learning of its copy for longer than the grace
+    /// time. Its disk is then refused, and so is the second one lost. It is emptied, as the error
+    /// says.
     fn give_up_outdated(&mut self) {
         let Some(replacement) = &mut self.replacing else {
             return;
@@ -537,7 +567,7 @@ impl Operator {
         });
     }
 
-    /// A node that was there to the end is gone for good once a member has let it go.
+    /// Vacates the place of a running node once the members have removed it.
     fn see_removed(&self, place: usize, gone: NodeId, others: &[Arc<Parts<Wires>>]) {
         let is_there = self.world.host(place, |host| host.id == Some(gone));
         let member = |parts: &Arc<Parts<Wires>>| is_in_a_ring(parts, parts.id());
@@ -592,7 +622,7 @@ impl Operator {
         }
     }
 
-    /// All is on enough disks again, and every node knows what was said in its name.
+    /// Ends the recovery: the checkers demand all copies again, and trust each node.
     fn settle(&mut self) {
         let now = self.world.now();
         self.world.history(|history| history.settle(now));
@@ -602,8 +632,8 @@ impl Operator {
         self.replacing = None;
     }
 
-    /// The place that a node was to take may be nobody's any more, if the dead one had been leaving: it says what it waits for, and the
-    /// operator lets it come as a further one.
+    /// Restarts a waiting replacement as an ordinary new node. If the dead node had been leaving,
+    /// there may be no member left to replace.
     fn take_back_wish(&self, place: usize, others: &[Arc<Parts<Wires>>]) {
         let id = self.world.host(place, |host| host.id);
         let in_a_ring = |id| others.iter().any(|parts| is_in_a_ring(parts, id));
@@ -660,8 +690,8 @@ impl Operator {
         })
     }
 
-    /// No node is down or about to be, no change is open, and nothing is held for anybody: every acknowledged write is
-    /// on enough disks.
+    /// Returns whether each acknowledged write is on enough disks: all nodes run, no change is
+    /// open, and no hint is held.
     fn everybody_is_well(&self) -> bool {
         self.world.at_rest().is_ok()
     }

@@ -102,6 +102,7 @@ impl<K: Kv> Cluster<'_, K> {
         let idempotency_key = write.idempotency_key.clone();
         let age = self.record.now() - write.sent;
         let age_ms = (attempt != Attempt::First).then(|| age.as_micros().div_ceil(1_000) as u64);
+
         let put = async |request: PutRequest| {
             let request = PutRequest {
                 keyspace: keyspace.clone(),
@@ -135,6 +136,7 @@ impl<K: Kv> Cluster<'_, K> {
                 reply.map(|reply| (reply.version, None))
             }
         };
+
         let answer = match reply {
             Ok((version, number)) => Answer::Applied {
                 version: self.version(&write.key, version),
@@ -145,6 +147,7 @@ impl<K: Kv> Cluster<'_, K> {
                 answer => answer,
             },
         };
+
         let key = &write.key;
         let id = &write.idempotency_key;
         let story = format_args!("{key:?} {id:?}: {attempt:?} through n{place}: {answer:?}");
@@ -218,6 +221,7 @@ impl<'a, K: Kv> Caller<'a, K> {
         } else {
             cluster.attempt(place, write, Attempt::First).await
         };
+
         while answer == Answer::Unknown && self.dice.chance(self.persistence) {
             sleep(self.dice.duration(Duration::ZERO, PAUSE_MAX)).await;
             let place = self.any_place();

@@ -120,6 +120,7 @@ impl Leases {
                 Answer::Final(_) | Answer::NotApplied(_) => {}
             }
         }
+
         if caller.dice.chance(200) {
             let place = caller.any_place();
             let if_version = Some(version);
@@ -172,6 +173,7 @@ impl Leases {
         // An owner whose clock has jumped leaves grants to another one. It counts their ttl from
         // its first refusal, and other wrong clocks may keep requests from it until then.
         let mut may_be_unseen = cluster.record.plan().has(Fault::ClockJump);
+
         loop {
             let asked = cluster.record.now();
             match self.acquire(caller, key, LAST_TTL).await {

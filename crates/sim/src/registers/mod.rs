@@ -1,4 +1,5 @@
-//! Clients of a linearizable keyspace, on both paths: of values, of counters, of leases, and of Redis.
+//! Clients of a linearizable keyspace, on both paths: of values, of counters, of leases, and of
+//! Redis.
 
 mod caller;
 mod counters;

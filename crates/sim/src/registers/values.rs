@@ -86,6 +86,7 @@ impl Values {
                 ..PutRequest::default()
             }))
         });
+
         let write = caller.begin(name(key), change);
         let event = |outcome| Event::Write {
             value,
@@ -94,6 +95,7 @@ impl Values {
         };
         let index = self.begin(key, write.sent, event(Outcome::Unknown));
         let expiry = expires.then(|| self.begin(key, write.sent, expiry_after(Outcome::Unknown)));
+
         let outcome = match caller.send(place, &write).await {
             Answer::Applied { version, .. } => Outcome::Applied(version),
             Answer::Refused(present) => Outcome::Refused(present),
@@ -105,6 +107,7 @@ impl Values {
             self.finish(record, key, index, expiry_after(outcome));
             record.count("register writes that expire", 1);
         }
+
         let (counted, version) = match outcome {
             Outcome::Applied(version) => (
                 "register writes applied",
@@ -164,8 +167,8 @@ impl Values {
     }
 }
 
-/// Clocks may be wrong, so the expiry of a put is a delete of its version at any later time. The check
-/// then shows that the value never comes back, and that no other one goes with it.
+/// Clocks may be wrong, so the expiry of a put is a delete of its version at any later time. The
+/// check then shows that the value never comes back, and that no other one goes with it.
 fn expiry_after(put: Outcome) -> Event {
     let (if_version, outcome) = match put {
         Outcome::Applied(version) => (Some(version), Outcome::Unknown),

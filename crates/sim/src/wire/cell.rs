@@ -68,8 +68,8 @@ impl Cell {
         self.inner.lock().disk.safe_copies(keys, power_may_go)
     }
 
-    /// A life of a node: what turmoil runs. One that cannot go on stays until its host is made to crash: dropped here, it
-    /// would close its connections in an order that is no part of the seed.
+    /// Runs one start of a node in turmoil. A node that must stop stays until its host crashes:
+    /// dropped here, it would close its connections in an order that the seed does not decide.
     pub(super) async fn live(self: Arc<Self>) -> turmoil::Result {
         match self.start().await {
             Ok((node, plug)) => {

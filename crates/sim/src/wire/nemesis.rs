@@ -1,4 +1,4 @@
-//! Who makes things go wrong between and in turmoil's hosts, step by step.
+//! Injects faults into turmoil's hosts and links, between its steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use crate::network::Place;
 use crate::plan::Fault;
 use crate::record::Record;
 
-/// What can go wrong here. Segments of a connection arrive once and in order whatever happens to them; disks are lost and
-/// members changed on the fast path alone; and so are clean stops, because a server of tonic's that stops says so to its connections in a random
-/// order.
+/// The faults of this path. TCP neither duplicates nor reorders. Only the fast path loses disks,
+/// changes members and stops nodes cleanly: a tonic server that stops notifies its connections in a
+/// random order.
 pub(super) const FAULTS: [Fault; 11] = [
     Fault::Loss,
     Fault::Delay,
@@ -57,7 +57,8 @@ impl Nemesis {
         }
     }
 
-    /// Between two steps: ends what is over, tends to the nodes, and makes a fault when its time has come.
+    /// Between two steps: ends what is over, tends to the nodes, and makes a fault when its time
+    /// has come.
     pub(super) fn act(&mut self, sim: &mut Sim<'_>) {
         let now = self.record.now();
         let is_over = |(end, ..): &mut (Duration, Fault, usize)| *end <= now;
@@ -126,6 +127,7 @@ impl Nemesis {
             .note(Place::Node(place), format_args!("fault: {fault}"));
         let cell = Arc::clone(&self.cells[place]);
         let name = cell.name();
+
         match fault {
             Fault::Loss => {
                 let per_mille = self.dice.within(1, LOSS_PER_MILLE_MAX) as f64;
@@ -161,9 +163,10 @@ impl Nemesis {
                 let now = self.record.now();
                 self.record.leaps(|leaps| leaps.note_jump(now, &skews_ms));
             }
-            // Nobody is apart from itself, and who is down cannot fall.
+            // A node cannot be cut off from itself, or crash while it is down.
             _ => {}
         }
+
         let over = self.record.now() + self.dice.duration(SHORT, LONG * 3);
         self.ending.push((over, fault, place));
     }
@@ -209,8 +212,8 @@ impl Nemesis {
         }
     }
 
-    /// The host goes down as if its power went: nothing that it still has to say leaves it. Turmoil drops its tasks, and with
-    /// them its connections, in an order that is no part of the seed.
+    /// Crashes a host as a power loss does, so that it sends nothing more. Turmoil closes its
+    /// connections in an order that the seed does not decide.
     fn crash(&mut self, sim: &mut Sim<'_>, place: usize) {
         let cell = &self.cells[place];
         let name = cell.name();

@@ -130,6 +130,7 @@ impl<K: Kv> Client<'_, K> {
         self.known.lock().unknown.extend(vec![began; times]);
         let lines = [vec![increment.as_str(); times], vec![&read]].concat();
         let replies = self.send(&lines).await?;
+
         let mut is_in_doubt = false;
         let known = &mut *self.known.lock();
         let mut applied = 0;
@@ -154,6 +155,7 @@ impl<K: Kv> Client<'_, K> {
                 began,
                 ended: record.now(),
             }));
+
             let pending = known.unknown.iter().rposition(|at| *at == began);
             if let Some(pending) = pending.filter(|_| !is_read && !is_unknown) {
                 known.unknown.remove(pending);
@@ -161,6 +163,7 @@ impl<K: Kv> Client<'_, K> {
             applied += usize::from(!is_read && result.is_some());
             record.count("redis replies unknown", is_unknown.into());
         }
+
         record.count("redis increments applied", applied as u64);
         Ok(applied == times)
     }
@@ -178,6 +181,7 @@ impl<K: Kv> Client<'_, K> {
         if !is_granted || granted >= until {
             return Ok(());
         }
+
         record.count("redis locks granted", 1);
         let at = self.known.lock().leases.len();
         self.known.lock().leases.push(Lease {
@@ -188,11 +192,13 @@ impl<K: Kv> Client<'_, K> {
             until,
             lost: None,
         });
+
         let look = [format!("WATCH {LOCK}"), format!("GET {LOCK}")];
         let seen = self.send(&[&look[0], &look[1]]).await?;
         if seen != [Reply::OK, Reply::bulk(holder)] || self.dice.chance(300) {
             return self.send(&["UNWATCH"]).await.map(drop);
         }
+
         sleep(self.dice.duration(Duration::ZERO, TTL_MAX)).await;
         self.known.lock().leases[at].until = until.min(record.now());
         let release = ["MULTI", &format!("DEL {LOCK}"), "EXEC"];
