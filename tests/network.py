@@ -27,7 +27,8 @@ def isolate() -> None:
     """Starts the script again in a network of its own, where all processes end with it."""
     if ISOLATED not in os.environ:
         user = ["--map-root-user"] if os.geteuid() else []
-        unshare = ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child"]
+        spaces = [*user, "--net", "--uts", "--pid"]
+        unshare = ["unshare", *spaces, "--mount-proc", "--kill-child"]
         os.environ[ISOLATED] = "1"
         os.execvp("unshare", [*unshare, sys.executable, "-u", *sys.argv])
 

@@ -1,7 +1,8 @@
-//! Commands on data directories and snapshots that no node uses.
+//! Commands on data directories and snapshots of RocksDB.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod program;
+mod releases;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -83,4 +84,9 @@ async fn verify_and_restore_work_and_report_damage() {
     assert_eq!(report["cut_short"][0]["family"], "objects");
     let message: serde_json::Value = serde_json::from_slice(&damaged.stderr).unwrap();
     assert_eq!(message["error"]["kind"], "damaged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rocksdb_folders_of_all_releases_open() {
+    releases::check_all("rocksdb").await;
 }

@@ -22,6 +22,8 @@ mod orders;
 #[path = "../program/mod.rs"]
 mod program;
 mod redis_import;
+#[path = "../releases/mod.rs"]
+mod releases;
 mod rows;
 mod scripts;
 mod security;
@@ -29,3 +31,8 @@ mod users;
 mod zones;
 
 use dynamokv_testkit as support;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_folders_of_all_releases_open() {
+    releases::check_all("log").await;
+}
