@@ -64,7 +64,7 @@ struct Partition {
 
 /// The meta entry of a partition.
 #[derive(Clone, PartialEq, Message)]
-struct SavedStanding {
+pub(crate) struct SavedStanding {
     /// The [era](ERA) of the last promotion.
     #[prost(fixed64, tag = "1")]
     era: u64,

@@ -14,7 +14,7 @@ use crate::receipts::Receipts;
 const PACKED: u64 = u64::MAX;
 
 #[derive(Clone, PartialEq, Message)]
-struct Packed {
+pub(crate) struct Packed {
     #[prost(bytes = "bytes", optional, tag = "1")]
     value: Option<Bytes>,
     #[prost(message, optional, tag = "2")]

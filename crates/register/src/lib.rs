@@ -5,6 +5,8 @@ mod acceptor;
 mod command;
 mod content;
 pub mod functions;
+#[cfg(test)]
+mod golden;
 mod lease;
 mod message;
 mod owners;

@@ -37,7 +37,7 @@ pub(crate) struct Receipts {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Receipt {
+pub(crate) struct Receipt {
     #[prost(fixed64, tag = "1")]
     slot: u64,
     #[prost(uint64, tag = "2")]

@@ -3,6 +3,7 @@
 
 mod client;
 mod cluster;
+pub mod golden;
 pub mod http;
 mod node;
 mod port;

@@ -287,3 +287,34 @@ fn take_u64(input: &mut &[u8]) -> Result<u64, Error> {
 const FIELD: &str = "marks";
 const HAS_CUT: u8 = 1;
 const EXPIRES: u8 = 2;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable() {
+        let golden = [
+            &b"\x03\x01\0\0\0\0\0\0\0\x02\x03\x04"[..], // flags, cut, expiry
+            b"\x01\x05\x06\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x12", // standing
+            b"\x01\x0a\0\0\0\0\0\0\0\x0b\0\0\0\0\0\0\0\x19", // replaced
+        ]
+        .concat();
+
+        let mut marks = Marks::<u64>::new();
+        marks.cut = Some((HybridTime(1), Dot::new(2, 3)));
+        marks.expires_by_ms = Some(4);
+        marks
+            .standing
+            .push((Dot::new(5, 6), Attempt::new(7, HybridTime(8), 9)));
+        marks.replaced.push(Attempt {
+            is_repeat: true,
+            ..Attempt::new(10, HybridTime(11), 12)
+        });
+
+        let mut encoded = Vec::new();
+        marks.encode(&mut encoded);
+        assert_eq!(encoded, golden);
+        assert_eq!(*Marks::decode(&mut &golden[..]).unwrap(), marks);
+    }
+}

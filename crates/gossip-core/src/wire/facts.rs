@@ -172,3 +172,41 @@ fn read_facts_digest(reader: &mut Reader<'_>) -> Result<FactsDigest> {
         })?,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable() {
+        let golden = [
+            &b"\x09\0\0\0\0\0\0\0\x01c\x08\x02\x01a\x01b"[..], // cluster, partitions, zones
+            b"\x04\x03\x01\x01\0\0\0\0\0\0\0\x64\0",           // current ring
+            b"\x01\x06\0\0\0\0\0\0\0\x05\x02",                 // open change
+            b"\x01\x01\0\0\0\0\0\0\0",                         // members that go
+            b"\x01\x02\0\0\0\0\0\0\0\x64\x01",                 // members that come
+            b"\x01\x07\0\0\0\0\0\0\0",                         // removals
+        ]
+        .concat();
+
+        let ring = |number, replicas, id, zone: &str| RingMembers {
+            number,
+            replicas,
+            members: vec![Member::new(NodeId(id)).with_zone(zone)],
+        };
+        let facts = ClusterFacts {
+            cluster_id: 9,
+            cluster_name: "c".to_owned(),
+            partitions: 8,
+            current: ring(4, 3, 1, "a"),
+            open: Some(Change {
+                proposer: NodeId(6),
+                target: ring(5, 2, 2, "b"),
+                removing: vec![NodeId(7)],
+            }),
+        };
+
+        assert_eq!(write_facts(&facts), golden);
+        assert_eq!(read_facts(&golden), Ok(facts));
+    }
+}

@@ -224,3 +224,20 @@ fn stage_kept(batch: &mut Batch, node: NodeId, number: Option<u64>) {
 fn entry_of(node: NodeId) -> String {
     format!("restart-ticket/{node}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable() {
+        let golden = *b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02";
+        let ticket = Ticket {
+            keeper: NodeId(1),
+            number: 2,
+        };
+
+        assert_eq!(ticket.encode(), golden);
+        assert_eq!(Ticket::decode(&golden), Some(ticket));
+    }
+}

@@ -22,6 +22,8 @@ mod batch;
 pub(crate) mod catch_up;
 mod electorate;
 mod forward;
+#[cfg(test)]
+mod golden;
 pub(crate) mod local;
 mod message;
 pub(crate) mod programs;

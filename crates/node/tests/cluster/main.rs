@@ -7,6 +7,7 @@ mod bad_input;
 mod catalog;
 mod deletes;
 mod expiry;
+mod formats;
 mod gateway;
 mod hinted_handoff;
 mod items;

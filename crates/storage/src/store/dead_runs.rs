@@ -256,3 +256,24 @@ impl Runs {
         self.bytes -= self.by_start.remove(start).map_or(0, |run| run.bytes());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable() {
+        let golden = b"\0\0\0\x01a\0\0\0\x02bc\0\0\0\x03\0\0\0\0\0\0\0\x04";
+        let run = Run {
+            start: "a".into(),
+            end: "bc".into(),
+            records: 3,
+            expired_ms: 4,
+        };
+
+        let mut encoded = Vec::new();
+        run.encode(&mut encoded);
+        assert_eq!(encoded, golden);
+        assert_eq!(Run::decode(&mut &golden[..]), Some(run));
+    }
+}

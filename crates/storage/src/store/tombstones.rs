@@ -180,3 +180,20 @@ impl ObjectStore {
 fn is_deleted_as(state: Option<(&State, StateHash)>, hash: StateHash) -> bool {
     state.is_some_and(|(state, of)| of == hash && is_deleted(state))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_stable() {
+        let golden = b"\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03";
+        let confirmation = TombstoneConfirmation {
+            change: 2,
+            since_ms: 3,
+        };
+
+        assert_eq!(confirmation.encode(), golden[..]);
+        assert_eq!(TombstoneConfirmation::decode(golden), Some(confirmation));
+    }
+}

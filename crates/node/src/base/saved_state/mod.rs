@@ -2,6 +2,8 @@
 //!
 //! What a node tells other nodes is durable here first.
 
+#[cfg(test)]
+mod golden;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,7 +12,7 @@ use super::record::CatalogRecord;
 use crate::base::Base;
 
 #[derive(Clone, PartialEq, Eq, Message)]
-struct Request {
+pub(super) struct Request {
     #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     question: Option<Question>,
 }

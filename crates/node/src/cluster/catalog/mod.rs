@@ -16,6 +16,8 @@
 //! loses no vote. A confirmed entry takes effect on a node as soon as the node learns of it.
 
 pub(crate) mod fetch;
+#[cfg(test)]
+mod golden;
 mod message;
 mod proposer;
 mod quorum;

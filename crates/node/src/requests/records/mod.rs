@@ -4,6 +4,8 @@
 //! - [`write`] merges stored states, or [`overwrite`]s keys by ordinary writes.
 
 mod gather;
+#[cfg(test)]
+mod golden;
 mod overwrite;
 mod read;
 pub(crate) mod scan;

@@ -35,7 +35,7 @@ const WIDTH_MAX: u32 = 1_024;
 
 /// Where a read continues.
 #[derive(Clone, PartialEq, Message)]
-struct Cursor {
+pub(super) struct Cursor {
     #[prost(bool, tag = "1")]
     is_linearizable: bool,
     #[prost(fixed64, tag = "2")]

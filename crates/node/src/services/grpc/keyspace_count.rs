@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a count continues. In each partition the ordinary keys come first, then the linearizable ones.
 #[derive(Clone, PartialEq, Message)]
-struct Cursor {
+pub(super) struct Cursor {
     /// The first token of the partition.
     #[prost(fixed64, tag = "1")]
     token: u64,

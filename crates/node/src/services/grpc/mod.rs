@@ -11,6 +11,8 @@ mod admin_settings;
 mod admin_tokens;
 pub(crate) mod cursors;
 mod exchanges;
+#[cfg(test)]
+mod golden;
 mod keyspace_count;
 mod keyspace_size;
 mod monitor;
