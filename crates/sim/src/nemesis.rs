@@ -3,6 +3,8 @@
 mod half_dead;
 mod identity;
 mod operator;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -144,7 +144,7 @@ pub(crate) fn conclude(record: &Record, end: &End) -> Report {
 }
 
 /// The first node founds the cluster, the others join it.
-async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
+pub(crate) async fn form(world: &Arc<World>) -> Result<(), Vec<String>> {
     for place in world.occupied() {
         world.start(place).map_err(|reason| vec![reason])?;
     }

@@ -189,6 +189,9 @@ impl World {
             Crash::Process
         };
         self.note(Place::Node(place), format_args!("crashes: {crash:?}"));
+
+        let operations = self.host(place, |host| host.parts().map(|parts| parts.operations()));
+        self.count("crashes during operations", (operations > Some(0)).into());
         self.host(place, |host| host.crash(crash));
     }
 
@@ -284,7 +287,12 @@ impl World {
             .collect();
 
         let mut rings: BTreeMap<u64, &dyn Placement> = BTreeMap::new();
-        for view in views.iter().filter(|view| is_waited_for(view)) {
+        for view in &views {
+            if !is_waited_for(view) {
+                let is_leaving = view.current.contains(view.me);
+                self.count("rings of leaving nodes not checked", is_leaving.into());
+                continue;
+            }
             let ring = view.read_ring();
             rings.insert(ring.fingerprint(), ring);
         }

@@ -1,8 +1,14 @@
 //! The checkers can fail: each planted bug is caught by the seed that a search has found first.
 
+use std::collections::BTreeSet;
+
 use clap::ValueEnum;
 use dynamokv::storage::planted::{self, Bug};
 use dynamokv_sim::{EngineKind, Fault, Plan, run};
+
+/// A run spends a fifth of its time in the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Seeds that a search has found, the first ones of each bug: see docs/testing.md.
 const CATCHING: &[(Bug, [u64; 3])] = &[
@@ -80,7 +86,7 @@ const CAUGHT_BY_THE_ENGINE: [Bug; 5] = [
     Bug::ReserveRefused,
 ];
 
-/// The bugs that were found where members change, for some bite nowhere else. The others were found where they do not.
+/// The bugs whose runs keep the membership changes of their seed.
 const OF_CHANGES: [Bug; 3] = [
     Bug::MoveSkipsKey,
     Bug::TransferConfirmedEarly,
@@ -107,8 +113,9 @@ fn broken(plan: &Plan, bug: Option<Bug>) -> bool {
     report.violation.is_some()
 }
 
-fn plan(seed: u64, bug: Bug) -> Plan {
-    let alone: &[Fault] = match bug {
+/// Returns the only faults of a bug's runs, or none if the seed chooses them.
+fn faults_of(bug: Bug) -> &'static [Fault] {
+    match bug {
         Bug::AddresseeIgnored => &[Fault::ReusedAddress, Fault::PermutedAddresses],
         Bug::EpochReused => &[Fault::Crash, Fault::Restart, Fault::RolledBackDisk],
         Bug::PageCoversUnread | Bug::HintsStartAgain => {
@@ -171,7 +178,11 @@ fn plan(seed: u64, bug: Bug) -> Plan {
         Bug::OwnWriteOverlooked => &[Fault::Registers, Fault::Loss, Fault::Delay],
         bug if OF_THE_LOG.contains(&bug) => &[Fault::Crash, Fault::CrashInBatch],
         _ => &[],
-    };
+    }
+}
+
+fn plan(seed: u64, bug: Bug) -> Plan {
+    let alone = faults_of(bug);
     let whole = if alone.contains(&Fault::Applications) {
         Plan::new(seed, 500)
     } else {
@@ -185,6 +196,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::Backups,
         ])
         .without(&Fault::FILES);
+
     plan.engine = if OF_THE_LOG.contains(&bug) {
         EngineKind::Log
     } else {
@@ -201,11 +213,13 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     ) {
         plan.grace = None;
     }
+
     if !alone.is_empty() {
         let mut others = Fault::value_variants().to_vec();
         others.retain(|fault| !alone.contains(fault));
         return plan.with(alone).without(&others);
     }
+
     let plan = plan
         .without(&[Fault::Registers, Fault::Ranges, Fault::LastWriter])
         .without(&Fault::EXTREMES)
@@ -233,14 +247,18 @@ fn search_anew() {
 const SEARCHED_MAX: u64 = 400;
 
 fn check(bugs: &[(Bug, [u64; 3])]) {
+    // Many bugs share a plan, which needs to run only once without a bug.
+    let mut clean_plans = BTreeSet::new();
+
     for &(bug, seeds) in bugs {
-        // A change of the nodes changes every run: one that happens not to meet the bug any more is no reason to search anew.
-        let catches = seeds
-            .iter()
-            .find(|seed| broken(&plan(**seed, bug), Some(bug)));
-        assert!(catches.is_some(), "{bug} is not caught: search anew");
-        for seed in seeds {
-            assert!(!broken(&plan(seed, bug), None), "seed {seed} without {bug}");
+        // A change of the nodes shifts every run, so the later seeds are spares.
+        let mut plans = seeds.into_iter().map(|seed| plan(seed, bug));
+        let Some(catching) = plans.find(|plan| broken(plan, Some(bug))) else {
+            panic!("{bug} is not caught: search anew");
+        };
+
+        if clean_plans.insert(format!("{catching:?}")) {
+            assert!(!broken(&catching, None), "without {bug}: {catching}");
         }
     }
 }

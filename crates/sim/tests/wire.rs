@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 
 use dynamokv_sim::{Fault, Plan, Report, wire};
 
+/// A run spends a fifth of its time in the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn run(seed: u64) -> Report {
     let further = seed.is_multiple_of(2).then_some(Fault::Registers);
     wire::run(Plan::new(seed, OPERATIONS).with(further.as_slice()), true)
@@ -15,7 +19,7 @@ fn run(seed: u64) -> Report {
 fn promises_are_kept_over_grpc_and_a_seed_repeats() {
     let mut digests = BTreeSet::new();
     for seed in SEEDS {
-        // Another thread has other luck with everything that does not come from the seed.
+        // Another thread differs in all that the seed does not decide, such as hash orders.
         let elsewhere = std::thread::spawn(move || run(seed));
         let report = run(seed);
         let again = elsewhere.join().unwrap();

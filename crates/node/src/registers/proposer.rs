@@ -238,6 +238,7 @@ impl<'a> Proposer<'a> {
         }
 
         // Clients must not queue behind a repair that waits for a silent owner.
+        tracing::debug!("slow register repair yields");
         drop(promise);
         rounds.await.map(drop)
     }

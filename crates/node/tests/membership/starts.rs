@@ -486,3 +486,29 @@ async fn expired_hints_for_a_live_node_go_to_the_other_owners() {
     let members = full.unwrap().into_inner().members;
     assert!(members.iter().all(|member| member.live), "{members:?}");
 }
+
+/// A disk with the mark of a member and without its ring otherwise belongs to a removed node.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_lost_its_ring_with_a_file_starts() {
+    let (mut nodes, disks) = three().await;
+    fill(&nodes[0].client(), "v").await;
+    nodes[1].kill().await;
+
+    let disk = disks[1].crash();
+    let mut batch = Batch::new();
+    assert!(
+        ObjectStore::meta_in(&disk, "cluster/facts")
+            .unwrap()
+            .is_some()
+    );
+    ObjectStore::stage_meta_removal(&mut batch, "cluster/facts");
+    // The disk reports a loss by undoing its last sync, so the removal is synced twice.
+    for _ in 0..2 {
+        disk.write(batch.clone()).unwrap();
+        disk.sync().unwrap();
+    }
+
+    nodes[1].replace_disk(Arc::new(disk.crash_losing_synced()));
+    nodes[1].restart().await.unwrap();
+    all_have(&nodes, "v").await;
+}

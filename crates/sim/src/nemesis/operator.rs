@@ -532,6 +532,7 @@ impl Operator {
             // has none of its own, and the copied node has a whole disk even as a learner.
             let warns = |error: &AdminError| error.to_string().contains("linearizable keys");
             if loss == Loss::Foreign && answer.as_ref().is_err_and(warns) {
+                self.world.count("removals forced", 1);
                 let request = RemoveRequest {
                     without_majority: true,
                     ..request
@@ -556,6 +557,7 @@ impl Operator {
         let Some(place) = replacement.copied.take_if(is_refused) else {
             return;
         };
+
         replacement.outdated = self.world.host(place, |host| host.id);
         let loss = Loss::Empty;
         let replacement = *replacement;

@@ -185,6 +185,7 @@ impl Leases {
                     return false;
                 }
                 Err(Answer::Refused(_)) if may_be_unseen => {
+                    cluster.record.count("leases timed from a refusal", 1);
                     by = cluster.record.now() + ttl + SOON;
                     may_be_unseen = false;
                 }

@@ -49,6 +49,9 @@ pub(super) async fn count_owned(
     if tallies.is_empty() {
         return Ok(());
     }
+    if has_missed_ring {
+        tracing::debug!("quotas recounted after a missed ring");
+    }
 
     // Drop the partitions that no longer count, and find those that are not counted yet.
     let mut missing = Vec::new();

@@ -1,0 +1,124 @@
+//! The fast path: a seed repeats, each fault has its effect, and fixed bugs stay fixed.
+#![allow(clippy::unwrap_used)]
+
+mod regressions;
+mod scripted;
+mod situation;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use dynamokv_sim::{EngineKind, Fault, Plan, Report, run};
+
+/// A run spends a fifth of its time in the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Less than `cargo sim` does by default: this runs unoptimised too.
+const OPERATIONS: usize = 300;
+
+/// Returns the plan of a seed with no other faults than these.
+fn plan_with(seed: u64, faults: &[Fault]) -> Plan {
+    let mut plan = Plan::new(seed, OPERATIONS);
+    plan.faults.clear();
+    plan.with(faults)
+}
+
+/// Runs a plan, which must keep all promises.
+fn run_checked(plan: Plan) -> Report {
+    let report = run(plan, false);
+    assert_eq!(report.violation, None, "{}", report.plan);
+    report
+}
+
+fn count(report: &Report, what: &str) -> u64 {
+    report.counts.get(what).copied().unwrap_or_default()
+}
+
+/// A new thread differs in all that the seed does not decide, such as hash orders.
+fn trace_in_new_thread(plan: Plan) -> Report {
+    std::thread::spawn(move || run(plan, true)).join().unwrap()
+}
+
+#[test]
+fn the_same_seed_is_the_same_run_to_the_last_event() {
+    let mut digests = BTreeSet::new();
+    for seed in 1..=20 {
+        let plan = Plan::new(seed, OPERATIONS);
+        let one = trace_in_new_thread(plan.clone());
+        let other = trace_in_new_thread(plan.clone());
+
+        let difference = one
+            .trace
+            .iter()
+            .zip(&other.trace)
+            .find(|(one, other)| one != other);
+        assert_eq!(difference, None, "{plan}");
+        assert_eq!((one.digest, one.events), (other.digest, other.events));
+        assert_eq!(one.violation, None, "{plan}");
+        digests.insert(one.digest);
+    }
+    assert_eq!(digests.len(), 20, "each seed is a run of its own");
+}
+
+#[test]
+fn every_fault_happens_and_work_is_done_under_it() {
+    for &fault in Fault::value_variants() {
+        for engine in [EngineKind::Memory, EngineKind::Log] {
+            if engine == EngineKind::Memory && Fault::FILES.contains(&fault) {
+                continue;
+            }
+
+            let mut plan = plan_with(1, &[fault]);
+            plan.engine = engine;
+            plan.calm_max = Duration::from_secs(2);
+            let report = run_checked(plan);
+
+            assert!(count(&report, &format!("fault {fault}")) > 0, "{fault}");
+            assert!(count(&report, "writes acknowledged") > 50, "{fault}");
+            assert!(count(&report, "reads answered") > 50, "{fault}");
+        }
+    }
+}
+
+#[test]
+fn calls_of_applications_are_judged_during_faults() {
+    for fault in [
+        Fault::Crash,
+        Fault::Partition,
+        Fault::OneWayLinks,
+        Fault::SlowDisk,
+        Fault::HeldConnections,
+    ] {
+        let mut plan = plan_with(1, &[Fault::Applications, fault]);
+        plan.clients = 2;
+        let report = run_checked(plan);
+
+        let count = |what| count(&report, what);
+        assert!(
+            count("calls judged for availability during a fault") > 20,
+            "{fault}"
+        );
+        assert!(count("writes judged for order") > 50, "{fault}");
+        assert_eq!(
+            count("attempts that arrived late") > 0,
+            fault == Fault::HeldConnections
+        );
+    }
+}
+
+#[test]
+fn faults_of_files_take_effect_on_the_log_engine() {
+    for (fault, effect) in [
+        (Fault::CutFile, "files damaged"),
+        (Fault::MissingFile, "files damaged"),
+        (Fault::FailingUpkeep, "nodes that ended by themselves"),
+        (Fault::SlowReads, "slow reads"),
+        (Fault::SmallDisks, "values that filled the disks"),
+    ] {
+        let mut plan = plan_with(2, &[fault]);
+        plan.engine = EngineKind::Log;
+        assert!(count(&run_checked(plan), effect) > 0, "{fault}");
+    }
+}

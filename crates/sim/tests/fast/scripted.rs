@@ -1,0 +1,363 @@
+//! Regressions whose situation is too rare for a seed. Each test sets it up step by step.
+#![allow(deprecated)] // `KvService` replies with the coordinator and the state of a write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv::Parts;
+use dynamokv::coordinator::{Options, PutReply, PutRequest};
+use dynamokv::gossip::{KeyspaceSettings, Status};
+use dynamokv::ring::NodeId;
+use dynamokv::rpc::pb::{ChangeSettingsRequest, SetPlaceRequest, SettingChange};
+use dynamokv::rpc::{AdminService, KvService};
+use dynamokv::storage::{Batch, Family, ObjectKey, ObjectStore};
+use dynamokv::vclock::CausalContext;
+use dynamokv_sim::network::{Network, Place};
+use dynamokv_sim::{EngineKind, Fault, Plan, SETTLING_MAX, Wires, World};
+use tokio::time::{Instant, sleep};
+
+/// Time in which a cluster does all that nothing blocks.
+const A_WHILE: Duration = Duration::from_secs(10);
+
+/// A cluster without clients and nemesis, with three replicas of each key.
+struct Cluster {
+    world: Arc<World>,
+}
+
+impl Cluster {
+    /// `faults` only choose the settings of the nodes.
+    async fn form(nodes: usize, faults: &[Fault]) -> Self {
+        let mut plan = Plan::new(1, 0);
+        plan.faults.clear();
+        plan.nodes = nodes;
+        plan.partitions = 32;
+        plan.engine = EngineKind::Memory;
+        plan.grace = None;
+
+        let world = World::new(plan.with(faults), false);
+        for place in 0..nodes {
+            world.start(place).unwrap();
+        }
+        let cluster = Self { world };
+        cluster.rest().await;
+        cluster
+    }
+
+    fn node(&self, place: usize) -> Arc<Parts<Wires>> {
+        let parts = self.world.host(place, |host| host.parts().cloned());
+        parts.unwrap()
+    }
+
+    /// Returns the places in the order of their ids. The first one proposes membership changes.
+    fn by_id<const NODES: usize>(&self) -> [usize; NODES] {
+        let mut places = self.world.running();
+        places.sort_by_key(|place| self.node(*place).id());
+        places.try_into().unwrap()
+    }
+
+    /// Ends a process. Its disk keeps all writes.
+    fn kill(&self, place: usize) {
+        self.node(place).store().engine().sync().unwrap();
+        self.world.crash(place, 0);
+    }
+
+    fn restart(&self, place: usize) {
+        self.kill(place);
+        self.world.start(place).unwrap();
+    }
+
+    /// Drops the messages of one direction.
+    fn cut(&self, from: usize, to: usize) {
+        self.world
+            .network(|network| network.cut(Place::Node(from), Place::Node(to)));
+    }
+
+    fn mend(&self) {
+        self.world.network(|network| network.mend());
+    }
+
+    async fn rest(&self) {
+        until("the cluster is at rest", || self.world.at_rest().is_ok()).await;
+    }
+
+    async fn put(&self, place: usize, key: &ObjectKey) -> PutReply {
+        let request = PutRequest {
+            key: key.clone(),
+            value: Some("value".into()),
+            content_type: None,
+            context: CausalContext::new(),
+            return_values: true,
+            idempotency_key: None,
+            options: Options::default(),
+        };
+        self.node(place).service().put(request).await.unwrap()
+    }
+
+    async fn set(&self, name: &str, value: &str) {
+        let change = SettingChange {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        };
+        let request = ChangeSettingsRequest {
+            changes: vec![change],
+            ..Default::default()
+        };
+        let service = self.node(0).service();
+        service.change_settings(request).await.unwrap();
+    }
+
+    /// Drops `app` in a cluster without the catalog, and waits for the end of the drop.
+    async fn drop_keyspace(&self) {
+        self.set(&KeyspaceSettings::name_of("app"), "drop").await;
+
+        let node = self.node(0);
+        let gossip = node.gossip();
+        let has_ended = || gossip.with(|gossip| gossip.settings().drops().is_empty());
+        assert!(!has_ended());
+        until("the drop has ended", has_ended).await;
+    }
+
+    /// Asks for a membership change that moves data to this node.
+    async fn raise_weight(&self, place: usize) {
+        let request = SetPlaceRequest {
+            weight: Some(400),
+            zone: None,
+        };
+        self.node(place).service().set_place(request).await.unwrap();
+    }
+
+    /// Opens a change in which `gainer` cannot finish its transfer from `source`.
+    async fn stall_transfer(&self, gainer: usize, source: usize) {
+        self.cut(gainer, source);
+        self.raise_weight(gainer).await;
+        sleep(A_WHILE).await;
+        assert!(self.node(gainer).view().next.is_some());
+    }
+
+    fn record(&self, place: usize, key: &ObjectKey) -> Option<bytes::Bytes> {
+        let node = self.node(place);
+        let engine = node.store().engine();
+        engine.get(&Family::OBJECTS, &key.encode()).unwrap()
+    }
+
+    /// Writes to the disk without the node's knowledge.
+    fn plant_record(&self, place: usize, key: &ObjectKey, record: &[u8]) {
+        let mut batch = Batch::new();
+        batch.put(&Family::OBJECTS, key.encode(), record.to_vec());
+        self.node(place).store().engine().write(batch).unwrap();
+    }
+
+    fn plant_meta(&self, place: usize, entry: &str, value: &[u8]) {
+        let mut batch = Batch::new();
+        ObjectStore::stage_meta(&mut batch, entry, value);
+        self.node(place).store().write(batch).unwrap();
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.world.end();
+    }
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + SETTLING_MAX;
+    while !holds() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn key_where(holds: impl Fn(&ObjectKey) -> bool) -> ObjectKey {
+    let mut keys = (0..1_000).map(|number| ObjectKey::new("app", number.to_string()).unwrap());
+    keys.find(holds).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saved_peer_that_is_in_no_ring_does_not_count_as_live() {
+    let cluster = Cluster::form(3, &[]).await;
+    let member = cluster.node(1).id();
+    let removed = NodeId(9);
+
+    let peers = format!("{member} n1:7000\n{removed} n9:7000");
+    cluster.plant_meta(0, "cluster/peers", peers.as_bytes());
+    cluster.restart(0);
+
+    let view = cluster.node(0).view();
+    assert!(view.live.contains(&member));
+    assert!(!view.live.contains(&removed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_owner_returns_no_values_before_its_transfer_has_ended() {
+    let cluster = Cluster::form(5, &[]).await;
+    cluster.stall_transfer(0, 1).await;
+
+    let view = cluster.node(0).view();
+    let gained = key_where(|key| !view.current.owners(key.token()).contains(&view.me));
+    let reply = cluster.put(0, &gained).await;
+
+    assert_eq!(reply.coordinator, view.me);
+    assert_eq!(reply.state, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proposer_that_streams_from_a_dead_node_lets_another_one_replace_it() {
+    let cluster = Cluster::form(5, &[]).await;
+    let [proposer, source, seed, _, _] = cluster.by_id();
+    cluster.stall_transfer(proposer, source).await;
+
+    let world = &cluster.world;
+    let dead = cluster.node(source).id();
+    let seeds = vec![world.host(seed, |host| host.address().to_owned())];
+    cluster.kill(source);
+    cluster.mend();
+    world.host(source, |host| host.replace_disk(seeds, Some(dead)));
+    world.start(source).unwrap();
+
+    cluster.rest().await;
+    assert!(!cluster.node(proposer).view().has_member(dead));
+}
+
+/// Its disk may have lost a proposal, whose id the next one would get too.
+#[tokio::test(start_paused = true)]
+async fn a_node_proposes_no_change_until_it_is_refilled() {
+    let cluster = Cluster::form(3, &[]).await;
+    let [proposer, other, unreachable] = cluster.by_id();
+    let before = cluster.node(other).view().fence;
+
+    cluster.plant_meta(proposer, "cluster/forgotten", b"all");
+    cluster.cut(proposer, unreachable);
+    cluster.restart(proposer);
+    sleep(A_WHILE).await;
+    cluster.raise_weight(other).await;
+    sleep(A_WHILE).await;
+
+    let view = cluster.node(proposer).view();
+    assert!(!view.forgotten.is_empty());
+    assert_eq!(view.fence, before);
+
+    cluster.mend();
+    let has_changed = || cluster.node(other).view().fence != before;
+    until("the change is proposed", has_changed).await;
+}
+
+/// A node that still expected its earlier ticket there would take its disk for an old copy.
+#[tokio::test(start_paused = true)]
+async fn a_restart_ticket_may_be_replaced_without_an_answer() {
+    let cluster = Cluster::form(3, &[]).await;
+    let world = &cluster.world;
+    let keeper = cluster.node(1);
+    let entry = format!("restart-ticket/{}", cluster.node(0).id());
+    let generation = cluster.node(0).store().generation();
+
+    let earlier = [keeper.id().0, 7].map(u64::to_be_bytes);
+    cluster.plant_meta(0, "cluster/restart-ticket-pending", earlier.as_flattened());
+    cluster.cut(1, 0);
+    cluster.cut(2, 0);
+    world.stop(0);
+    until("the node has stopped", || !world.running().contains(&0)).await;
+    assert!(keeper.store().meta_get(&entry).unwrap().is_some());
+
+    cluster.mend();
+    world.start(0).unwrap();
+    sleep(A_WHILE).await;
+    let node = cluster.node(0);
+    let gossiped = node.gossip().with(|gossip| gossip.local().generation);
+    assert_eq!(gossiped, generation + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cleanup_deletes_a_damaged_record_of_a_partition_that_was_given_up() {
+    let cluster = Cluster::form(4, &[Fault::DamagedRecord]).await;
+    let view = cluster.node(0).view();
+    let unowned = key_where(|key| !view.stores(view.me, key.token()));
+    cluster.put(1, &unowned).await;
+
+    cluster.plant_record(0, &unowned, b"damaged");
+    cluster.restart(0);
+
+    assert!(cluster.record(0, &unowned).is_some());
+    until("it is deleted", || cluster.record(0, &unowned).is_none()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_record_that_a_write_has_replaced_is_completed_after_a_restart() {
+    let cluster = Cluster::form(3, &[Fault::DamagedRecord]).await;
+    let key = ObjectKey::new("app", "key").unwrap();
+    let is_complete = || cluster.node(0).store().incomplete_keys().is_empty();
+    cluster.put(0, &key).await;
+
+    // The key stays incomplete while an owner does not answer.
+    cluster.cut(0, 2);
+    cluster.plant_record(0, &key, b"damaged");
+    cluster.put(0, &key).await;
+    cluster.restart(0);
+    cluster.mend();
+    assert!(!is_complete());
+
+    cluster.rest().await;
+    assert!(is_complete());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_waits_for_no_node_that_has_left_and_is_down() {
+    let cluster = Cluster::form(4, &[Fault::Upgrade]).await;
+    let node = cluster.node(0);
+    let leaver = cluster.node(3).id();
+    cluster.set("keyspace-drops", "on").await;
+
+    // The node leaves the ring, but cannot hand its data over and so does not say farewell.
+    let view = node.view();
+    let owned = key_where(|key| view.stores(leaver, key.token()));
+    cluster.put(3, &owned).await;
+    for owner in 0..3 {
+        let block = |network: &mut Network| network.block_calls(Place::Node(3), Place::Node(owner));
+        cluster.world.network(block);
+    }
+    let service = cluster.node(3).service();
+    service.leave(Default::default()).await.unwrap();
+    until("it is in no ring", || !node.view().has_member(leaver)).await;
+    cluster.kill(3);
+
+    cluster.drop_keyspace().await;
+
+    let gossip = node.gossip();
+    let status = gossip.with(|gossip| gossip.member(leaver).unwrap().profile.status);
+    assert_eq!(status, Status::Leaving);
+}
+
+/// A delivery that waits for a lost message must not send what it has read before the drop.
+#[tokio::test(start_paused = true)]
+async fn hints_bring_no_dropped_keyspace_back() {
+    let cluster = Cluster::form(3, &[Fault::Upgrade]).await;
+    let node = cluster.node(0);
+    let key = ObjectKey::new("app", "key").unwrap();
+    cluster.set("keyspace-drops", "on").await;
+
+    cluster.cut(0, 2);
+    cluster.put(0, &key).await;
+    until("a hint waits", || node.hints().unwrap() > 0).await;
+    cluster.drop_keyspace().await;
+
+    cluster.mend();
+    cluster.rest().await;
+    assert!((0..3).all(|place| cluster.record(place, &key).is_none()));
+}
+
+/// A write that began before the clear can store its own copy after the first deletion.
+#[tokio::test(start_paused = true)]
+async fn a_late_copy_of_a_cleared_keyspace_is_deleted_too() {
+    let cluster = Cluster::form(3, &[]).await;
+    let key = ObjectKey::new("app", "key").unwrap();
+    let is_deleted = || cluster.record(0, &key).is_none();
+    cluster.put(0, &key).await;
+    let copy = cluster.record(0, &key).unwrap();
+
+    let keyspace = KeyspaceSettings::name_of("app");
+    cluster.set(&keyspace, "clear").await;
+    until("the first deletion", is_deleted).await;
+
+    cluster.plant_record(0, &key, &copy);
+    until("the second deletion", is_deleted).await;
+}
