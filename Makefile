@@ -1,4 +1,4 @@
-.PHONY: demo test test-console test-clients setup verify verify-all release accept fix
+.PHONY: demo check test test-console test-clients setup verify verify-all release accept fix
 
 # A C++ compiler that compiles RocksDB in less than half of the time.
 unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
@@ -7,22 +7,31 @@ unity = PATH="$(CURDIR)/scripts/unity:$$PATH"
 demo:
 	cargo run --example demo
 
+# For every change: format, lints, the quick tests and a few seeds. No C++ is compiled.
+check:
+	@./scripts/setup.sh redis-server
+	cargo fmt --all --check
+	scripts/cargo.sh lean clippy --all-targets -- -D warnings
+	scripts/run_tests.py --quick
+	scripts/cargo.sh lean build --bin dynamokv-sim
+	target/debug/dynamokv-sim --seeds 6
+
 # Every test of every crate, those across processes too. Goes on after a failure, and lists all at the end.
 test: setup
 	@./scripts/setup.sh redis-server
-	$(unity) scripts/run_tests.py
+	scripts/run_tests.py
 
-# The scripts of the console, and its pages in a browser. The example is there for cargo to take the features of the tests.
+# The scripts of the console, and its pages in a browser.
 test-console:
 	@./scripts/setup.sh chromium
 	@./scripts/setup.sh npm
-	cargo build --workspace --no-default-features --bin dynamokv --example node
+	scripts/cargo.sh lean build --bin dynamokv
 	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test
 
 # The clients for Python, TypeScript and Rust against real nodes, and the packages of the first two.
 test-clients:
 	@./scripts/setup.sh npm
-	cargo build --workspace --no-default-features --bin dynamokv --example conformance-driver
+	scripts/cargo.sh lean build --bin dynamokv --example conformance-driver
 	python3 -m venv target/python && target/python/bin/pip install --quiet --editable clients/python
 	cd clients/typescript && npm ci --no-audit --no-fund && npm run check && DYNAMOKV=../../target/debug/dynamokv npm test
 	target/python/bin/python tests/clients/test_python.py target/debug/dynamokv
@@ -48,7 +57,7 @@ release:
 
 # Lists what has become public since the last release, in tests/compatibility/unreleased.
 accept: setup
-	ACCEPT_ADDITIONS=1 cargo test --workspace --no-default-features --test compatibility
+	ACCEPT_ADDITIONS=1 scripts/cargo.sh lean test --test compatibility
 	scripts/public_api.py accept
 
 # Formats, and applies what clippy can mend by itself.

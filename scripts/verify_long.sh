@@ -3,19 +3,18 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # As in .ci/run, or the workspace would be compiled again.
-export CARGO_INCREMENTAL=0
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 
 step() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
-full=(--workspace --features dynamokv-sim/planted-bugs)
 
-step "unit tests without RocksDB"
+step "unit tests without any feature"
 cargo test --workspace --no-default-features --no-fail-fast --lib --bins
 
 step "benches, each once"
-cargo test "${full[@]}" --bench '*'
+scripts/cargo.sh full test --bench '*'
 
 step "documentation as HTML"
-RUSTDOCFLAGS="-D warnings" cargo doc "${full[@]}" --no-deps --lib --example node
+RUSTDOCFLAGS="-D warnings" scripts/cargo.sh full doc --no-deps --lib --example node
 
 step "simulator"
 cargo sim --seeds 1000
@@ -23,8 +22,8 @@ cargo sim --fresh --seconds 180
 cargo sim --wire --fresh --seconds 60
 
 step "kills, pauses and partitions of processes"
-cargo build "${full[@]}" --example node --example chaos
-cargo test "${full[@]}" --test crash -- --ignored
+scripts/cargo.sh full build --example chaos
+scripts/cargo.sh full test --test crash -- --ignored
 target/debug/examples/chaos --minutes 10
 
 step "the install line of the README"

@@ -1,0 +1,70 @@
+# Runs each job of .ci/run on a machine of its own, and two checks that need the internet.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  # Advisories appear without a change here.
+  schedule:
+    - cron: "17 4 * * 1"
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: echo "names=$(.ci/run --list | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  job:
+    needs: list
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        name: ${{ fromJSON(needs.list.outputs.names) }}
+    steps:
+      - uses: actions/checkout@v5
+      # Lints, rustdoc's JSON and the counts of instructions depend on the compiler.
+      - name: Install Rust
+        run: |
+          rustup toolchain install 1.95.0 --target wasm32-unknown-unknown --component clippy,rustfmt
+          rustup default 1.95.0
+      - name: Allow the namespaces in which tests mount disks and cut networks
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .ci/run "$JOB"
+        env:
+          JOB: ${{ matrix.name }}
+
+  oldest-rust:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.90.0 --profile minimal && rustup default 1.90.0
+      - run: make setup
+      - run: scripts/cargo.sh full check --locked --all-targets
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo install --locked cargo-audit
+      - run: cargo audit
