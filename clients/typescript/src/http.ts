@@ -116,7 +116,8 @@ export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Qu
   const base = `/v1/keyspaces/${encodeURIComponent(keyspace)}`;
   const { op, value: body, ...fields } = all[0];
   const [method, route] = ROUTES[op];
-  const headers: Record<string, string> = { accept: "application/json" };
+  // The second type also tells a node that this client knows degraded reads.
+  const headers: Record<string, string> = { accept: "application/json, application/problem+json" };
   const query: Query = { timeout_ms: options.timeout_ms, settle: op === "settle" || undefined };
   Object.assign(query, method === "GET" ? { r: options.r } : { w: options.w });
   if (route === "keys/") query.mode = options.mode;

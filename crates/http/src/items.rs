@@ -17,7 +17,7 @@ use crate::notes::Notes;
 use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::siblings::Sibling;
-use crate::{body, cursor};
+use crate::{body, cursor, older_clients};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -122,6 +122,7 @@ pub(crate) async fn range(
     backend: Backend,
     uri: Uri,
     options: Result<Query<RangeOptions>, QueryRejection>,
+    headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let options = query(options)?;
     let mut range = Range::default();
@@ -134,7 +135,12 @@ pub(crate) async fn range(
     range.limit = options.limit;
     let mut request = KeyPath::of(&uri)?.request(range, options.r, options.timeout_ms);
     request.mode = options.mode.into();
+
     let page: Items = backend.send(request).await?;
+    if page.degraded {
+        older_clients::check_degraded(&uri, &headers)?;
+    }
+
     let values = page.items.iter().flat_map(|item| &item.values);
     let bytes = values.map(|value| value.bytes.len()).sum();
     body::encode(&backend, &uri, bytes, move || answer(page, options.reverse)).await

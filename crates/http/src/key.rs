@@ -25,7 +25,7 @@ use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::repeat::{self, Failed};
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
-use crate::{body, context, etag};
+use crate::{body, context, etag, older_clients};
 
 /// Which replicas count towards the quorum.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -110,6 +110,9 @@ pub(crate) async fn get_key(
     let mut request = path.request(get, options.r, options.timeout_ms);
     request.mode = options.mode.into();
     let mut reply: Values = backend.send(request).await?;
+    if reply.degraded && reply.last_writer {
+        older_clients::check_degraded(&uri, &headers)?;
+    }
 
     let notes = Notes::of(&reply);
     let response = match reply.values.len() {

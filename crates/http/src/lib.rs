@@ -21,6 +21,7 @@ mod key;
 mod keys;
 mod metrics;
 mod notes;
+mod older_clients;
 mod path;
 mod post;
 mod problem;

@@ -11,6 +11,8 @@ from ._values import Entry, Value, Written
 # Named as in a batch, but with `key`, `sort` and `value` as bytes. None is left out.
 Fields = dict[str, Any]
 
+# The second type also tells a node that this client knows degraded reads.
+ACCEPT = "application/json, application/problem+json"
 ROUTES = {
     "get": ("GET", "keys/"),
     "put": ("PUT", "keys/"),
@@ -135,7 +137,7 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
     # In the query, no proxy takes the key `..` for a step in the path.
     target = f"{base}/{route}?{_query(query)}"
     if len(operations) == 1 and (len(target) <= TARGET_BYTES_MAX or route != "keys/"):
-        return Request(op, method, target, {"accept": "application/json", **headers}, body)
+        return Request(op, method, target, {"accept": ACCEPT, **headers}, body)
     body = json.dumps({"operations": [_in_batch(fields) for fields in operations]}).encode()
     headers = {"content-type": "application/json"}
     return Request("batch", "POST", f"{base}/batch?{_query(_given(options))}", headers, body)

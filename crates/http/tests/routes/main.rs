@@ -11,6 +11,7 @@ mod connections;
 mod description;
 mod limits;
 mod linearizable;
+mod older_clients;
 mod register;
 mod store;
 
