@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv::rpc::PeerService;
 use dynamokv::rpc::pb::{HintsRequest, MembersRequest, PutRequest, QuorumMode, StatusRequest};
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
 use dynamokv::{DurabilityMode, Error, NodeConfig};
@@ -275,6 +276,31 @@ async fn a_disk_older_than_the_grace_time_is_refused_permanently() {
     // Further starts change nothing, since the disk is marked.
     let again = nodes[2].restart().await.unwrap_err();
     assert_eq!(again.to_string(), ended.to_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age() {
+    let (mut nodes, _) = three().await;
+    fill(&nodes[2].client(), "v").await;
+    let id = nodes[2].running().id();
+    nodes[2].stop().await;
+
+    // Another ticket is the only trace that a copy of the disk has run.
+    for keeper in &nodes[..2] {
+        let service = keeper.running().parts().service();
+        assert!(service.restart_ticket(id, 7, false).await.unwrap());
+    }
+
+    nodes[2].ahead = 11 * DAY;
+    nodes[2].restart().await.unwrap();
+    let read = nodes[2].client().read("key-0", 1, QuorumMode::Sloppy).await;
+    assert!(read.is_err(), "the stale disk has answered");
+
+    for node in &nodes[..2] {
+        node.adjust_clock(11 * DAY);
+    }
+    let ended = nodes[2].ended().await;
+    assert!(matches!(*ended, Error::OlderDisk { .. }), "{ended}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
