@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Coordinator, PauseDetector, Replica, WallClock};
+use dynamokv_coordinator::{Coordinator, PauseDetector, Replica};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectStore;
 use tokio::sync::watch;
@@ -30,24 +30,42 @@ use crate::requests::data_path::DataPath;
 use crate::services::grpc::Services;
 use crate::services::grpc::cursors::Cursors;
 use crate::services::health::HealthChecks;
-use crate::{Error, NodeConfig};
+use crate::{Error, NodeConfig, Surroundings};
+
+/// What a node has loaded from its disk, or derived from that.
+pub(super) struct Loaded<'a> {
+    pub(super) store: Arc<ObjectStore>,
+    pub(super) observers: Observers,
+    pub(super) cluster: Arc<ViewPublisher>,
+    pub(super) bootstrap: Bootstrap,
+    pub(super) saved: &'a SavedMembership,
+    pub(super) liveness: Option<LivenessRecord>,
+}
 
 pub(super) fn assemble(
     config: &NodeConfig,
-    (store, observers): (Arc<ObjectStore>, Observers),
-    (cluster, bootstrap): (Arc<ViewPublisher>, Bootstrap),
-    (saved, liveness): (&SavedMembership, Option<LivenessRecord>),
+    loaded: Loaded<'_>,
+    around: Surroundings,
     transport: Arc<DynTransport>,
-    (wall_clock, address): (WallClock, String),
     streaming: watch::Receiver<Option<StreamInStatus>>,
 ) -> Result<Services, Error> {
+    let Loaded {
+        store,
+        observers,
+        cluster,
+        bootstrap,
+        saved,
+        liveness,
+    } = loaded;
     let Observers {
         trees,
         quotas,
         agenda,
     } = observers;
     crate::local::blocking::hook_storage();
-    let clock = Clock::new(config, wall_clock, cluster.gossip().clone());
+
+    // This node as a replica, and as the coordinator of requests.
+    let clock = Clock::new(config, around.wall_clock, cluster.gossip().clone());
     let hints = Hints::open(Arc::clone(&store), config.hint_bounds(), clock.clone());
     let hints = Arc::new(hints?);
     let replica = Arc::new(Replica::new(
@@ -73,6 +91,8 @@ pub(super) fn assemble(
         Some(Arc::clone(&pauses)),
     );
     coordinator.set_ttl_clock(clock.hand(|time| time.latest_ms));
+
+    // What the higher parts share.
     let problems = Problems::new(config.gossip_interval()).with_names(cluster.node_names());
     let base = Arc::new(Base {
         me: NodeId(store.options().node),
@@ -92,6 +112,8 @@ pub(super) fn assemble(
     let registers = Arc::new(Registers::open(base(), metadata(), Arc::clone(&pauses))?);
     let hints = || Arc::clone(&hints);
     let registers = || Arc::clone(&registers);
+
+    // Repair.
     let anti_entropy = Arc::new(AntiEntropy {
         base: base(),
         trees,
@@ -105,6 +127,8 @@ pub(super) fn assemble(
         agenda,
         delays: Arc::default(),
     };
+
+    // Recovery and health.
     let quarantine = Quarantine::new(base(), metadata(), registers(), saved, liveness);
     let refusals = Arc::default();
     let health = HealthChecks {
@@ -123,6 +147,8 @@ pub(super) fn assemble(
         has_lost_keys: Default::default(),
         has_counted: Default::default(),
     };
+
+    // The path of requests, and the services above it.
     let core = Arc::new(DataPath {
         base: base(),
         metadata: metadata(),
@@ -143,7 +169,7 @@ pub(super) fn assemble(
         tickets: Default::default(),
         expired: 0.into(),
         workers: Default::default(),
-        address,
+        address: around.address,
         streaming,
         topology: Default::default(),
     })

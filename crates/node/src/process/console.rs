@@ -19,7 +19,8 @@ pub(super) async fn serve(
     address: &str,
     config: &NodeConfig,
     parts: &Parts<Peers>,
-    (advertised, security): (&str, ClientSecurity),
+    advertised: &str,
+    security: ClientSecurity,
 ) -> Result<Server, Error> {
     let (listener, local) = listen(address).await?;
     let host = advertised

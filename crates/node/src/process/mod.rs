@@ -107,12 +107,13 @@ impl NodeBuilder {
         let engine = self.open_engine()?;
         let memory = MemoryLimit::new(limit_mib, Arc::clone(&engine));
         self.config.connections_max = OpenFiles::share(&self.config).connections;
+
         let (guard, security) = self.config.load_security()?;
         let (listener, local) = listen(&self.config.listen).await?;
         let peers = self.config.peers();
         let connect = |book| Peers::secured(Arc::new(book), peers, security.clone());
         let config = self.config.clone();
-        let mut node = self.serve((engine, memory), (listener, guard), local, connect)?;
+        let mut node = self.serve(engine, memory, listener, guard, local, connect)?;
         let pauses = Arc::clone(node.parts.pauses());
         pauses.set_clock(machine_clock());
         node.serve_redis(&config).await?;
@@ -126,19 +127,21 @@ impl NodeBuilder {
         if let Some(address) = &config.http_listen {
             let keys = dynamokv_http::key_routes(node.parts.service(), config.http());
             let routes = dynamokv_http::probes(scrape.clone()).merge(keys);
-            let guard = (node.parts.guard(), config.hosts()?);
+            let guard = node.parts.guard();
+            let hosts = config.hosts()?;
             let max = config.connections_max;
-            node.http = Some(serve_http(address, routes, max, Some(pauses), guard).await?);
+            node.http = Some(serve_http(address, routes, max, Some(pauses), guard, hosts).await?);
         }
         if let Some(address) = &config.console_listen {
-            let own = (node.address.as_str(), security);
-            node.console = Some(console::serve(address, &config, &node.parts, own).await?);
+            node.console =
+                Some(console::serve(address, &config, &node.parts, &node.address, security).await?);
         }
         if let Some(address) = &config.admin_listen {
             let routes = dynamokv_http::operators(scrape);
-            let guard = (node.parts.guard(), config.hosts()?);
+            let guard = node.parts.guard();
+            let hosts = config.hosts()?;
             let max = ADMIN_CONNECTIONS_MAX;
-            node.admin = Some(serve_http(address, routes, max, None, guard).await?);
+            node.admin = Some(serve_http(address, routes, max, None, guard, hosts).await?);
         }
         Ok(node)
     }
@@ -168,7 +171,7 @@ impl NodeBuilder {
         let peers = self.config.peers();
         let connect = |book| Peers::over(Arc::new(book), peers, network);
         let config = self.config.clone();
-        let mut node = self.serve((engine, None), (listener, guard), local, connect)?;
+        let mut node = self.serve(engine, None, listener, guard, local, connect)?;
         node.serve_redis(&config).await?;
         Ok(node)
     }
@@ -183,8 +186,10 @@ impl NodeBuilder {
 
     fn serve(
         self,
-        (engine, memory): (Arc<dyn Engine>, Option<Arc<MemoryLimit>>),
-        (listener, guard): (impl Listener, Guard),
+        engine: Arc<dyn Engine>,
+        memory: Option<Arc<MemoryLimit>>,
+        listener: impl Listener,
+        guard: Guard,
         local: String,
         connect: impl FnOnce(Addresses) -> Peers,
     ) -> Result<Node, Error> {
@@ -206,11 +211,13 @@ impl NodeBuilder {
                 error.in_folder(&config.data_dir)
             }
         })?;
+
         if let Some(memory) = memory {
             memory.fit_budget(config.value_bytes_max);
             parts.store().limit_memory(memory.clone());
             parts.services().health.memory.get_or_init(|| memory);
         }
+
         let server = parts.services().serve(listener, guard);
         let engine = parts.store().engine().name();
         tracing::info!(node = %parts.id(), %address, cluster = %config.cluster, engine, "listening");
@@ -378,7 +385,8 @@ async fn serve_http(
     routes: axum::Router,
     connections_max: usize,
     pauses: Option<Arc<PauseDetector>>,
-    (guard, hosts): (Arc<Guard>, dynamokv_http::AllowedHosts),
+    guard: Arc<Guard>,
+    hosts: dynamokv_http::AllowedHosts,
 ) -> Result<HttpServer, Error> {
     let server =
         HttpServer::start_for_hosts(address, routes, connections_max, pauses, guard, hosts);

@@ -19,7 +19,7 @@ use crate::base::saved_state;
 use crate::base::transport::{DynTransport, Transport};
 use crate::base::view::ViewPublisher;
 use crate::membership::bootstrap::Bootstrap;
-use crate::process::assembly::assemble;
+use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
 use crate::process::startup::{load_membership, open_store, start_gossip};
 use crate::process::tasks::{self, StopReason};
@@ -268,6 +268,7 @@ impl<T: Transport> Parts<T> {
                 "stopped with operations in progress"
             );
         }
+
         self.stop_reason.set(Error::Stopped);
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
@@ -278,6 +279,7 @@ impl<T: Transport> Parts<T> {
         {
             tracing::warn!("stopped with disk reads in progress");
         }
+
         let ticket = restart_ticket::leave(&self.core).await;
         let store = &self.core.store;
         let trees = &self.service.services.anti_entropy.trees;
@@ -312,7 +314,8 @@ fn start(
     let gossip = start_gossip(
         config,
         &store,
-        (&saved, liveness.map_or(0, |record| record.heartbeats)),
+        &saved,
+        liveness.map_or(0, |record| record.heartbeats),
         &around.address,
         around.random_seed,
     )?;
@@ -332,25 +335,25 @@ fn start(
         saved: Arc::new(saved.addresses()),
     }));
     let (streaming, progress) = watch::channel(None);
-    let service = Arc::new(assemble(
-        config,
-        (store, observers),
-        (cluster, bootstrap),
-        (&saved, liveness),
-        transport,
-        (around.wall_clock, around.address),
-        progress,
-    )?);
+    let loaded = Loaded {
+        store,
+        observers,
+        cluster,
+        bootstrap,
+        saved: &saved,
+        liveness,
+    };
+    let service = Arc::new(assemble(config, loaded, around, transport, progress)?);
     quarantine::begin(&service.health.quarantine)?;
     engine_restart::report_loss(&service.core);
 
     // From here on the node talks to others.
-    let mut running = JoinSet::new();
     let events = gossip.events();
-    tasks::spawn(
-        (&mut running, &hold),
+    let running = tasks::spawn(
+        hold,
         &service,
-        (saved, ticket),
+        saved,
+        ticket,
         streaming,
         events,
         stop_reason,

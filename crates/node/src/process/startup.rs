@@ -80,7 +80,8 @@ pub(crate) fn load_membership(
 pub(crate) fn start_gossip(
     config: &NodeConfig,
     store: &ObjectStore,
-    (saved, heartbeats): (&SavedMembership, u64),
+    saved: &SavedMembership,
+    heartbeats: u64,
     address: &str,
     random_seed: u64,
 ) -> Result<GossipHandle, Error> {

@@ -62,13 +62,15 @@ type Start = Box<dyn FnMut(Arc<Services>, Arc<Worker>) -> BoxFuture<'static, End
 
 /// Starts all workers. `events` must be subscribed to before the first gossip message can arrive.
 pub(super) fn spawn(
-    (tasks, hold): (&mut JoinSet<()>, Hold<'_>),
+    hold: Hold<'_>,
     service: &Arc<Services>,
-    (saved, ticket): (SavedMembership, Option<Ticket>),
+    saved: SavedMembership,
+    ticket: Option<Ticket>,
     streaming: watch::Sender<Option<StreamInStatus>>,
     events: Receiver<Event>,
     stop_reason: &StopReason,
-) {
+) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
     let core = &service.core;
     let mut spawn = |name, rules, mut start: Start| {
         let cluster = Arc::clone(&core.cluster);
@@ -83,6 +85,7 @@ pub(super) fn spawn(
         };
         tasks.spawn(hold(task.boxed()));
     };
+
     macro_rules! workers {
         (|$node:ident, $worker:ident| $($name:literal, $rules:ident $(with $($own:ident),+)?: $work:expr;)*) => {$(
             $($(let mut $own = Some($own);)+)?
@@ -138,6 +141,8 @@ pub(super) fn spawn(
         "survey", LOCAL:
             activity::survey::run(&n.core, &n.activity.survey, &n.core.metadata.quotas, &w);
     }
+
+    tasks
 }
 
 const LOCAL: Rules = Rules {
