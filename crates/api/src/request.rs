@@ -181,6 +181,16 @@ impl Request {
         }
     }
 
+    /// Returns what to answer if `failure` has kept this request from reaching the store. That a
+    /// retry did not start says nothing of its earlier attempts.
+    pub fn unsent(&self, failure: Failure) -> Failure {
+        if self.asks_for_outcome() {
+            failure.into_unknown()
+        } else {
+            failure
+        }
+    }
+
     /// Subtracts the time for which the request was queued or received from its timeout.
     ///
     /// # Errors
@@ -198,7 +208,7 @@ impl Request {
         match &mut self.timeout {
             // Zero stays, so that the store refuses it as invalid.
             Some(timeout) if timeout.is_zero() => {}
-            Some(timeout) if *timeout <= waited => return Err(Error::TooLate.into()),
+            Some(timeout) if *timeout <= waited => return Err(self.unsent(Error::TooLate.into())),
             // As does a timeout above the limit.
             Some(timeout) if *timeout <= Method::TIMEOUT_MAX => *timeout -= waited,
             _ => {}
@@ -295,6 +305,14 @@ impl From<Action> for Operation {
 mod tests {
     use super::*;
     use crate::Reason;
+
+    #[test]
+    fn a_retry_that_times_out_in_a_queue_has_an_unknown_outcome() {
+        let mut request = Request::new("locks", "key", Action::Settle);
+        request.timeout = Some(Duration::from_millis(1));
+        let failure = request.charge(Duration::from_secs(1)).unwrap_err();
+        assert_eq!(failure.kind, crate::ErrorKind::Unknown);
+    }
 
     #[test]
     fn a_request_does_not_start_after_its_timeout() {

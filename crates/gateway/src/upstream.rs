@@ -121,7 +121,11 @@ impl Store for Upstream {
             let method = request.method();
             let began = Instant::now();
             let is_probe = Probe::of(&request).is_some();
-            let outcome = async { self.client()?.client.send(caller, request).await }.await;
+            let outcome = match self.client() {
+                Ok(connected) => connected.client.send(caller, request).await,
+                Err(failure) => Err(request.unsent(failure)),
+            };
+
             // Each client learns the clock by such a refusal. The attempt that follows is counted.
             let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
             if !is_probe && !tells_clock {
@@ -158,3 +162,25 @@ impl Store for Upstream {
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter than the usual timeout of an orchestrator's readiness probe.
 const CONFIRM_MAX: Duration = Duration::from_millis(800);
+
+#[cfg(test)]
+mod tests {
+    use dynamokv_api::{Action, Put};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn before_it_connects_a_gateway_knows_nothing_of_earlier_attempts() {
+        let (upstream, _) = Upstream::new(&GatewayConfig::default(), ClientSecurity::default());
+        let kind = async |action: Action| {
+            let sent = upstream.send::<Response>(&Trusted, Request::new("locks", "key", action));
+            sent.await.unwrap_err().kind
+        };
+
+        assert_eq!(
+            kind(Action::Put(Put::new("value"))).await,
+            ErrorKind::NotApplied
+        );
+        assert_eq!(kind(Action::Settle).await, ErrorKind::Unknown);
+    }
+}

@@ -198,7 +198,7 @@ pub(crate) async fn put_key(
 
     let mut request = options.request(path, mutation);
     // The time for the body counts towards the timeout.
-    repeat::charge(&mut request, received.elapsed())?;
+    request.charge(received.elapsed())?;
     let reply = conditions.write(&backend, request).await?;
     Ok(etag::tagged(written(&reply), reply.version))
 }

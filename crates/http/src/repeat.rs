@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Uri};
 use bytes::Bytes;
-use dynamokv_api::{Action, Failure, Mutation, Request};
+use dynamokv_api::{Action, Failure, Mutation};
 
 use crate::path::query_value;
 
@@ -69,24 +69,7 @@ pub(crate) fn check_key(field: &str, mutation: &Mutation) -> Result<(), Failure>
     Ok(())
 }
 
-/// Charges the time that a request has waited here.
-///
-/// # Errors
-/// Its timeout has passed.
-pub(crate) fn charge(request: &mut Request, waited: Duration) -> Result<(), Failure> {
-    let charged = request.charge(waited);
-    charged.map_err(|failure| unsent(request, failure))
-}
-
-/// Returns the failure of a request that has not reached the store.
-pub(crate) fn unsent(request: &Request, failure: Failure) -> Failure {
-    if request.asks_for_outcome() {
-        return failure.of_retry();
-    }
-    failure
-}
-
-/// As [`unsent`], for a request that was not parsed.
+/// As [`dynamokv_api::Request::unsent`], for a request that was not parsed.
 pub(crate) fn unparsed(uri: &Uri, failure: Failure) -> Failure {
     let has = |name| query_value(uri, name).is_some();
     if has("age_ms") || has("settle") {

@@ -161,9 +161,9 @@ impl Run {
             let message = format!("the batch has taken {limit:?}; send this operation again");
             let kind = ErrorKind::NotApplied;
             let reason = Reason::TooLate;
-            return Err(repeat::unsent(&request, Failure::new(kind, reason, message)).into());
+            return Err(request.unsent(Failure::new(kind, reason, message)).into());
         }
-        repeat::charge(&mut request, waited)?;
+        request.charge(waited)?;
 
         if let dynamokv_api::Operation::Mutation(mutation) = &mut request.operation {
             mutation.attempt.deadline_ms = self.deadline_ms;

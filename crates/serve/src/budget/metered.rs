@@ -105,7 +105,7 @@ impl Call<'_> {
         let admission = async move {
             match wait(&mut reserved.charge, estimate.bytes, &mut request, since).await {
                 Ok(()) => Ok((request, reserved)),
-                Err(failure) => Err((index, unsent(&request, failure))),
+                Err(failure) => Err((index, request.unsent(failure))),
             }
         };
         self.waiting
@@ -262,15 +262,6 @@ async fn wait(
         return Err(charge.refuse(bytes).into());
     }
     request.charge(waited)
-}
-
-/// That a repeated write did not start says nothing of its earlier attempts.
-fn unsent(request: &Request, failure: Failure) -> Failure {
-    if request.asks_for_outcome() {
-        failure.into_unknown()
-    } else {
-        failure
-    }
 }
 
 fn size(response: &Response) -> usize {
