@@ -173,6 +173,12 @@ impl Quarantine {
         since.saturating_sub(self.began.elapsed())
     }
 
+    /// Returns whether the disk is known to be stale, but not yet how old it is. Members accept
+    /// such a start if only the restart ticket shows it.
+    fn awaits_clocks(&self) -> bool {
+        self.unjudged.lock().is_some()
+    }
+
     /// Returns whether another live node is known to use this node's id.
     pub(crate) fn is_conflict(&self) -> bool {
         self.conflict.lock().is_some()
@@ -302,7 +308,7 @@ pub(crate) async fn run(quarantine: &Quarantine, ticket: Option<Ticket>, worker:
                 .cluster
                 .gossip()
                 .with(|gossip| gossip.is_accepted());
-            if accepted && !quarantine.is_conflict() {
+            if accepted && !quarantine.is_conflict() && !quarantine.awaits_clocks() {
                 quarantine.cluster.set_quarantined(false);
             }
             continue;
@@ -364,7 +370,7 @@ async fn accepted(quarantine: &Quarantine) -> Result<(), Error> {
         });
 
         match quarantine.conflict_step(accepted, quarantine.store.options().random_seed) {
-            None if accepted => return Ok(()),
+            None if accepted && !quarantine.awaits_clocks() => return Ok(()),
             None => tokio::time::sleep(LOOK_EVERY).await,
             Some(Step::Ask(pause)) => tokio::time::sleep(pause).await,
             Some(Step::KeepSilent(pause)) => {
