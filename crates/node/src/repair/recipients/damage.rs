@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::{ReplicaAnswer, ReplicaRead, View};
+use dynamokv_coordinator::{ReplicaAnswer, ReplicaError, ReplicaRead, View};
+use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use futures_util::future::try_join_all;
 
@@ -43,14 +44,14 @@ pub(crate) async fn replace(
         let others = owners
             .into_iter()
             .filter(|owner| *owner != base.me && !gone.contains(owner));
-        let reads = others.map(|owner| base.transport.read(owner, request.clone(), READ_TIMEOUT));
+        let reads = others.map(|owner| read(base, view, owner, &request));
 
         let Ok(answers) = try_join_all(reads).await else {
             all_answered = false;
             continue;
         };
         for answer in answers {
-            if let ReplicaAnswer::Copy(copy) = answer
+            if let Some(ReplicaAnswer::Copy(copy)) = answer
                 && !copy.state.is_empty()
                 && is_needed(&key)
             {
@@ -59,4 +60,31 @@ pub(crate) async fn replace(
         }
     }
     Ok(all_answered)
+}
+
+/// Reads the copy of an owner. Returns `None` if a future owner cannot give it yet.
+///
+/// Its transfer may wait for this very key. The future owner is not needed: until reads move to
+/// the next ring, each write has its quorum in the current ring too.
+async fn read(
+    base: &Base,
+    view: &View,
+    owner: NodeId,
+    request: &ReplicaRead,
+) -> Result<Option<ReplicaAnswer>, ReplicaError> {
+    let token = request.key.token();
+    let is_future = !view.current.owners(token).contains(&owner)
+        && !view.read_ring().owners(token).contains(&owner);
+
+    match base
+        .transport
+        .read(owner, request.clone(), READ_TIMEOUT)
+        .await
+    {
+        Err(ReplicaError::Failed(_)) if is_future => {
+            tracing::debug!(%owner, "future owner skipped in repair");
+            Ok(None)
+        }
+        answer => answer.map(Some),
+    }
 }
