@@ -327,20 +327,24 @@ async fn a_node_never_answers_by_the_defaults_and_serves_alone_by_its_copy() {
         node.kill().await;
     }
     nodes[0].restart().await.unwrap();
-    await_ready(&nodes[0]).await;
+
+    // A node that reaches no quorum is not ready, so only its answer shows that it has started.
     let large = PutRequest {
         value: "vv".into(),
         ..request("small", "key")
     };
-    assert_eq!(
-        nodes[0]
+    let mut code = Code::Unavailable;
+    eventually("the node serves", async || {
+        code = nodes[0]
             .client()
-            .put_request(large)
+            .put_request(large.clone())
             .await
             .unwrap_err()
-            .code(),
-        Code::InvalidArgument
-    );
+            .code();
+        code != Code::Unavailable
+    })
+    .await;
+    assert_eq!(code, Code::InvalidArgument);
 }
 
 #[tokio::test(flavor = "multi_thread")]

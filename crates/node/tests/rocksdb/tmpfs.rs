@@ -93,6 +93,8 @@ impl Tmpfs {
 
     pub async fn make_read_only(&self) {
         let mut command = self.enter("mount");
+        // The present options name the owner by an id that a user namespace does not know.
+        command.args(["--options-mode", "ignore"]);
         command.args(["-o", "remount,ro"]).arg(self.inside());
         assert!(command.status().await.unwrap().success());
     }
