@@ -40,7 +40,9 @@ def find_programs() -> Programs:
     programs = Programs()
     for package in json.loads(subprocess.check_output(command, cwd=ROOT))["packages"]:
         declared = (package["metadata"] or {}).get("tests", {})
-        programs.full.update(f"--test={name}" for name in declared.get("also-with-rocksdb", []))
+        programs.full.update(
+            f"--test={name}" for name in declared.get("also-with-rocksdb", [])
+        )
         programs.slow.update(f"--test={name}" for name in declared.get("slow", []))
 
         for target in package["targets"]:
@@ -93,7 +95,9 @@ def test(build: str, *targets: str) -> list[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Runs the tests of the workspace.")
-    parser.add_argument("--quick", action="store_true", help="only those of `make check`")
+    parser.add_argument(
+        "--quick", action="store_true", help="only those of `make check`"
+    )
     is_quick = parser.parse_args().quick
     programs = find_programs()
 
