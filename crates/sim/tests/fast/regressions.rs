@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv_sim::{EngineKind, Fault, Plan};
+use dynamokv_sim::{Fault, Plan};
 
 use crate::plan_with;
 use crate::situation::reach;
@@ -34,17 +34,6 @@ fn a_key_that_exceeds_a_message_gets_through() {
 fn more_partitions_than_a_message_lists_are_refilled() {
     let faults = [Fault::ManyPartitions, Fault::EmptiedDisk];
     reach("nodes recovered", 3, |seed| plan_with(seed, &faults));
-}
-
-/// The source of a transfer waited for the copy of its receiver, to complete a damaged key.
-#[test]
-fn a_damaged_key_and_a_transfer_do_not_wait_for_each_other() {
-    let faults = [Fault::MissingFile, Fault::NewPlace];
-    reach("future owner skipped in repair", 10, |seed| Plan {
-        engine: EngineKind::Log,
-        clients: 2,
-        ..plan_with(seed, &faults)
-    });
 }
 
 /// The repair of a register waited for a lost message, and reads of the key for the repair.

@@ -301,6 +301,40 @@ async fn a_damaged_record_that_a_write_has_replaced_is_completed_after_a_restart
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_damaged_key_waits_for_no_owner_whose_transfer_may_need_it() {
+    let cluster = Cluster::form(4, &[Fault::DamagedRecord]).await;
+    let receiver = cluster.node(3).id();
+    let source = cluster.node(0);
+    let key = key_where(|key| !source.view().stores(receiver, key.token()));
+    let is_complete = || source.store().incomplete_keys().is_empty();
+    let hold_transfer = |network: &mut Network| {
+        for owner in 0..3 {
+            network.block_calls(Place::Node(3), Place::Node(owner));
+        }
+    };
+    cluster.put(0, &key).await;
+
+    // After a refill, a node refuses reads of a further partition until that is transferred.
+    cluster.plant_meta(3, "cluster/forgotten", b"all");
+    cluster.restart(3);
+    sleep(A_WHILE).await;
+    cluster.world.network(hold_transfer);
+    cluster.raise_weight(3).await;
+    let has_begun = || source.view().stores(receiver, key.token());
+    until("the change has begun", has_begun).await;
+
+    cluster.cut(0, 2);
+    cluster.plant_record(0, &key, b"damaged");
+    cluster.put(0, &key).await;
+    assert!(!is_complete());
+
+    cluster.mend();
+    cluster.world.network(hold_transfer);
+    until("the key is complete", is_complete).await;
+    assert!(cluster.node(3).view().is_recovering(key.token()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drop_waits_for_no_node_that_has_left_and_is_down() {
     let cluster = Cluster::form(4, &[Fault::Upgrade]).await;
     let node = cluster.node(0);
