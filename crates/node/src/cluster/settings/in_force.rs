@@ -15,6 +15,7 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::added::ABSENT_MEMBERS;
 use super::names::{Name, ON};
 use super::tokens::ClusterTokens;
 use crate::base::keyspaces::{Defined, Keyspaces};
@@ -28,6 +29,7 @@ pub(crate) struct InForce {
     items: AtomicBool,
     write_order: AtomicBool,
     receipts: AtomicBool,
+    absent_members: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of the quotas of the keyspaces.
@@ -73,6 +75,7 @@ impl InForce {
             items: AtomicBool::default(),
             write_order: AtomicBool::default(),
             receipts: AtomicBool::default(),
+            absent_members: AtomicBool::default(),
             store,
             keyspaces,
             quotas,
@@ -88,6 +91,11 @@ impl InForce {
     pub(crate) fn is_on(&self, feature: Feature) -> bool {
         self.switch(feature)
             .is_some_and(|switch| switch.load(Ordering::Acquire))
+    }
+
+    /// Returns whether the switch [`ABSENT_MEMBERS`] is on.
+    pub(crate) fn allows_absent_members(&self) -> bool {
+        self.absent_members.load(Ordering::Acquire)
     }
 
     /// The serial numbers of the denied certificates.
@@ -209,6 +217,8 @@ impl InForce {
                 switch.store(record.is_on(*feature), Ordering::Release);
             }
         }
+        let allows_absence = record.get(ABSENT_MEMBERS) == Some(ON);
+        self.absent_members.store(allows_absence, Ordering::Release);
 
         if let Err(error) = self.gossip.with(|gossip| gossip.set_settings(record)) {
             tracing::error!(%error, "cluster settings not gossiped");
