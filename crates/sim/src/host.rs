@@ -62,6 +62,17 @@ pub struct Host {
     pub(crate) vacant: bool,
     /// Whether the node that is here was asked to leave.
     pub(crate) leaving: bool,
+    /// How the node is [kept away](Fault::AbsentMember), if it is.
+    pub(crate) away: Option<Away>,
+}
+
+/// The way in which a member is absent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Away {
+    /// It is not started.
+    Dead,
+    /// It reaches only clients, and the members that are cut off with it.
+    CutOff,
 }
 
 struct Running {
@@ -98,6 +109,7 @@ impl Host {
             stopping: false,
             vacant: place >= plan.nodes,
             leaving: false,
+            away: None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Injects the faults of a plan one after the other, and ends them all before the liveness phase.
 
+mod absence;
 mod half_dead;
 mod identity;
 mod operator;
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 use self::operator::{Loss, Operator};
 use crate::dice::Dice;
 use crate::disk::{FAULT_POINTS, Harm};
+use crate::host::Away;
 use crate::network::{Place, Weather};
 use crate::plan::Fault;
 use crate::world::{SLOW_DISK_SYNC, World};
@@ -55,35 +57,25 @@ impl Nemesis {
     /// Makes one fault after the other; never completes.
     pub async fn rage(&mut self) {
         loop {
-            let calm = self
-                .dice
-                .duration(SHORTEST_CALM, self.world.plan().calm_max);
+            let calm = self.calm();
             self.wait(calm).await;
             if let Some(fault) = self.world.plan().choose_fault(&mut self.dice) {
-                self.world.count(&format!("fault {fault}"), 1);
                 self.make(fault).await;
             }
         }
+    }
+
+    /// Draws the time until the next fault.
+    fn calm(&mut self) -> Duration {
+        self.dice
+            .duration(SHORTEST_CALM, self.world.plan().calm_max)
     }
 
     /// Ends all faults of network and disks, starts the nodes that are down, and finishes an open
     /// replacement.
     pub async fn mend(&mut self) {
         self.world.note(EVERYBODY, format_args!("all faults end"));
-        self.ending.clear();
-        self.down_until.clear();
-        self.operator.hurry();
-        self.world.network(|network| network.clear_up());
-        for place in 0..self.world.places() {
-            self.world.host(place, |host| host.go_on());
-            self.world.host(place, |host| host.disk_faults.clear());
-            self.heal_disk(place);
-        }
-
-        // A node that does not know how old its disk is waits until its operator has set the clock.
-        if let Some((place, by_ms)) = self.leapt.take() {
-            self.world.jump_clock(place, -by_ms);
-        }
+        self.end_faults();
 
         if self.world.plan().has(Fault::Suspension) {
             // A process notices its pause by its next heartbeat, and then closes all connections
@@ -102,6 +94,24 @@ impl Nemesis {
 
         while self.tend().await {
             sleep(TENDING).await;
+        }
+    }
+
+    /// Ends all faults but the absence of members.
+    fn end_faults(&mut self) {
+        self.ending.clear();
+        self.down_until.clear();
+        self.operator.hurry();
+        self.world.network(|network| network.clear_up());
+        for place in 0..self.world.places() {
+            self.world.host(place, |host| host.go_on());
+            self.world.host(place, |host| host.disk_faults.clear());
+            self.heal_disk(place);
+        }
+
+        // A node that does not know how old its disk is waits until its operator has set the clock.
+        if let Some((place, by_ms)) = self.leapt.take() {
+            self.world.jump_clock(place, -by_ms);
         }
     }
 
@@ -137,7 +147,8 @@ impl Nemesis {
         self.operator.renew_outsiders().await;
 
         for place in self.world.occupied() {
-            if Some(place) == on_older {
+            let stays_dead = self.world.host(place, |host| host.away == Some(Away::Dead));
+            if stays_dead || Some(place) == on_older {
                 continue;
             }
             let (ended, running) = self.world.host(place, |host| {
@@ -166,6 +177,7 @@ impl Nemesis {
     }
 
     async fn make(&mut self, fault: Fault) {
+        self.world.count(&format!("fault {fault}"), 1);
         let place = self.dice.index(self.world.places());
         let other = self.dice.index(self.world.places());
         self.world
@@ -253,6 +265,8 @@ impl Nemesis {
             Fault::HeldConnections => self.hold_connections(place, other),
             // Each sync looks at the faults of its disk.
             Fault::SlowDisk => {}
+            // It happens once, at the beginning of the run.
+            Fault::AbsentMember => {}
             // These change the workload or the settings, for the whole run.
             Fault::RepeatedRequests
             | Fault::LargeValues
@@ -276,8 +290,12 @@ impl Nemesis {
                     self.operator.ask_to_leave(place).await;
                 }
             }
-            Fault::Join => self.operator.join(&mut self.dice),
-            Fault::Leave => self.operator.leave(place).await,
+            Fault::Join => {
+                self.operator.join(&mut self.dice);
+            }
+            Fault::Leave => {
+                self.operator.leave(place).await;
+            }
             Fault::MoreReplicas => self.operator.set_replicas(place, &mut self.dice).await,
             Fault::NewPlace => self.operator.give_place(place, &mut self.dice).await,
             Fault::LongAbsence if !self.may_be_away(place) => {}
@@ -333,7 +351,7 @@ impl Nemesis {
         let soon = self.world.now() + LONG;
         let suspended = self.suspended_until > soon;
         let is_anybody_away = suspended || self.down_until.values().any(|until| *until > soon);
-        !is_anybody_away && !self.operator.is_copied(place)
+        !is_anybody_away && !self.world.has_absence() && !self.operator.is_copied(place)
     }
 
     fn end_what_is_over(&mut self) {

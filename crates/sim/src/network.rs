@@ -58,6 +58,8 @@ pub struct Network {
     dice: Dice,
     weather: Weather,
     cut: BTreeSet<(Place, Place)>,
+    /// The nodes that reach only each other, and clients.
+    isolated: Vec<usize>,
     /// Links of one direction that lose so many messages of a thousand.
     lossy: BTreeMap<(Place, Place), u32>,
     slow: BTreeSet<Place>,
@@ -78,6 +80,7 @@ impl Network {
             dice: Dice::new(seed, "network"),
             weather: Weather::default(),
             cut: BTreeSet::new(),
+            isolated: Vec::new(),
             lossy: BTreeMap::new(),
             slow: BTreeSet::new(),
             paused: BTreeMap::new(),
@@ -130,7 +133,17 @@ impl Network {
 
     /// Whether nothing gets from the one to the other.
     pub fn is_cut(&self, from: Place, to: Place) -> bool {
+        if let (Place::Node(from), Place::Node(to)) = (from, to)
+            && self.isolated.contains(&from) != self.isolated.contains(&to)
+        {
+            return true;
+        }
         self.cut.contains(&(from, to))
+    }
+
+    /// Cuts the nodes at these places off from all other nodes. Only the next call ends that.
+    pub fn isolate(&mut self, places: &[usize]) {
+        self.isolated = places.to_vec();
     }
 
     /// Cuts one direction.
@@ -234,7 +247,7 @@ impl Network {
         &mut self.weather
     }
 
-    /// A good network again.
+    /// Ends all faults but an [isolation](Self::isolate).
     pub fn clear_up(&mut self) {
         self.weather = Weather::default();
         self.mend();

@@ -135,6 +135,8 @@ pub enum Fault {
     SlowDisk,
     /// Connections hold their data, and deliver it after its sender has stopped waiting.
     HeldConnections,
+    /// A member is dead, or cut off with a client of its own, through several membership changes.
+    AbsentMember,
 }
 
 impl Fault {
@@ -181,13 +183,14 @@ impl Fault {
     ];
 
     /// Those that change the members or their shares of the data, or delay such a change.
-    pub const MEMBERSHIP: [Self; 7] = [
+    pub const MEMBERSHIP: [Self; 8] = [
         Self::Join,
         Self::Leave,
         Self::Removal,
         Self::Replacement,
         Self::NewPlace,
         Self::LongAbsence,
+        Self::AbsentMember,
         Self::MoreReplicas,
     ];
 
@@ -231,6 +234,9 @@ impl Fault {
         if self == Self::ManyPartitions {
             // Takes some twenty times as long as another run.
             5
+        } else if self == Self::AbsentMember {
+            // A third remains beside the runs that are calm or keep their members.
+            400
         } else if Self::EXTREMES.contains(&self) {
             50
         } else if Self::IDENTITY.contains(&self)
@@ -400,6 +406,10 @@ impl Plan {
             },
             faults,
         };
+        if plan.has(Fault::ManyPartitions) {
+            // Each change of such a ring costs as much as many runs.
+            return plan.without(&[Fault::AbsentMember]);
+        }
         plan.without(&[])
     }
 
@@ -416,7 +426,7 @@ impl Plan {
     #[must_use]
     pub fn without(mut self, faults: &[Fault]) -> Self {
         self.faults.retain(|fault, _| !faults.contains(fault));
-        let comes = [Fault::Join, Fault::ClonedDisk]
+        let comes = [Fault::Join, Fault::ClonedDisk, Fault::AbsentMember]
             .iter()
             .any(|fault| self.faults.contains_key(fault));
         self.spare = if comes { SPARE_PLACES } else { 0 };
@@ -440,6 +450,20 @@ impl Plan {
     /// Whether all wall clocks are right.
     pub fn has_right_clocks(&self) -> bool {
         !self.has(Fault::ClockJump) && !self.has(Fault::ClockLeap)
+    }
+
+    /// Returns [`think_max`](Self::think_max), or more if the work must last through an absence.
+    pub(crate) fn pause_max(&self) -> Duration {
+        if !self.has(Fault::AbsentMember) {
+            return self.think_max;
+        }
+        let share = (self.operations / self.clients).max(1) as u32;
+        self.think_max.max(2 * USUAL_ABSENCE / share)
+    }
+
+    /// Returns the most operations of the further client that is cut off with absent members.
+    pub(crate) fn cut_off_operations(&self) -> usize {
+        usize::from(self.has(Fault::AbsentMember)) * self.operations / 5
     }
 
     /// Q.
@@ -539,5 +563,6 @@ impl fmt::Display for Plan {
 /// partitions, and a restored one of five 4,915.
 const MANY_PARTITIONS: u32 = 16_384;
 const SPARE_PLACES: usize = 2;
+const USUAL_ABSENCE: Duration = Duration::from_secs(15);
 /// The weight of a fault that the seed does not have: the mean of those that it has.
 const ADDED_WEIGHT: u64 = 5;

@@ -179,10 +179,18 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         }
     };
 
+    let faults = async {
+        nemesis.keep_members_away().await;
+        tokio::select! {
+            biased;
+            () = async { while clients.join_next().await.is_some() {} } => {}
+            () = nemesis.rage() => {}
+        }
+    };
+
     tokio::select! {
         biased;
-        () = async { while clients.join_next().await.is_some() {} } => {}
-        () = nemesis.rage() => {}
+        () = faults => {}
         () = beside.expiring.work() => {}
         () = beside.dropping.work() => {}
         () = beside.registers.work(Phone::new(Arc::clone(world), registers::CLIENT)) => {}
@@ -196,7 +204,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
     }
 }
 
-fn client(world: &Arc<World>, number: u32) -> Client<Phone> {
+pub(crate) fn client(world: &Arc<World>, number: u32) -> Client<Phone> {
     let phone = Phone::new(Arc::clone(world), number);
     Client::new(world.record(), number, phone)
 }
@@ -367,7 +375,7 @@ pub(crate) fn measure<T: Transport>(record: &Record, parts: &Parts<T>) {
 
 pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let plan = record.plan();
-    let clients = plan.clients as u64;
+    let clients = plan.clients as u64 + u64::from(plan.has(Fault::AbsentMember));
     let keys = u64::from(plan.keys) + u64::from(plan.heavy_key().is_some());
     let places = record.places() as u64;
     let counts = record.counts();
@@ -377,7 +385,7 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
         bound,
     };
     let further_keys = counts.get(FURTHER_KEYS).copied().unwrap_or_default();
-    let writes = plan.operations as u64;
+    let writes = (plan.operations + plan.cut_off_operations()) as u64;
     let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
     let of_backups = u64::from(plan.has(Fault::Backups));
     let applications = u64::from(plan.has(Fault::Applications)) * u64::from(APPLICATIONS);

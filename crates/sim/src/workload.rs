@@ -30,6 +30,8 @@ pub struct Client<K> {
     repeats: bool,
     /// Whether no other client writes while it reads.
     is_alone: bool,
+    /// The places with which it is cut off. Empty if it reaches all nodes.
+    side: Vec<usize>,
     /// What it holds of each key, newest last.
     held: BTreeMap<Key, Vec<Held>>,
 }
@@ -67,8 +69,15 @@ impl<K: Kv> Client<K> {
             kv,
             repeats: record.plan().has(Fault::RepeatedRequests),
             is_alone: false,
+            side: Vec::new(),
             held: BTreeMap::new(),
         }
+    }
+
+    /// Lets it call only the nodes at these places, mostly with quorums that they have alone.
+    pub(crate) fn confined_to(mut self, places: &[usize]) -> Self {
+        self.side = places.to_vec();
+        self
     }
 
     /// Works until its share is done.
@@ -76,7 +85,7 @@ impl<K: Kv> Client<K> {
         for _ in 0..operations {
             let pause = self
                 .dice
-                .duration(Duration::ZERO, self.record.plan().think_max);
+                .duration(Duration::ZERO, self.record.plan().pause_max());
             tokio::time::sleep(pause).await;
             let key = self.key();
             let place = self.place();
@@ -143,11 +152,21 @@ impl<K: Kv> Client<K> {
     }
 
     fn place(&mut self) -> usize {
-        self.dice.index(self.record.places())
+        match self.side.len() {
+            0 => self.dice.index(self.record.places()),
+            places => self.side[self.dice.index(places)],
+        }
     }
 
     /// The quorum of a request, and whether the request says its size itself.
     fn quorum(&mut self, least: usize) -> (Quorum, bool) {
+        if !self.side.is_empty() && self.dice.chance(800) {
+            // No disk is lost on this side, so one copy is enough.
+            let size = self.dice.within(1, self.side.len() as u64) as usize;
+            let strict = false;
+            return (Quorum { size, strict }, true);
+        }
+
         let strict = self.dice.chance(400);
         if self.dice.chance(500) {
             return (Quorum { size: 2, strict }, false);
@@ -517,6 +536,9 @@ impl<K: Kv> Client<K> {
             WriteOutcome::Unknown => (true, "writes unknown"),
         };
         self.record.count(counted, 1);
+        if !self.side.is_empty() {
+            self.record.count(&format!("{counted} while cut off"), 1);
+        }
         self.record
             .history(|history| history.end(id, returned, outcome));
         self.record.look_at_disks_for(id);

@@ -167,6 +167,16 @@ impl World {
         (0..self.places()).filter(occupied).collect()
     }
 
+    /// Returns whether the node at a place is [kept away](Fault::AbsentMember).
+    pub(crate) fn is_away(&self, place: usize) -> bool {
+        self.host(place, |host| host.away.is_some())
+    }
+
+    /// Returns whether any node is kept away.
+    pub(crate) fn has_absence(&self) -> bool {
+        (0..self.places()).any(|place| self.is_away(place))
+    }
+
     /// Starts the node at a place.
     ///
     /// # Errors

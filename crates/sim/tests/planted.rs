@@ -194,6 +194,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::Orders,
             Fault::Upgrade,
             Fault::Backups,
+            Fault::AbsentMember,
         ])
         .without(&Fault::FILES);
 

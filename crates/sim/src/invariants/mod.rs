@@ -18,6 +18,7 @@
 //! | `nothing_is_left` | no hint, operation or task outlives the work |
 //! | `settles_in_time` | without faults the cluster comes to rest and answers |
 //! | `stages_stay_in_step` | no node runs ahead of the others in a membership change |
+//! | `changes_go_on` | a membership change finishes although a member is away |
 //! | `views_agree` | all nodes agree on the members, and on the nodes that left |
 //! | `crashes_leave_what_was_synced` | an engine has after a crash what it had synced before |
 //! | `losses_are_reported` | an engine reports what it has lost with a cut or deleted file |
@@ -33,6 +34,7 @@
 pub mod acknowledged_copies_stay_durable;
 pub(crate) mod available;
 mod bounded;
+pub(crate) mod changes_go_on;
 pub(crate) mod counters_are_exact;
 pub mod crashes_leave_what_was_synced;
 mod deleted_stays_deleted;

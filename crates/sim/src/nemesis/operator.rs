@@ -22,8 +22,8 @@ use crate::world::World;
 /// N members.
 pub(super) struct Operator {
     world: Arc<World>,
-    /// Whether a disk was lost in this run.
-    lost_a_disk: bool,
+    /// Whether a write may have had a single copy, so that a disk may be lost only at rest.
+    had_single_copies: bool,
     /// The node that lost its disk, until its data is on enough disks again.
     replacing: Option<Replacement>,
 }
@@ -97,7 +97,7 @@ impl Operator {
     pub(super) fn new(world: &Arc<World>) -> Self {
         Self {
             world: Arc::clone(world),
-            lost_a_disk: false,
+            had_single_copies: false,
             replacing: None,
         }
     }
@@ -105,6 +105,17 @@ impl Operator {
     /// Whether a lost disk is not made up for yet.
     pub(super) fn is_busy(&self) -> bool {
         self.replacing.is_some()
+    }
+
+    /// Returns the node that has died with its disk, until that is made up for.
+    pub(super) fn dead_node(&self) -> Option<NodeId> {
+        let lost = self.replacing?;
+        matches!(lost.loss, Loss::Empty | Loss::Removed | Loss::Replaced).then_some(lost.gone)
+    }
+
+    /// From now on, loses a disk only while the cluster is at rest.
+    pub(super) fn keep_disks_until_rest(&mut self) {
+        self.had_single_copies = true;
     }
 
     /// Where a node runs on an older copy of its disk.
@@ -136,16 +147,19 @@ impl Operator {
     }
 
     fn free_place(&self, dice: &mut Dice) -> Option<usize> {
-        let vacant = |place: &usize| self.world.host(*place, |host| host.vacant);
+        let vacant = |place: &usize| {
+            self.world
+                .host(*place, |host| host.vacant && host.away.is_none())
+        };
         let vacant: Vec<usize> = (0..self.world.places()).filter(vacant).collect();
         dice.pick(&vacant).copied()
     }
 
     /// Adds a node at a free place, if there is one. The nemesis starts it like any node that is
-    /// down.
-    pub(super) fn join(&mut self, dice: &mut Dice) {
+    /// down. Returns whether there was a place.
+    pub(super) fn join(&mut self, dice: &mut Dice) -> bool {
         let Some(place) = self.free_place(dice) else {
-            return;
+            return false;
         };
         let seeds = self.addresses_but(place);
         self.world
@@ -153,16 +167,19 @@ impl Operator {
         self.world
             .note(Place::Node(place), format_args!("a further node comes"));
         self.world.count("nodes that came", 1);
+        true
     }
 
-    /// Asks a node to leave, if enough remain.
-    pub(super) async fn leave(&mut self, place: usize) {
+    /// Asks a node to leave, if enough remain. Returns whether they do.
+    pub(super) async fn leave(&mut self, place: usize) -> bool {
         let here = self
             .replacing
             .is_some_and(|replacement| replacement.place == place);
-        if !here && self.can_spare(place) {
+        let may_leave = !here && self.can_spare(place);
+        if may_leave {
             self.ask_to_leave(place).await;
         }
+        may_leave
     }
 
     /// Asks a node to leave, whatever remains.
@@ -265,11 +282,11 @@ impl Operator {
     /// Loses a disk, unless the data of the last one is not yet on enough disks again. Returns
     /// whether it did.
     pub(super) fn lose_disk(&mut self, place: usize, loss: Loss, dice: &mut Dice) -> bool {
-        if self.replacing.is_some() || (self.lost_a_disk && !self.everybody_is_well()) {
+        if self.replacing.is_some() || (self.had_single_copies && !self.everybody_is_well()) {
             return false;
         }
-        // Enough members must remain to hold the data.
-        if !self.can_spare(place) {
+        // Enough members must remain to hold the data, and one that is away may have single copies.
+        if !self.can_spare(place) || self.world.is_away(place) {
             return false;
         }
 
@@ -307,7 +324,7 @@ impl Operator {
                 history.unsettle(now);
             }
         });
-        self.lost_a_disk = true;
+        self.had_single_copies = true;
         self.world.count("disks lost", 1);
         let mut replacement = Replacement {
             place,
@@ -676,11 +693,11 @@ impl Operator {
             .collect()
     }
 
-    /// The nodes that run, but for one place.
+    /// The nodes that run and are not away, but for one place.
     fn others(&self, place: usize) -> Vec<Arc<Parts<Wires>>> {
         let others = self.world.running().into_iter();
         others
-            .filter(|other| *other != place)
+            .filter(|other| *other != place && !self.world.is_away(*other))
             .filter_map(|other| self.parts(other))
             .collect()
     }
@@ -695,7 +712,7 @@ impl Operator {
     /// Returns whether each acknowledged write is on enough disks: all nodes run, no change is
     /// open, and no hint is held.
     fn everybody_is_well(&self) -> bool {
-        self.world.at_rest().is_ok()
+        !self.world.has_absence() && self.world.at_rest().is_ok()
     }
 }
 

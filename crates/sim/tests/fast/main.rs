@@ -109,6 +109,40 @@ fn calls_of_applications_are_judged_during_faults() {
 }
 
 #[test]
+fn a_third_of_the_seeds_have_an_absent_member() {
+    let has_one = |seed: &u64| Plan::new(*seed, OPERATIONS).has(Fault::AbsentMember);
+    assert!((300..370).contains(&(1..=1_000).filter(has_one).count()));
+}
+
+#[test]
+fn changes_of_each_kind_finish_without_a_member() {
+    let mut missing = vec![
+        "absences begun by two members",
+        "absences begun during a change",
+        "absences through a join",
+        "absences through a leave",
+        "absences through a new weight or zone",
+        "absences through a removal or replacement",
+        "returns during a change",
+        "returns two or more changes late",
+        "writes acknowledged while cut off",
+    ];
+    for seed in 1..=situation::SEEDS_MAX {
+        let mut plan = plan_with(seed, &[Fault::AbsentMember, Fault::Removal]);
+        // A node can be removed only if it shares no partition with the absent one.
+        plan.nodes = 6;
+        plan.partitions = 4;
+
+        let report = run_checked(plan);
+        missing.retain(|what| count(&report, what) == 0);
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed has {missing:?}");
+}
+
+#[test]
 fn faults_of_files_take_effect_on_the_log_engine() {
     for (fault, effect) in [
         (Fault::CutFile, "files damaged"),

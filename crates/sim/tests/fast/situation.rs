@@ -14,7 +14,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use crate::{count, run_checked};
 
 /// Even a situation that one seed in ten reaches is missed less than once in 500 changes.
-const SEEDS_MAX: u64 = 60;
+pub(crate) const SEEDS_MAX: u64 = 60;
 
 /// Runs the plans of the seeds from `first` on, up to the first run that reaches the situation: a
 /// count of the report, or a message that a node logs. All runs must keep all promises.

@@ -1,0 +1,85 @@
+//! "A membership change finishes although a member is away."
+//!
+//! It must if a majority of each ring's members is there, and of the old and the new owners of each
+//! partition that moves. An owner that is being removed does not count. Since disks are lost one at
+//! a time, such a majority includes the N - W + 1 old owners that a transfer reads.
+
+use std::collections::BTreeSet;
+
+use dynamokv::ring::{NodeId, Placement};
+
+pub(crate) const NAME: &str = "changes_go_on";
+
+/// The members that take no part in a change.
+pub(crate) struct Missing<'a> {
+    /// Those that will return.
+    pub(crate) away: &'a BTreeSet<NodeId>,
+    /// The one that has lost its disk, and is removed or replaced.
+    pub(crate) lost: Option<NodeId>,
+}
+
+impl Missing<'_> {
+    /// Returns whether the change from `current` to `next` must finish. With the same ring twice,
+    /// returns whether a change must begin.
+    pub(crate) fn allow(&self, current: &dyn Placement, next: &dyn Placement) -> bool {
+        let can_move = |partition| {
+            let old = self.remaining(current.owners_of(partition));
+            let new = self.remaining(next.owners_of(partition));
+            let loses_owner = self.lost.is_some_and(|lost| current.owns(lost, partition));
+            let stays = old == new && !loses_owner;
+            stays || self.leave_majority(&old) && self.leave_majority(&new)
+        };
+
+        // Nothing is promised of a change of N.
+        current.replicas_wanted() == next.replicas_wanted()
+            && self.leave_majority(&members(current))
+            && self.leave_majority(&members(next))
+            && current.partition_ids().all(can_move)
+    }
+
+    fn remaining(&self, owners: &[NodeId]) -> BTreeSet<NodeId> {
+        let owners = owners.iter().copied();
+        owners.filter(|id| Some(*id) != self.lost).collect()
+    }
+
+    fn leave_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let there = nodes.difference(self.away);
+        2 * there.filter(|id| Some(**id) != self.lost).count() > nodes.len()
+    }
+}
+
+/// Returns the ids of the members of a ring.
+pub(crate) fn members(ring: &dyn Placement) -> BTreeSet<NodeId> {
+    ring.members().iter().map(|member| member.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dynamokv::ring::{Member, PartitionRing};
+
+    use super::*;
+
+    /// Returns whether a sixth node must get into a ring of five.
+    fn must_join(replicas: usize, away: &[u64], lost: Option<u64>) -> bool {
+        let ring = |nodes| {
+            let members = (1..=nodes).map(|id| Member::new(NodeId(id)));
+            PartitionRing::new(256, replicas, members).unwrap()
+        };
+        let missing = Missing {
+            away: &away.iter().copied().map(NodeId).collect(),
+            lost: lost.map(NodeId),
+        };
+        missing.allow(&ring(5), &ring(6))
+    }
+
+    #[test]
+    fn a_change_needs_most_of_the_owners_that_are_not_removed() {
+        assert!(must_join(3, &[1], None));
+        assert!(must_join(5, &[1, 2], None));
+        assert!(must_join(2, &[], Some(2)));
+
+        assert!(!must_join(2, &[1], None));
+        assert!(!must_join(3, &[1, 2], None));
+        assert!(!must_join(3, &[1], Some(2)));
+    }
+}
