@@ -1,6 +1,8 @@
 //! Regressions whose situation is too rare for a seed. Each test sets it up step by step.
 #![allow(deprecated)] // `KvService` replies with the coordinator and the state of a write.
 
+mod fifty_nodes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,15 +29,22 @@ struct Cluster {
 impl Cluster {
     /// `faults` only choose the settings of the nodes.
     async fn form(nodes: usize, faults: &[Fault]) -> Self {
+        Self::start(Self::plan(nodes).with(faults)).await
+    }
+
+    fn plan(nodes: usize) -> Plan {
         let mut plan = Plan::new(1, 0);
         plan.faults.clear();
         plan.nodes = nodes;
         plan.partitions = 32;
         plan.engine = EngineKind::Memory;
         plan.grace = None;
+        plan
+    }
 
-        let world = World::new(plan.with(faults), false);
-        for place in 0..nodes {
+    async fn start(plan: Plan) -> Self {
+        let world = World::new(plan, false);
+        for place in world.occupied() {
             world.start(place).unwrap();
         }
         let cluster = Self { world };

@@ -1,0 +1,115 @@
+//! A large cluster, in which some node is always down.
+
+use std::sync::Arc;
+
+use dynamokv::ring::NodeId;
+use dynamokv::rpc::AdminService;
+use dynamokv::storage::ObjectKey;
+
+use super::{Cluster, until};
+
+const NODES: usize = 50;
+const JOINS: usize = 10;
+/// The node that is never down, and never leaves.
+const WITNESS: usize = 0;
+
+#[tokio::test(start_paused = true)]
+async fn ten_joins_and_ten_leaves_finish_each_while_another_node_is_down() {
+    let mut plan = Cluster::plan(NODES);
+    plan.spare = JOINS;
+    plan.partitions = 64;
+    let cluster = Cluster::start(plan).await;
+
+    let key = |number: u32| ObjectKey::new("app", number.to_string()).unwrap();
+    let keys: Vec<ObjectKey> = (0..200).map(key).collect();
+    for key in &keys {
+        cluster.put(WITNESS, key).await;
+    }
+
+    let mut outages = Outages {
+        cluster: &cluster,
+        waiting: (JOINS + 1..NODES).collect(),
+        down: None,
+    };
+    for round in 0..JOINS {
+        outages.move_on();
+        join(&cluster, NODES + round).await;
+        outages.move_on();
+        leave(&cluster, 1 + round).await;
+    }
+    outages.restart();
+
+    let world = &cluster.world;
+    until("ten nodes have ended", || world.running().len() == NODES).await;
+    cluster.rest().await;
+    let is_at_its_owners = |key: &ObjectKey| {
+        world.running().into_iter().all(|place| {
+            let view = cluster.node(place).view();
+            view.stores(view.me, key.token()) == cluster.record(place, key).is_some()
+        })
+    };
+    until("each key has moved", || keys.iter().all(is_at_its_owners)).await;
+}
+
+/// Keeps one node down, and each at most once.
+struct Outages<'a> {
+    cluster: &'a Cluster,
+    waiting: Vec<usize>,
+    down: Option<(usize, NodeId)>,
+}
+
+impl Outages<'_> {
+    /// Kills the next node, and starts the last one. They share no partition: a node that returns
+    /// does not count before it has its data, so two owners would be missing.
+    fn move_on(&mut self) {
+        let ring = &self.cluster.node(WITNESS).view().current;
+        let is_apart = |place: &usize| {
+            let next = self.cluster.node(*place).id();
+            self.down.is_none_or(|(_, last)| {
+                let is_shared =
+                    |partition| ring.owns(last, partition) && ring.owns(next, partition);
+                !ring.partition_ids().any(is_shared)
+            })
+        };
+        let index = self.waiting.iter().position(is_apart).unwrap();
+        let place = self.waiting.remove(index);
+
+        let id = self.cluster.node(place).id();
+        self.cluster.kill(place);
+        self.restart();
+        self.down = Some((place, id));
+    }
+
+    fn restart(&mut self) {
+        if let Some((place, _)) = self.down.take() {
+            self.cluster.world.start(place).unwrap();
+        }
+    }
+}
+
+async fn join(cluster: &Cluster, place: usize) {
+    let world = &cluster.world;
+    let seeds = vec![world.host(WITNESS, |host| host.address().to_owned())];
+    world.host(place, |host| host.replace_disk(seeds, None));
+    world.start(place).unwrap();
+
+    let id = cluster.node(place).id();
+    let has_joined = || cluster.node(WITNESS).view().current.contains(id);
+    until(&format!("n{place} has joined"), has_joined).await;
+}
+
+async fn leave(cluster: &Cluster, place: usize) {
+    let node = cluster.node(place);
+    node.service().leave(Default::default()).await.unwrap();
+
+    let has_left = || !cluster.node(WITNESS).view().has_member(node.id());
+    until(&format!("n{place} has left"), has_left).await;
+
+    // The node ends once it has handed its data over.
+    let world = Arc::clone(&cluster.world);
+    tokio::spawn(async move {
+        node.ended().await;
+        world.crash(place, 0);
+        world.host(place, |host| host.vacate());
+    });
+}
