@@ -2,6 +2,7 @@
 #![allow(deprecated)] // `KvService` replies with the coordinator and the state of a write.
 
 mod fifty_nodes;
+mod one_member_away;
 
 use std::sync::Arc;
 use std::time::Duration;
