@@ -88,6 +88,17 @@ class Cluster:
     def log(self, index: int) -> Path:
         return self.folder / f"n{index + 1}.log"
 
+    def add(self, place: Place, options: str) -> None:
+        """Starts a further node, and does not wait for it."""
+        index = len(self.nodes)
+        name = f"n{index + 1}"
+        line = f"serve --name {name} --listen {place.address} {options} {place.options}"
+        command = [*place.prefix, self.program, *line.split()]
+        command += ["--data-dir", str(self.folder / name)]
+        command += ["--tls-cert", str(self.certificate)] if self.certificate else []
+        self.nodes.append(self.stack.enter_context(running(command, self.log(index))))
+        self.addresses.append(place.address)
+
     def stop(self, index: int, how: signal.Signals = signal.SIGKILL) -> None:
         node = self.nodes[index]
         assert node.poll() is None, f"{self.log(index).stem} has ended by itself"
@@ -151,16 +162,9 @@ def cluster(
         started = Cluster(program, folder, stack, [], [], certificate)
         for number in range(1, size + 1):
             place = places[number - 1] if places else Place(free_address())
-            name = f"n{number}"
             first = "--single" if size == 1 else "--bootstrap"
             role = f"--seed {started.addresses[0]}" if number > 1 else first
-            line = f"serve --name {name} --listen {place.address} {role} {options}"
-            command = [*place.prefix, program, *line.split(), *place.options.split()]
-            command += ["--data-dir", str(folder / name)]
-            command += ["--http-listen", http[number - 1]] if http else []
-            command += ["--tls-cert", str(certificate)] if certificate else []
-            node = stack.enter_context(running(command, started.log(number - 1)))
-            started.addresses.append(place.address)
-            started.nodes.append(node)
+            door = f"--http-listen {http[number - 1]}" if http else ""
+            started.add(place, f"{role} {options} {door}")
         await_that(f"{size} nodes are members", started.is_formed)
         yield started
