@@ -21,7 +21,7 @@ use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
 
 use super::electorate::{epoch, sorted_owners};
-use super::survey::{Survey, groups};
+use super::survey::{Quorum, Survey, groups};
 use super::{Registers, has_registers};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
@@ -121,26 +121,31 @@ async fn catch_up(
 ) -> Result<(), ReplicaError> {
     let mut result = Ok(());
     for group in groups(view, partitions) {
-        result = catch_up_group(registers, view, &group).await.and(result);
+        let _alone = registers.catching_up.lock().await;
+        let losses = registers.acceptor.losses();
+        let caught_up = catch_up_group(registers, view, &group, Quorum::OfVoters, losses).await;
+        result = caught_up.and(result);
     }
     result
 }
 
-/// Runs the steps of the module for partitions that have the same owners.
-async fn catch_up_group(
+/// Runs the steps of the module for partitions that have the same owners. The caller holds
+/// `catching_up`, and has read the acceptor's `losses`.
+pub(super) async fn catch_up_group(
     registers: &Registers,
     view: &Arc<View>,
     group: &[PartitionId],
+    quorum: Quorum,
+    losses: u64,
 ) -> Result<(), ReplicaError> {
-    let _alone = registers.catching_up.lock().await;
     let me = registers.me;
     let acceptor = &registers.acceptor;
-    let losses = acceptor.losses();
 
     // Step 1. A first page fetches the generations that this node has used: its own disk may have
     // forgotten some, and the new one must be above them all.
     Survey::new(registers, view, group)
         .await?
+        .with_quorum(quorum)
         .page(None)
         .await?;
     for id in group {
@@ -150,7 +155,9 @@ async fn catch_up_group(
     }
 
     // Steps 2 and 3. Each page tells the others the new generation, and merges their floors.
-    let mut survey = Survey::new(registers, view, group).await?;
+    let mut survey = Survey::new(registers, view, group)
+        .await?
+        .with_quorum(quorum);
     let generations = survey.standings.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
     let mut after = None;

@@ -10,6 +10,7 @@
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
 //! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
+//! - [`founding`]: the first voters, while a member is away.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
 //! - [`restore`]: values and versions from a backup.
 //!
@@ -22,6 +23,7 @@ mod batch;
 pub(crate) mod catch_up;
 mod electorate;
 mod forward;
+pub(crate) mod founding;
 #[cfg(test)]
 mod golden;
 pub(crate) mod local;

@@ -54,11 +54,20 @@ pub(super) fn has_ended(registers: &Registers, key: &ObjectKey) -> bool {
             .contains_key(key.keyspace())
 }
 
+/// Whose answers count towards the majority of a page.
+#[derive(Clone, Copy)]
+pub(super) enum Quorum {
+    OfVoters,
+    /// Learners too. That is safe only for a [founding](super::founding).
+    OfOwners,
+}
+
 /// A walk over one of the [`groups`].
 pub(super) struct Survey<'a> {
     pub(super) electorate: Electorate<'a>,
     /// What this node knows of the partitions. Each page tells it to the other owners.
     pub(super) standings: Vec<Standing>,
+    quorum: Quorum,
 }
 
 /// What a quorum has of some keys.
@@ -101,7 +110,12 @@ impl<'a> Survey<'a> {
         Ok(Self {
             electorate,
             standings,
+            quorum: Quorum::OfVoters,
         })
+    }
+
+    pub(super) fn with_quorum(self, quorum: Quorum) -> Self {
+        Self { quorum, ..self }
     }
 
     /// Reads a page from all live owners. Fails unless they are a quorum.
@@ -198,6 +212,11 @@ impl<'a> Survey<'a> {
                 slot: Slot::default(),
             })
         });
-        self.electorate.owners.is_quorum(&votes.collect::<Vec<_>>())
+
+        let owners = &self.electorate.owners;
+        match self.quorum {
+            Quorum::OfVoters => owners.is_quorum(&Vec::from_iter(votes)),
+            Quorum::OfOwners => owners.could_decide(&Vec::from_iter(votes.map(|vote| vote.node))),
+        }
     }
 }

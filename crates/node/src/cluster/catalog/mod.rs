@@ -194,6 +194,14 @@ impl Catalog {
         is_settled.then(|| state.table.digest())
     }
 
+    /// Returns the names with a proposal that may be decided without this node knowing it.
+    pub(crate) fn proposed(&self) -> Vec<String> {
+        let table = &self.state.lock().table;
+        let open = table.open.iter().filter_map(|name| table.get(name));
+        let proposed = open.filter(|record| record.proposal.is_some());
+        proposed.map(|record| record.name.clone()).collect()
+    }
+
     /// Makes this node a learner, since it may have lost votes.
     pub(crate) fn demote(&self) {
         let mut state = self.state.lock();

@@ -1,0 +1,71 @@
+//! Makes the first voters while a member is away.
+//!
+//! Before the first linearizable keyspace all owners are learners, so a catch-up needs all of them:
+//! none can tell from its own disk that it has forgotten no vote. But the catalog can.
+//!
+//! 1. The node notes its view and its number of losses.
+//! 2. It fetches the catalog from enough members to meet every majority. If no linearizable
+//!    keyspace is open then, and no keyspace has a proposal, each incarnation in which this node
+//!    will ever vote opens after step 1.
+//! 3. It catches up with a majority of the owners, learners too, for generations and floors.
+//!
+//! Invariant: the node has lost nothing since a moment at which there was nothing to remember. A
+//! member that comes after the opening fails step 2, and stays a learner until it has caught up.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Membership, ReplicaError, View};
+use dynamokv_gossip::KeyspaceSettings;
+use dynamokv_ring::{NodeId, PartitionId};
+
+use super::Registers;
+use super::catch_up::catch_up_group;
+use super::electorate::Electorate;
+use super::survey::{Quorum, groups};
+
+/// Makes this node a voter wherever a majority of the owners is `answering`. Does nothing if a
+/// linearizable keyspace is open.
+pub(crate) async fn run(
+    registers: &Registers,
+    answering: BTreeSet<NodeId>,
+) -> Result<(), ReplicaError> {
+    if registers.keyspaces.serves_linearizable() {
+        return Ok(());
+    }
+    let _alone = registers.catching_up.lock().await;
+
+    // Step 1.
+    let losses = registers.acceptor.losses();
+    let view = Arc::new(View {
+        live: Arc::new(answering),
+        ..View::clone(&registers.cluster.view())
+    });
+
+    // Step 2. Proposals are read first, since one can become an entry at any time.
+    let metadata = &registers.metadata;
+    let is_keyspace = |name: &String| KeyspaceSettings::keyspace_of(name).is_some();
+    if !metadata.fetch_catalog(registers).await
+        || metadata.catalog.proposed().iter().any(is_keyspace)
+    {
+        let reason = "the catalog does not show yet whether a linearizable keyspace is open";
+        return Err(ReplicaError::Failed(reason.to_owned()));
+    }
+    if registers.keyspaces.serves_linearizable() {
+        return Ok(());
+    }
+
+    // Step 3. Partitions that this node gains are included, since the membership change may have
+    // passed its catch-up while there was no keyspace.
+    let lacks_vote = |id: &PartitionId| {
+        view.takes_writes(registers.me, view.current.range_of(*id).first)
+            && !registers.acceptor.counts(*id).unwrap_or(false)
+    };
+    for group in groups(&view, view.current.partition_ids().filter(lacks_vote)) {
+        let electorate = Electorate::new(registers, Arc::clone(&view), group[0]);
+        if electorate.owners.could_decide(&electorate.live()) {
+            catch_up_group(registers, &view, &group, Quorum::OfOwners, losses).await?;
+        }
+    }
+    Ok(())
+}
