@@ -2734,7 +2734,7 @@ pub struct ClusterSetting {
     /// Their bytes.
     #[prost(uint64, optional, tag = "8")]
     pub bytes: ::core::option::Option<u64>,
-    /// For a keyspace: how often it was dropped or cleared.
+    /// For a keyspace: how often it was dropped, cleared, or created without some members.
     #[prost(uint64, tag = "9")]
     pub incarnation: u64,
 }
@@ -2760,8 +2760,8 @@ pub struct SettingChange {
     /// The new value; unset restores the default.
     ///
     /// A keyspace takes its settings, such as `keys-max=100 strict`; `create` and the settings, which
-    /// fails if it exists; `update` and those to change, where `-strict` removes one; `drop`; or
-    /// `clear`. A certificate takes `denied`, a token `revoked`.
+    /// fails if it exists; `update` and those to change, where `-strict` removes one; `drop`;
+    /// `clear`; or `discard`, for its late keys. A certificate takes `denied`, a token `revoked`.
     #[prost(string, optional, tag = "2")]
     pub value: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -4462,7 +4462,7 @@ pub struct RecordValue {
 /// their tokens. That order is the same in every cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRecordsRequest {
-    /// The keyspaces; empty means all.
+    /// The keyspaces; empty means all. `late-keys/NAME`, alone, reads the late keys of a keyspace.
     #[prost(string, repeated, tag = "1")]
     pub keyspaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only keys and partition keys that start with these bytes.

@@ -121,7 +121,10 @@ pub fn explain(command: &str, keyspace: &str, is_unused: bool) -> String {
         "select" => format!(
             "the database cannot use the keyspace {keyspace}; if that is missing, run `dynamokv keyspace create {keyspace} --kind linearizable`, or else set `redis-databases`"
         ),
-        FIRST_WRITE => "the first write creates the keyspace, which needs all members; start those that are down".to_owned(),
+        FIRST_WRITE => {
+            "the first write creates the keyspace, for which too many members are down; start them"
+                .to_owned()
+        }
         "watch" => "a transaction can watch one key, and then use only that key".to_owned(),
         "eval" | "eval_ro" => {
             "a script can use one key, which it names in KEYS, and only commands on that key"

@@ -23,6 +23,8 @@ pub(crate) enum KeyspaceCommand {
     Clear(DropKeyspaceArgs),
     /// Deletes all keys of a keyspace, and its settings
     Drop(DropKeyspaceArgs),
+    /// Deletes the late keys of a keyspace: those of members that were away at its creation
+    Discard(DropKeyspaceArgs),
     /// Shows the settings and the size of one keyspace
     Show(ShowKeyspaceArgs),
     /// Lists the keyspaces that were created, and others with data if they are found quickly

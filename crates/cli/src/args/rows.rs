@@ -39,6 +39,9 @@ pub(crate) struct ExportArgs {
     /// Only keys, and items of keys, that start with these bytes
     #[arg(long)]
     pub(crate) prefix: Option<KeyBytes>,
+    /// Only the late keys: those of members that were away when the keyspace was created
+    #[arg(long)]
+    pub(crate) late_keys: bool,
     /// The file to write; it appears when it is complete [default: standard output]
     #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(text_file))]
     pub(crate) to: Option<PathBuf>,

@@ -8,12 +8,12 @@ use dynamokv_rpc::pb::Member;
 use super::change::ask;
 use super::keyspace::{CHECK, settings_of, size};
 use super::watch::POLL;
-use super::{order, printed};
+use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
 use crate::node::Admin;
 use crate::output::{Screen, note};
-use crate::view::DroppedKeyspace;
+use crate::view::{Deletion, DroppedKeyspace};
 
 pub(super) async fn drop_keyspace(
     args: &DropKeyspaceArgs,
@@ -26,10 +26,11 @@ pub(super) async fn drop_keyspace(
     }
 
     let size = size(&admin, &args.name).await?;
-    if size.keys == 0
-        && !size.estimated
-        && settings_of(&admin.settings(true).await?, &args.name).is_none()
-    {
+    let known = admin.settings(true).await?;
+    if late_keys::of(&known, &args.name).is_some_and(|late| late.keys != Some(0)) {
+        note("warning: its late keys are deleted too; `dynamokv export --late-keys` saves them");
+    }
+    if size.keys == 0 && !size.estimated && settings_of(&known, &args.name).is_none() {
         note(&format!(
             "warning: keyspace {:?} was not created, and has no keys",
             args.name
@@ -37,7 +38,9 @@ pub(super) async fn drop_keyspace(
     }
 
     let mut dropped = DroppedKeyspace::new(&args.name, &size);
-    dropped.keeps_settings = keeps_settings;
+    if keeps_settings {
+        dropped.deletion = Deletion::Clear;
+    }
     if args.confirm.dry_run {
         return printed(screen.show(&dropped));
     }

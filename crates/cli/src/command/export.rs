@@ -11,7 +11,7 @@ use dynamokv_rows::{Expiry, Record, Value, Writer};
 use dynamokv_rpc::pb;
 use tokio::sync::mpsc;
 
-use super::printed;
+use super::{late_keys, printed};
 use crate::args::ExportArgs;
 use crate::bulk::{Nodes, Pace, Pages, Progress, check_empty_keyspace};
 use crate::error::{Error, Result};
@@ -65,13 +65,14 @@ pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
     }
 
     if records == 0 {
+        let keys = if args.late_keys { "late keys" } else { "keys" };
         let which = if args.prefix.is_some() {
             " with this prefix"
         } else {
             ""
         };
         note(&format!(
-            "warning: keyspace {keyspace:?} has no keys{which}"
+            "warning: keyspace {keyspace:?} has no {keys}{which}"
         ));
     }
     if path.is_some() {
@@ -100,8 +101,13 @@ async fn read(
     to: mpsc::Sender<Vec<pb::Record>>,
     progress: Option<Progress>,
 ) -> Result<usize> {
+    let keyspace = if args.late_keys {
+        late_keys::name_of(&args.keyspace.name)
+    } else {
+        args.keyspace.name.clone()
+    };
     let request = pb::ReadRecordsRequest {
-        keyspaces: vec![args.keyspace.name.clone()],
+        keyspaces: vec![keyspace],
         prefix: args.prefix.clone().unwrap_or_default().into(),
         r: args.owners.quorum,
         ..pb::ReadRecordsRequest::default()

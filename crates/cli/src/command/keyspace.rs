@@ -9,7 +9,7 @@ use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsRespon
 
 use super::order;
 use super::watch::POLL;
-use super::{drop_keyspace, printed};
+use super::{drop_keyspace, late_keys, printed};
 use crate::args::{
     KeyspaceArgs, KeyspaceCommand, ListKeyspacesArgs, ShowKeyspaceArgs, UpdateKeyspaceArgs,
 };
@@ -29,6 +29,7 @@ pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Resu
         KeyspaceCommand::Clear(args) => {
             return drop_keyspace::drop_keyspace(args, true, screen).await;
         }
+        KeyspaceCommand::Discard(args) => return late_keys::discard(args, screen).await,
         KeyspaceCommand::Show(args) => show(args).await,
         KeyspaceCommand::List(args) => list(args, screen).await,
     };
@@ -37,7 +38,10 @@ pub(super) async fn keyspace(command: &KeyspaceCommand, screen: &Screen) -> Resu
 
 async fn list(args: &ListKeyspacesArgs, screen: &Screen) -> Result<Keyspaces> {
     let admin = args.connect.admin().await?;
-    let mut shown = Keyspaces::new(admin.settings(true).await?, &admin.members().await?);
+    let known = admin.settings(true).await?;
+    late_keys::warn(&known);
+
+    let mut shown = Keyspaces::new(known, &admin.members().await?);
     if args.all {
         shown.add_sizes(admin.count_keyspaces().await?, false);
     } else if screen.format == Format::Table {
@@ -54,10 +58,10 @@ async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
     let admin = args.connect.admin().await?;
     let name = &args.name;
     let size = size(&admin, name).await?;
-    let mut shown = Keyspaces::new(
-        only(admin.settings(true).await?, name),
-        &admin.members().await?,
-    );
+    let known = only(admin.settings(true).await?, name);
+    late_keys::warn(&known);
+
+    let mut shown = Keyspaces::new(known, &admin.members().await?);
     let sizes = (size.keys > 0).then(|| (name.clone(), (size.keys, size.bytes)));
     shown.add_sizes(sizes.into_iter().collect(), size.estimated);
     if shown.is_empty() {
@@ -145,6 +149,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     };
 
     let name = KeyspaceSettings::name_of(&args.name);
+    let began = Instant::now();
     let mut answer = only(
         order::change_setting(&admin, name, Some(value), CHECK).await?,
         &args.name,
@@ -170,16 +175,18 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
             ));
         }
     }
-    if before.is_none()
-        && after.needs_new_keyspace()
-        && !answer.lacking.is_empty()
-        && !after.pending
-    {
-        note("warning: keys of this name that only such a member has are discarded");
-    }
 
     if after.pending {
-        answer = created(&admin, args).await?;
+        answer = created(&admin, args, began).await?;
+    }
+    if before.is_none() && after.needs_new_keyspace() {
+        if late_keys::of(&answer, &args.name).is_some() {
+            note(
+                "warning: if a member that is away has keys of this name, `dynamokv status` reports them on its return",
+            );
+        } else if !answer.lacking.is_empty() {
+            note("warning: keys of this name that only such a member has are discarded");
+        }
     }
     Ok(Keyspaces::new(answer, &members))
 }
@@ -196,10 +203,9 @@ fn taken_away(before: &KeyspaceSettings, after: &KeyspaceSettings) -> Vec<String
     gone.map(|word| format!("`{word}`")).collect()
 }
 
-/// Waits until a pending keyspace is open on all live members.
-async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse> {
+/// Waits until a pending keyspace is open on all live members. Its order was sent at `began`.
+async fn created(admin: &Admin, args: &KeyspaceArgs, began: Instant) -> Result<SettingsResponse> {
     let keyspace = &args.name;
-    let began = Instant::now();
     let mut told = String::new();
 
     loop {
@@ -237,7 +243,7 @@ async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse>
 
         if began.elapsed()
             > if down.is_empty() {
-                CREATION_MAX
+                args.connect.timeout() + CREATION_MAX
             } else {
                 args.connect.timeout()
             }
@@ -249,11 +255,15 @@ async fn created(admin: &Admin, args: &KeyspaceArgs) -> Result<SettingsResponse>
     }
 }
 
-/// Keeps the setting of one keyspace.
+/// Keeps the setting of one keyspace, and then that of its late keys.
 fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
+    let names = [
+        KeyspaceSettings::name_of(keyspace),
+        late_keys::name_of(keyspace),
+    ];
     answer
         .settings
-        .retain(|setting| KeyspaceSettings::keyspace_of(&setting.name) == Some(keyspace));
+        .retain(|setting| names.contains(&setting.name));
     answer
 }
 

@@ -13,6 +13,7 @@ mod export;
 mod folder;
 mod import;
 mod keyspace;
+mod late_keys;
 mod linearizable;
 mod look;
 mod order;

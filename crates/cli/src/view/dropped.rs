@@ -1,4 +1,4 @@
-//! `dynamokv keyspace drop` and `clear`
+//! `dynamokv keyspace drop`, `clear` and `discard`
 
 use dynamokv_rpc::pb::KeyspaceSizeResponse;
 use serde::Serialize;
@@ -20,7 +20,15 @@ pub(crate) struct DroppedKeyspace {
     /// Whether the name is free again. Without the catalog, that is only known with `--wait`.
     pub(crate) finished: bool,
     #[serde(skip)]
-    pub(crate) keeps_settings: bool,
+    pub(crate) deletion: Deletion,
+}
+
+/// The command that deletes keys of a keyspace.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Deletion {
+    Drop,
+    Clear,
+    Discard,
 }
 
 impl DroppedKeyspace {
@@ -32,14 +40,17 @@ impl DroppedKeyspace {
             estimated: size.estimated,
             ordered: false,
             finished: false,
-            keeps_settings: false,
+            deletion: Deletion::Drop,
         }
     }
 
     /// Returns what is dropped, as text.
     pub(crate) fn subject(&self) -> String {
         let about = if self.estimated { "about " } else { "" };
-        let keys = counted(self.keys, "key", "keys");
+        let keys = match self.deletion {
+            Deletion::Drop | Deletion::Clear => counted(self.keys, "key", "keys"),
+            Deletion::Discard => counted(self.keys, "late key", "late keys"),
+        };
         let bytes = bytes(self.bytes);
         format!("keyspace {} with {about}{keys}, {bytes}", self.keyspace)
     }
@@ -54,10 +65,10 @@ impl View for DroppedKeyspace {
                 format!("{subject}: drop started; `dynamokv keyspace list` shows its progress\n")
             }
             (true, true) => {
-                let done = if self.keeps_settings {
-                    "cleared"
-                } else {
-                    "dropped"
+                let done = match self.deletion {
+                    Deletion::Drop => "dropped",
+                    Deletion::Clear => "cleared",
+                    Deletion::Discard => "discarded",
                 };
                 ink.paint(Tone::Good, &format!("{subject}: {done}")) + "\n"
             }

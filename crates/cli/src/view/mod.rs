@@ -28,7 +28,7 @@ pub(crate) use backup::{
     Restoration, RestoredKeyspace, ShownBackup, Tally,
 };
 pub(crate) use change::{Ordered, Preview};
-pub(crate) use dropped::DroppedKeyspace;
+pub(crate) use dropped::{Deletion, DroppedKeyspace};
 pub(crate) use exchanges::Exchanges;
 pub(crate) use folder::{Rejoins, Restored, Verified};
 pub(crate) use hints::Hints;

@@ -1,6 +1,6 @@
 //! Keyspaces as operators handle them.
 
-use dynamokv_testkit::cluster;
+use dynamokv_testkit::{cluster, eventually};
 
 use crate::program::{Dynamokv, exit};
 
@@ -78,7 +78,7 @@ async fn all_keyspaces_with_data_are_found_whichever_nodes_have_it() {
     };
     // One owner counts, and it may get its copy after the write is acknowledged.
     let expected = ["a 1 8", "b 1 8", "c 1 8", "d 1 8", "e 1 8", "locks 1 8"];
-    dynamokv_testkit::eventually("all are counted", async || sizes().await == expected).await;
+    eventually("all are counted", async || sizes().await == expected).await;
     for keyspace in ["a", "b", "c", "d", "e"] {
         let shown = shell.json(&["keyspace", "show", keyspace]).await;
         assert_eq!(shown["keyspaces"][0]["created"], false, "{shown}");
@@ -102,4 +102,39 @@ async fn an_order_names_the_members_that_lack_it_and_those_that_it_waits_for() {
         waited.starts_with("waiting for n") && waited.contains("it has waited for n"),
         "{waited}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_keys_are_reported_exported_and_discarded() {
+    let mut nodes = cluster(3).await;
+    nodes[0].kill().await;
+    nodes[1].kill().await;
+    let alone = Dynamokv::through([nodes[2].address()]);
+    stderr(&alone, "put -k locks door late --blind --quorum 1", 0).await;
+    nodes[2].kill().await;
+
+    nodes[0].restart().await.unwrap();
+    nodes[1].restart().await.unwrap();
+    let shell = Dynamokv::through([nodes[0].address()]);
+    let warnings = stderr(&shell, "keyspace create locks --kind linearizable", 0).await;
+    assert!(warnings.contains("reports them"), "{warnings}");
+    stderr(&shell, "put -k locks door new --if-absent", 0).await;
+
+    nodes[2].restart().await.unwrap();
+    eventually("the key is reported", async || {
+        stderr(&shell, "keyspace list", 0)
+            .await
+            .contains("late keys")
+    })
+    .await;
+    let late = shell.text(&["export", "-k", "locks", "--late-keys"]).await;
+    assert!(late.contains("late") && !late.contains("new"), "{late}");
+    let warnings = stderr(&shell, "keyspace drop locks --dry-run", 0).await;
+    assert!(warnings.contains("late keys are deleted"), "{warnings}");
+
+    stderr(&shell, "keyspace discard locks --dry-run", 0).await;
+    stderr(&shell, "keyspace discard locks --yes", 0).await;
+    stderr(&shell, "keyspace discard locks --yes", 6).await;
+    stderr(&shell, "export -k locks --late-keys", 6).await;
+    assert!(shell.text(&["export", "-k", "locks"]).await.contains("new"));
 }

@@ -41,6 +41,23 @@ pub(crate) struct Defined {
     pub(crate) settings: Option<KeyspaceSettings>,
     /// The version of its entry in the catalog.
     pub(crate) version: u64,
+    /// Whether the keyspace has opened without some members, and keeps the incarnation before for
+    /// the keys that only they had. Those are replicated like any others, but hidden from clients.
+    pub(crate) keeps_late_keys: bool,
+}
+
+impl Defined {
+    /// Returns the number of the first incarnation that has not ended.
+    pub(crate) fn first_kept(&self) -> u64 {
+        let present = self.keyspace.incarnation();
+        present.saturating_sub(self.keeps_late_keys.into())
+    }
+
+    /// Returns the incarnation that has the late keys.
+    pub(crate) fn late(&self) -> Option<Keyspace> {
+        self.keeps_late_keys
+            .then(|| self.keyspace.in_incarnation(self.first_kept()))
+    }
 }
 
 impl Table {
@@ -48,6 +65,17 @@ impl Table {
     pub(crate) fn created(&self) -> impl Iterator<Item = (&Keyspace, &KeyspaceSettings)> {
         let defined = self.by_name.values();
         defined.filter_map(|defined| Some((&defined.keyspace, defined.settings.as_ref()?)))
+    }
+
+    /// The incarnations that are kept for late keys, in no order.
+    pub(crate) fn late(&self) -> impl Iterator<Item = Keyspace> {
+        self.by_name.values().filter_map(|defined| defined.late())
+    }
+
+    /// Returns whether the data of this incarnation is to be deleted.
+    pub(crate) fn has_ended(&self, keyspace: &Keyspace) -> bool {
+        let defined = self.by_name.get(keyspace.as_str());
+        defined.is_some_and(|defined| keyspace.incarnation() < defined.first_kept())
     }
 }
 
@@ -166,15 +194,20 @@ impl Keyspaces {
         self.find(keyspace).1
     }
 
-    /// Returns whether a drop or a clear has ended this incarnation.
+    /// See [`Table::has_ended`].
     pub(crate) fn has_ended(&self, keyspace: &Keyspace) -> bool {
+        self.0.load().has_ended(keyspace)
+    }
+
+    /// Returns whether clients use a later incarnation: this one has ended, or has late keys.
+    pub(crate) fn is_superseded(&self, keyspace: &Keyspace) -> bool {
         self.find(keyspace).0.is_lt()
     }
 }
 
 /// Why a replica refuses a key of another incarnation.
 pub(crate) const OTHER_INCARNATION: &str =
-    "the keyspace was dropped or cleared, and not all members know it yet";
+    "the keyspace was created, dropped or cleared, and not all members know it yet";
 
 /// Gives a value the ttl of its keyspace, unless it has its own.
 ///

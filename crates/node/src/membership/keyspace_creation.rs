@@ -4,9 +4,10 @@
 //! 2. Each member searches its store at once, so that a keyspace in use is not blocked for long.
 //!    It then reports the keyspace as *refused*.
 //! 3. When all members have, each searches again, and reports the keyspace as *empty*.
-//! 4. When all members have, the one that proposes membership changes opens the keyspace.
+//! 4. When all members have, the one with the lowest id opens the keyspace.
 //!
-//! A member that finds a key withdraws the creation.
+//! A member that finds a key withdraws the creation. The [`Attendance`] says which members are
+//! skipped because they are away. What only they have becomes the *late keys* of the keyspace.
 //!
 //! Invariant: a keyspace opens without keys. The second search begins after all members refuse
 //! writes; if a member is skipped, the keyspace opens in an incarnation that has never had a write.
@@ -16,7 +17,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::{ClusterFacts, KeyspaceSettings, Status};
+use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_handoff::Backoff;
 use dynamokv_ring::{NodeId, TokenRange};
 use dynamokv_storage::{Keyspace, visible_values};
@@ -27,13 +28,16 @@ use crate::base::Base;
 use crate::base::keyspaces::Defined;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::{Creations, Entry, Next, Proposer, Question, reachable};
-use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata};
-use crate::registers::{Registers, catch_up};
+use crate::cluster::settings::attendance::{Attendance, Missing};
+use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Metadata, late_keys};
+use crate::registers::{Registers, catch_up, founding};
 
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;
 /// The first pause between two looks at the other members. It doubles up to the gossip interval.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The number of looks after which a creation counts as slow: about a second.
+const LOOKS_BEFORE_PROBES: u32 = 9;
 
 /// Takes part in creations for as long as the node runs.
 pub(crate) async fn run(
@@ -62,6 +66,13 @@ pub(crate) async fn run(
                 .await?
             {
                 step(base, metadata, registers, worker).await?;
+            }
+
+            // A member that answers, but cannot take its steps, is skipped only if it fails a probe.
+            if looks >= LOOKS_BEFORE_PROBES {
+                for node in reachable(base) {
+                    base.cluster.suspect(node);
+                }
             }
         }
 
@@ -99,32 +110,43 @@ async fn step(
     let mut members = ask_others(base).await;
     members.insert(base.me, own.clone());
 
-    // The second search waits until this node votes on all its linearizable keys. Otherwise the new
-    // keyspace might not survive the loss of one node in its first moments.
-    if catch_up::unusable(registers, &base.cluster.view()).is_empty() {
-        let mut due = pending.clone();
-        due.retain(|defined| {
-            !Report::Empty.is_in(&own, defined)
-                && missing(base, &members, defined, Report::Refused)
-                    .awaited
-                    .is_empty()
-        });
-        own.empty.extend(search(base, metadata, due, worker).await?);
-        members.insert(base.me, own.clone());
+    // The second search.
+    let attendance = Attendance::now(base, metadata);
+    let mut due = Vec::new();
+    for &defined in &pending {
+        let unaware = missing(&attendance, &members, defined, Report::Refused);
+        if unaware.awaited.is_empty() && !Report::Empty.is_in(&own, defined) {
+            due.push(defined);
+            if unaware.skips_any {
+                own.skipping
+                    .insert(defined.keyspace.to_string(), defined.version);
+            }
+        }
     }
+
+    let is_linearizable = |defined: &&Defined| defined.settings.is_some_and(|it| it.linearizable);
+    if due.iter().any(is_linearizable)
+        && !prepare_votes(registers, &attendance, &members, worker).await
+    {
+        due.retain(|defined| !is_linearizable(defined));
+    }
+    own.empty.extend(search(base, metadata, due, worker).await?);
+    metadata.creations.lock().own = own.clone();
+    members.insert(base.me, own.clone());
 
     // Open the keyspaces that wait for no member.
     let mut waits_for = BTreeMap::new();
-    let leads = base.cluster.gossip().with(|gossip| gossip.is_proposer());
     for defined in pending {
-        let mut absent = missing(base, &members, defined, Report::Refused);
+        let mut absent = missing(&attendance, &members, defined, Report::Refused);
         if absent.awaited.is_empty() {
-            absent = missing(base, &members, defined, Report::Empty);
+            absent = missing(&attendance, &members, defined, Report::Empty);
         }
 
-        if leads && absent.awaited.is_empty() {
+        if absent.awaited.is_empty() && leads(base, &attendance) {
+            // A member that has returned meanwhile may have handed keys to one that has searched.
+            let has_skipped = |theirs| Report::Skipping.is_in(theirs, defined);
             let outcome = Outcome::Opened {
-                in_next_incarnation: absent.skips_any,
+                in_next_incarnation: absent.skips_any || members.values().any(has_skipped),
             };
             finish(base, metadata, defined, outcome, worker).await;
         }
@@ -135,11 +157,38 @@ async fn step(
     Ok(())
 }
 
+/// Returns whether this node votes on all linearizable keys on which it can. Otherwise the new
+/// keyspace might not survive the loss of one node in its first moments.
+async fn prepare_votes(
+    registers: &Registers,
+    attendance: &Attendance,
+    reports: &BTreeMap<NodeId, Creations>,
+    worker: &Worker,
+) -> bool {
+    if attendance.is_full() {
+        return catch_up::unusable(registers, &registers.cluster.view()).is_empty();
+    }
+
+    // The usual catch-up may need the member that is away, so it is not awaited.
+    let founded = founding::run(registers, reports.keys().copied().collect()).await;
+    founded.inspect_err(|error| worker.note(error)).is_ok()
+}
+
+/// Returns whether it is for this node to open keyspaces. If two do, the catalog takes the first.
+fn leads(base: &Base, attendance: &Attendance) -> bool {
+    let view = base.cluster.view();
+    let removals = base.cluster.gossip().with(|gossip| gossip.removals());
+    let mut staying = attendance.present.difference(&removals);
+    staying.find(|node| view.current.contains(**node)) == Some(&base.me)
+}
+
 /// What a member reports of a pending keyspace after its first and its second search.
 #[derive(Clone, Copy)]
 enum Report {
     Refused,
     Empty,
+    /// Its second search has not waited for all members.
+    Skipping,
 }
 
 impl Report {
@@ -149,6 +198,7 @@ impl Report {
         let versions = match self {
             Self::Refused => &creations.refused,
             Self::Empty => &creations.empty,
+            Self::Skipping => &creations.skipping,
         };
         versions.get(defined.keyspace.as_str()) == Some(&defined.version)
     }
@@ -161,45 +211,18 @@ enum Outcome {
     Opened { in_next_incarnation: bool },
 }
 
-/// The members that have not made a report.
-struct Missing {
-    awaited: Vec<NodeId>,
-    /// Whether further members are missing, but not awaited. The keyspace then opens in its next
-    /// incarnation, which discards the keys that only they have.
-    skips_any: bool,
-}
-
+/// Returns the members that have not made a report.
 fn missing(
-    base: &Base,
+    attendance: &Attendance,
     reports: &BTreeMap<NodeId, Creations>,
     defined: &Defined,
     report: Report,
 ) -> Missing {
-    let live = reachable(base);
-    let mut missing = base.cluster.gossip().with(|gossip| {
-        let mut members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
-        // A node that has left the ring may still deliver keys of the keyspace.
-        let leaving = gossip
-            .members()
-            .filter(|state| state.profile.status == Status::Leaving);
-        members.extend(leaving.map(|state| state.id).filter(|id| live.contains(id)));
-        members
-    });
-    missing.retain(|node| {
-        !reports
-            .get(node)
+    attendance.missing(&defined.keyspace, |node| {
+        reports
+            .get(&node)
             .is_some_and(|theirs| report.is_in(theirs, defined))
-    });
-
-    // A name that was dropped or cleared must be usable again while a member is down. Fewer than W
-    // members can be skipped: a write with W copies has one on another member, which finds it.
-    let down = missing.difference(&live).count();
-    let skips_any =
-        defined.keyspace.incarnation() > 0 && (1..base.write_quorum().get()).contains(&down);
-    missing.retain(|node| !skips_any || live.contains(node));
-
-    let awaited = missing.into_iter().collect();
-    Missing { awaited, skips_any }
+    })
 }
 
 /// Returns the reports of the other members that answer.
@@ -209,6 +232,10 @@ async fn ask_others(base: &Base) -> BTreeMap<NodeId, Creations> {
         let answer = Question::Creations(())
             .ask(base, node, COMMAND_WAIT / 2)
             .await;
+        if answer.is_err() {
+            // Gossip does not notice a member that sends heartbeats but takes no calls.
+            base.cluster.suspect(node);
+        }
         Some((node, answer.ok()?))
     };
 
@@ -265,9 +292,14 @@ async fn finish(
                 let mut settings = defined.settings.unwrap_or_default();
                 settings.pending = false;
                 let incarnation = entry.rank + u64::from(in_next_incarnation);
+
+                // A member that skips others in a first incarnation has the switch, even if this
+                // node has not learned of it yet.
+                let is_switched = metadata.allows_absent_members() || entry.rank == 0;
+                let keeps_late_keys = in_next_incarnation && is_switched;
                 Next {
                     rank: incarnation,
-                    value: Some(settings.to_string()),
+                    value: Some(late_keys::marked_if(keeps_late_keys, settings.to_string())),
                 }
             }
         };

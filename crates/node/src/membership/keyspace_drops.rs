@@ -1,4 +1,4 @@
-//! Deletes the data of incarnations that a drop or a clear has ended.
+//! Deletes the data of incarnations that a drop, a clear or a discard has ended.
 //!
 //! Nothing waits for this: no request reads such data, and no member takes it from another one.
 //! A write that began before the command can still store its own copy until its timeout ends, so a
@@ -82,7 +82,7 @@ pub(crate) async fn run(
 fn unpurged(base: &Base) -> Option<u64> {
     let table = base.keyspaces.table();
     let defined = table.by_name.values();
-    let ended: u64 = defined.map(|defined| defined.keyspace.incarnation()).sum();
+    let ended: u64 = defined.map(|defined| defined.first_kept()).sum();
 
     // If the saved number cannot be read, the passes are only repeated.
     let purged = base.store.meta_get(PURGED).ok().flatten();
@@ -106,11 +106,7 @@ async fn pass(
     let drain = base.coordinator.drain();
     drain.ended_before(base.cluster.refresh()).await;
 
-    let has_ended = |keyspace: &Keyspace| {
-        let defined = table.by_name.get(keyspace.as_str());
-        defined.is_some_and(|now| keyspace.incarnation() < now.keyspace.incarnation())
-    };
-    purge(registers, has_ended, worker).await
+    purge(registers, |keyspace| table.has_ended(keyspace), worker).await
 }
 
 /// Deletes all records of some keyspaces, and returns their number. Hints without a record are

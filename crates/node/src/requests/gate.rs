@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
     Terms, View,
@@ -17,6 +18,7 @@ use dynamokv_vclock::CausalContext;
 
 use super::time_left::TimeLeft;
 use super::{Gate, amend, delete_range, items, keys, programs, room};
+use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::cluster::quotas::Charge;
 use crate::cluster::settings::first_use;
@@ -45,15 +47,16 @@ impl Gate {
             return Err(Error::NotMember);
         }
 
-        let (keyspace, later) = core.keyspaces.admit(call.keyspace())?;
+        let doubted = |refusal| self.unless_outdated(refusal);
+        let (keyspace, later) = core.keyspaces.admit(call.keyspace()).map_err(doubted)?;
         if let Some(incarnation) = later {
             call.move_to(incarnation);
         }
-        self.keyspace(&keyspace, &mut call)?;
+        self.keyspace(&keyspace, &mut call).map_err(doubted)?;
         if matches!(&call, Call::Run(run) if run.write.is_some())
             && !keyspace.linearizable
             && !keyspace.last_writer
-            && first_use::member_down(view).is_some()
+            && !first_use::blocked_by(core, &core.metadata, call.keyspace()).is_empty()
         {
             self.refusals.note(call.keyspace(), FIRST_WRITE);
         }
@@ -89,6 +92,28 @@ impl Gate {
             call,
             asked_quorum,
         })
+    }
+
+    /// Returns the refusal, unless it rests on a keyspace that may have been created without this
+    /// node. The request may then be valid, and its client must turn to another node.
+    #[cold]
+    pub(super) fn unless_outdated(&self, refusal: Error) -> Error {
+        let core = self.core.as_ref();
+        let reason = Failure::from(refusal.clone()).reason;
+        if !matches!(reason, Reason::KeyspaceKind | Reason::KeyspaceUnknown)
+            || !core.metadata.may_be_outdated(core)
+        {
+            return refusal;
+        }
+
+        let message = format!(
+            "this node reaches too few members to know the keyspace; retry later or on another \
+             node. By its own copy of the catalog: {refusal}"
+        );
+        reported(
+            core.me,
+            Failure::new(ErrorKind::NotApplied, Reason::Unavailable, message),
+        )
     }
 
     /// Waits for the end of the quarantine, for up to a second after the start.

@@ -56,8 +56,9 @@ impl Gate {
         }
         self.refusals.note(&keyspace, &inquiry.refused);
 
-        let (settings, _) = core.keyspaces.admit(&keyspace)?;
-        programs::admit(core, &settings, &keyspace)?;
+        let doubted = |refusal| self.unless_outdated(refusal);
+        let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
+        programs::admit(core, &settings, &keyspace).map_err(doubted)?;
         if inquiry.commands > 0 {
             let charge = || Charge::Whole(inquiry.commands as usize);
             let present = core.keyspaces.present(&keyspace);

@@ -60,12 +60,7 @@ pub(super) async fn run(
             let options = TimeLeft::of(core, &run.options).limit(run.options)?;
             programs::write(registers, &run.key, run.program, attempt, options).await
         }
-        Some(_) => Err(Box::pin(first_use::create(
-            core,
-            &core.metadata,
-            run.key.keyspace().as_str(),
-        ))
-        .await),
+        Some(_) => Err(Box::pin(first_use::create(core, &core.metadata, run.key.keyspace())).await),
         None => {
             let options = keyspace.linearizable.then_some(&run.options);
             if options.is_none() {

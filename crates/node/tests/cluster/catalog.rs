@@ -345,6 +345,18 @@ async fn a_node_never_answers_by_the_defaults_and_serves_alone_by_its_copy() {
     })
     .await;
     assert_eq!(code, Code::InvalidArgument);
+
+    // Its disk may be from before this keyspace.
+    let conditional = PutRequest {
+        if_version: Some(0),
+        ..request("newer-locks", "key")
+    };
+    let refused = nodes[0]
+        .client()
+        .put_request(conditional)
+        .await
+        .unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -108,14 +108,37 @@ async fn a_keyspace_with_siblings_is_refused_and_keeps_its_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_write_names_the_member_that_is_down_and_reads_go_on() {
+async fn a_first_write_needs_no_member_that_is_down() {
     let mut nodes = cluster().await;
     nodes[2].kill().await;
     let view = || nodes[0].running().parts().view();
     eventually("it is known to be down", async || view().live.len() < 3).await;
+
+    let mut redis = at(&nodes[0]).await;
+    redis.check("SET a 1; INCR a", "+OK; :2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_write_names_too_many_members_that_are_down_and_reads_go_on() {
+    let mut nodes = cluster_of(5).await;
+    nodes[3].kill().await;
+    nodes[4].kill().await;
+    let view = nodes[0].running().parts().view();
+    let live = || nodes[0].running().parts().view().live.clone();
+    eventually("they are known to be down", async || live().len() == 3).await;
+
+    let is_readable = |key: &String| {
+        let token = ObjectKey::new("redis", key.clone()).unwrap().token();
+        let owners = view.current.owners(token).iter();
+        owners.filter(|owner| live().contains(owner)).count() >= 2
+    };
+    let key = (0..1_000)
+        .map(|key| key.to_string())
+        .find(is_readable)
+        .unwrap();
     let mut redis = at(&nodes[0]).await;
     redis
-        .check("SET a 1; GET a", "-NOTAPPLIED…n3 is down; $-1")
+        .check(&format!("SET {key} 1; GET {key}"), "-NOTAPPLIED…n4; $-1")
         .await;
 
     let warnings = nodes[0].client().status().await.warnings.concat();

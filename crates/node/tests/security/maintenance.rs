@@ -62,6 +62,7 @@ async fn maintain_runs_the_cluster_and_reaches_no_data() {
     for change in [
         ("keyspace/carts", Some("drop")),
         ("keyspace/carts", Some("clear")),
+        ("keyspace/carts", Some("discard")),
         ("certificate/a1", None),
     ] {
         let answer = admin.change_settings(settings(&[harmless, change])).await;

@@ -127,7 +127,7 @@ async fn a_linearizable_keyspace_is_cleared_only_with_most_owners_of_each_partit
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_linearizable_keyspace_waits_for_every_member_and_names_it() {
+async fn with_w_of_one_a_linearizable_keyspace_waits_for_every_member_and_names_it() {
     let network = Network::default();
     let nodes: [_; 3] = members(3, &network).await;
     network.apart.lock().insert(NodeId(3));

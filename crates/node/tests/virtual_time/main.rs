@@ -3,6 +3,7 @@
 #![allow(deprecated, clippy::unwrap_used)]
 
 mod catalog;
+mod creation;
 mod degraded;
 mod network;
 mod registers;

@@ -282,7 +282,7 @@ impl ExchangeTransport for Network {
 
 /// Starts node `id`. The first one creates a cluster with this number of replicas, the others
 /// join it.
-fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
+pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Parts<Network> {
     let mut config = NodeConfig::default();
     config.id = Some(NodeId(id).to_string());
     config.engine = EngineKind::Memory;

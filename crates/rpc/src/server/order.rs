@@ -255,6 +255,7 @@ impl Order for pb::ChangeSettingsRequest {
             match (change.name.split_once('/')?.0, change.value.as_deref()) {
                 ("keyspace", Some("drop")) => Some("dropping a keyspace"),
                 ("keyspace", Some("clear")) => Some("clearing a keyspace"),
+                ("keyspace", Some("discard")) => Some("discarding late keys"),
                 ("certificate", Some("denied")) => None,
                 // Like a new token, that gives access.
                 ("certificate", _) => Some("allowing a certificate again"),

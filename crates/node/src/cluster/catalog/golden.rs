@@ -39,7 +39,8 @@ fn the_fields_in_message_are_stable() {
 
     check_fields::<Creations>(
         r#"0a 050a01611001 = refused: {"a": 1}
-           12 050a01611001 = empty: {"a": 1}"#,
+           12 050a01611001 = empty: {"a": 1}
+           1a 050a01611001 = skipping: {"a": 1}"#,
     );
 }
 

@@ -97,6 +97,9 @@ pub(crate) struct Creations {
     /// Those of which it has no key.
     #[prost(btree_map = "string, uint64", tag = "2")]
     pub(crate) empty: BTreeMap<String, u64>,
+    /// Those that it has searched without waiting for some member, whose keys may arrive later.
+    #[prost(btree_map = "string, uint64", tag = "3")]
+    pub(crate) skipping: BTreeMap<String, u64>,
 }
 
 impl Question {

@@ -24,7 +24,7 @@ pub(crate) use self::rate::Charge;
 use self::rate::Rate;
 use self::tally::Tally;
 use crate::base::Base;
-use crate::base::keyspaces::Map;
+use crate::base::keyspaces::{Map, Table};
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::largest::Largest;
 
@@ -57,16 +57,19 @@ impl Quotas {
         self.tallies.load().get(keyspace)?.lock().reported()
     }
 
-    /// Keeps the meters that the settings still need, and adds the missing ones.
-    pub(crate) fn apply<'a>(
-        &self,
-        keyspaces: impl Iterator<Item = (&'a Keyspace, &'a KeyspaceSettings)>,
-    ) {
+    /// Keeps the meters that the settings still need, and adds the missing ones. Late keys have no
+    /// quota, but are counted in the same way.
+    pub(crate) fn apply(&self, keyspaces: &Table) {
         let known_tallies = self.tallies.load();
         let known_rates = self.rates.load();
         let mut tallies = Map::default();
         let mut rates = Map::default();
-        for (name, settings) in keyspaces {
+
+        for late in keyspaces.late() {
+            let known = known_tallies.get(&late).cloned();
+            tallies.insert(late, known.unwrap_or_default());
+        }
+        for (name, settings) in keyspaces.created() {
             if settings.keys_max.or(settings.bytes_max).is_some() {
                 let known = known_tallies.get(name).cloned();
                 tallies.insert(name.clone(), known.unwrap_or_default());
@@ -78,6 +81,7 @@ impl Quotas {
                 rates.insert(name.clone(), known.unwrap_or_else(new));
             }
         }
+
         self.tallies.store(Arc::new(tallies));
         self.rates.store(Arc::new(rates));
         self.count_now.notify_one();

@@ -20,7 +20,7 @@ use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::names::{DENIED, Name, ON};
 use super::rules::{self, Change, invalid};
-use super::{Metadata, token_commands};
+use super::{Metadata, late_keys, token_commands};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Proposer, fetch, reachable};
 
@@ -196,7 +196,8 @@ async fn change_keyspace(
     }
 
     let was_created = was.is_some_and(|was| was.dropped.is_none());
-    Ok(before.value.filter(|_| was_created))
+    let replaced = late_keys::unmarked(&before).filter(|_| was_created);
+    Ok(replaced.map(str::to_owned))
 }
 
 /// Marks a keyspace with the name of a database as one, unless it exists already. The mark comes
@@ -261,7 +262,7 @@ async fn await_creation(
     let now = || settings_in(&metadata.catalog.entry(&name));
 
     while now().is_some_and(|now| now.pending) {
-        let members = metadata.creation_waits_for(keyspace);
+        let members = metadata.creation_waits_for(base, keyspace);
         let is_only_slow = reachable(base).is_superset(&members.iter().copied().collect());
         match proposer.wait_for(members).await {
             Err(_) if is_only_slow => return Ok(()),

@@ -7,19 +7,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynamokv_api::{Failure, NodeId};
-use dynamokv_coordinator::{Error, ErrorKind, Membership, View};
+use dynamokv_coordinator::{Error, ErrorKind};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_redis::database_number;
 use dynamokv_storage::Keyspace;
 use tokio::time::Instant;
 
 use super::Metadata;
+use super::attendance::Attendance;
 use super::commands::{self, CommandError};
 use super::names::Name;
 use super::rules::Change;
 use crate::base::Base;
 use crate::base::keyspaces::Keyspaces;
 use crate::base::relayed::reported;
+use crate::cluster::catalog::reachable;
 
 const CHANGE: &str = "create linearizable";
 /// Longest wait for a creation: less than the time after which a gateway gives up an attempt.
@@ -58,15 +60,17 @@ pub(crate) fn is_foreign(keyspaces: &Keyspaces, metadata: &Metadata, keyspace: &
     keyspaces.is_created(keyspace) && Name::database(keyspace).is_some_and(is_missing)
 }
 
-/// Returns a member without which no keyspace of a database can be created now.
-pub(crate) fn member_down(view: &View) -> Option<NodeId> {
-    let mut members = view.current.members().iter().map(|member| member.id);
-    members.find(|id| *id != view.me && !view.live.contains(id))
+/// Returns the members that are down, if the keyspace cannot be created without them.
+pub(crate) fn blocked_by(base: &Base, metadata: &Metadata, keyspace: &Keyspace) -> Vec<NodeId> {
+    let live = reachable(base);
+    let missing = Attendance::now(base, metadata).missing(keyspace, |node| live.contains(&node));
+    missing.awaited
 }
 
 /// Creates the keyspace, and returns the error for the write that needs it: usually that it must be
 /// sent again.
-pub(crate) async fn create(base: &Base, metadata: &Metadata, keyspace: &str) -> Error {
+pub(crate) async fn create(base: &Base, metadata: &Metadata, present: &Keyspace) -> Error {
+    let keyspace = present.as_str();
     let Ok(mut refused) = metadata.first_use.try_lock() else {
         return Error::KeyspacePending;
     };
@@ -88,9 +92,11 @@ pub(crate) async fn create(base: &Base, metadata: &Metadata, keyspace: &str) -> 
         kind: ErrorKind::NotApplied,
         message: format!("the keyspace {keyspace} cannot be created now: {cause}"),
     };
-    // A creation would stay pending until that member returns, and refuse even reads meanwhile.
-    if let Some(down) = member_down(&base.cluster.view()) {
-        return failed(format!("that needs all members, and {down} is down"));
+    // A creation would stay pending until they return, and refuse even reads meanwhile.
+    let down = blocked_by(base, metadata, present);
+    if !down.is_empty() {
+        let names = base.cluster.names(down);
+        return failed(format!("too many members are down; start {names}"));
     }
 
     let name = KeyspaceSettings::name_of(keyspace);

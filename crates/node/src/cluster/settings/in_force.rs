@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::added::ABSENT_MEMBERS;
+use super::late_keys;
 use super::names::{Name, ON};
 use super::tokens::ClusterTokens;
 use crate::base::keyspaces::{Defined, Keyspaces};
@@ -177,8 +178,9 @@ impl InForce {
 
     /// Updates the table of keyspaces and their quotas, and wakes the workers that follow them.
     pub(super) fn define(&self, update: TableUpdate) {
-        let has_quota =
-            |defined: &Defined| defined.settings.as_ref().is_some_and(Quotas::are_needed);
+        let is_metered = |defined: &Defined| {
+            defined.keeps_late_keys || defined.settings.as_ref().is_some_and(Quotas::are_needed)
+        };
         let mut changes_quotas = update.is_all;
 
         self.keyspaces.change(|table| {
@@ -186,18 +188,18 @@ impl InForce {
                 table.by_name.clear();
             }
             for defined in update.changed {
-                changes_quotas |= has_quota(&defined);
+                changes_quotas |= is_metered(&defined);
                 let before = table
                     .by_name
                     .insert(defined.keyspace.as_str().into(), defined.into());
-                changes_quotas |= before.is_some_and(|before| has_quota(&before));
+                changes_quotas |= before.is_some_and(|before| is_metered(&before));
             }
             table.is_known = update.is_known;
             table.requires_creation = update.requires_creation;
         });
 
         if changes_quotas {
-            self.quotas.apply(self.keyspaces.table().created());
+            self.quotas.apply(&self.keyspaces.table());
         }
         self.create_now.notify_one();
         self.purge_now.notify_one();
@@ -239,7 +241,7 @@ impl InForce {
 
 /// Returns the settings in the entry of a keyspace; those of a dropped one only tell its kind.
 pub(super) fn settings_in(entry: &Entry) -> Option<KeyspaceSettings> {
-    entry.value.as_ref()?.parse().ok()
+    late_keys::unmarked(entry)?.parse().ok()
 }
 
 fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
@@ -247,5 +249,6 @@ fn defined_by(name: &str, entry: &Entry) -> Option<Defined> {
         keyspace: Keyspace::new(name).ok()?.in_incarnation(entry.rank),
         settings: settings_in(entry).filter(|settings| settings.dropped.is_none()),
         version: entry.version,
+        keeps_late_keys: late_keys::is_marked(entry),
     })
 }

@@ -14,6 +14,8 @@ pub(super) enum KeyspaceCommand<'a> {
     Update(&'a str),
     Drop,
     Clear,
+    /// Deletes the late keys.
+    Discard,
 }
 
 impl<'a> KeyspaceCommand<'a> {
@@ -21,9 +23,10 @@ impl<'a> KeyspaceCommand<'a> {
         match value.map(|value| value.split_once(' ').unwrap_or((value, ""))) {
             Some(("create", settings)) => Self::Create(settings),
             Some(("update", settings)) => Self::Update(settings),
-            // Any other spelling of these two would pass the check of roles as a lesser command.
+            // Any other spelling of these would pass the check of roles as a lesser command.
             _ if value == Some(KeyspaceSettings::DROP) => Self::Drop,
             _ if value == Some("clear") => Self::Clear,
+            _ if value == Some("discard") => Self::Discard,
             _ => Self::Set(value),
         }
     }
@@ -62,6 +65,7 @@ impl<'a> KeyspaceCommand<'a> {
             (Self::Create(settings), _) => Ok(Some(settings.to_owned())),
             (Self::Set(settings), _) => Ok(settings.map(str::to_owned)),
             (Self::Drop, _) => Ok(Some(KeyspaceSettings::DROP.to_owned())),
+            (Self::Discard, _) => refused("keeps no late keys"),
             (Self::Clear, _) => refused("cannot be cleared before `dynamokv settings catalog=on`"),
         }
     }

@@ -13,6 +13,7 @@
 //! All that serves a cluster without the catalog is in [`gossiped`].
 
 pub(crate) mod added;
+pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
 mod features;
@@ -20,6 +21,7 @@ pub(crate) mod first_use;
 pub(crate) mod gossiped;
 mod in_force;
 mod keyspace_command;
+pub(crate) mod late_keys;
 pub(crate) mod names;
 mod origin;
 pub(crate) mod rules;
@@ -28,12 +30,14 @@ pub(crate) mod tokens;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
 use parking_lot::Mutex;
 
+use self::attendance::Attendance;
 use self::features::Rollout;
 use self::in_force::InForce;
 use crate::Error;
@@ -55,6 +59,8 @@ pub(crate) struct Metadata {
     pub(crate) creations: Mutex<CreationProgress>,
     /// Whether this node has asked the other members for changes since its start.
     has_asked: Mutex<bool>,
+    /// Whether this node has not fetched the catalog since it was last cut off.
+    was_cut_off: AtomicBool,
     gossiped: gossiped::State,
     first_use: first_use::Attempts,
 }
@@ -95,6 +101,7 @@ impl Metadata {
             catalog: Catalog::open(Arc::clone(store), !base.config.require_catch_up, observer)?,
             creations: Mutex::default(),
             has_asked: Mutex::default(),
+            was_cut_off: AtomicBool::default(),
             gossiped: gossiped::State::default(),
             first_use: first_use::Attempts::default(),
         };
@@ -121,19 +128,34 @@ impl Metadata {
     }
 
     /// Returns the members that the creation of a keyspace waits for.
-    pub(crate) fn creation_waits_for(&self, keyspace: &str) -> Vec<NodeId> {
-        let creations = self.creations.lock();
-        creations
-            .waits_for
-            .get(keyspace)
-            .cloned()
-            .unwrap_or_default()
+    pub(crate) fn creation_waits_for(&self, base: &Base, keyspace: &str) -> Vec<NodeId> {
+        let table = base.keyspaces.table();
+        let awaited = self.creations.lock().waits_for.get(keyspace).cloned();
+        let Some((defined, awaited)) = table.by_name.get(keyspace).zip(awaited) else {
+            return Vec::new();
+        };
+
+        // The next step may skip a member that has gone down since the last one.
+        let is_done = |node| !awaited.contains(&node);
+        Attendance::now(base, self)
+            .missing(&defined.keyspace, is_done)
+            .awaited
+    }
+
+    /// Returns whether the other members may have keyspaces that this node lacks. O(members).
+    pub(crate) fn may_be_outdated(&self, base: &Base) -> bool {
+        self.was_cut_off.load(Ordering::Acquire) || attendance::is_cut_off(base)
     }
 
     /// Fetches the catalog of all members that can be reached. Returns whether this node then has
     /// every confirmed entry.
     pub(crate) async fn fetch_catalog(&self, base: &Base) -> bool {
-        self.gossiped(base).is_in_use() || fetch::catch_up(base, &self.catalog).await
+        let is_complete =
+            self.gossiped(base).is_in_use() || fetch::catch_up(base, &self.catalog).await;
+        if is_complete {
+            self.was_cut_off.store(false, Ordering::Release);
+        }
+        is_complete
     }
 
     /// Returns the proposer for a command, once this node knows the settings of its cluster.
@@ -155,6 +177,15 @@ impl Metadata {
             return Err(AdminError::Precondition(reason.to_owned()));
         }
         Ok(proposer)
+    }
+
+    /// Notes that this node is cut off, and fetches the catalog when that has ended.
+    async fn follow_isolation(&self, base: &Base) {
+        if attendance::is_cut_off(base) {
+            self.was_cut_off.store(true, Ordering::Release);
+        } else if self.was_cut_off.load(Ordering::Acquire) {
+            self.fetch_catalog(base).await;
+        }
     }
 
     /// Marks the tokens as current once this node has a copy of them and has asked for changes.
@@ -196,10 +227,11 @@ pub(crate) async fn run(base: &Base, metadata: &Metadata, worker: &Worker) -> En
             catch_up(base, metadata).await?;
         }
         metadata.review_tokens(base, false);
+        metadata.follow_isolation(base).await;
 
         rollout.step(base, metadata, worker).await;
 
-        let pause = if base.keyspaces.is_known() {
+        let pause = if base.keyspaces.is_known() && !metadata.may_be_outdated(base) {
             LOOK_EVERY
         } else {
             base.config.gossip_interval()

@@ -11,6 +11,7 @@ use dynamokv_storage::Keyspace;
 
 use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
+use super::late_keys;
 use super::names::{DENIED, Name, REVOKED};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
@@ -114,13 +115,22 @@ fn next_keyspace(
         gossip.with(|gossip| checked_value(gossip, keyspaces, assumed, Change { name, value }))
     };
 
+    let keeps_late_keys = late_keys::is_marked(entry);
+    let unmarked = late_keys::unmarked(entry).map(str::to_owned);
+    if command == KeyspaceCommand::Discard && keeps_late_keys {
+        return Ok(Some(Next {
+            rank: entry.rank,
+            value: unmarked,
+        }));
+    }
+
     if command.ends_incarnation() {
         check(Some(KeyspaceSettings::DROP))?;
         let incarnation = entry.rank + 1;
         if command == KeyspaceCommand::Clear {
             return Ok(Some(Next {
                 rank: incarnation,
-                value: entry.value.clone(),
+                value: unmarked,
             }));
         }
 
@@ -147,7 +157,7 @@ fn next_keyspace(
     }
     Ok(Some(Next {
         rank: entry.rank,
-        value,
+        value: value.map(|settings| late_keys::marked_if(keeps_late_keys, settings)),
     }))
 }
 

@@ -202,6 +202,13 @@ kinds! {
     Worker "worker" Observed after 3:
         "a background worker fails repeatedly"
         => "`dynamokv workers` shows its errors; it is tried again automatically"
+    Creation "creation" Observed after 3:
+        "a keyspace is being created, and refuses requests until more members are up"
+        => "start them, or cancel the creation with `dynamokv keyspace drop`"
+    LateKeys "late-keys" Observed after 0:
+        "a member that was away has brought keys from before their keyspace was created"
+        => "clients do not see them: save them with `dynamokv export --late-keys -k NAME`, then \
+         run `dynamokv keyspace discard NAME`"
     CatalogRoom "catalog-room" Observed after 0:
         "the catalog is nearly full"
         => "drop keyspaces or revoke tokens that are not needed"

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynamokv_api::{Caller, Failure, ListKeys, Request};
+use dynamokv_api::{Caller, Failure, ListKeys, Reason, Request};
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ErrorKind, GetRequest, Options};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::resume_after;
@@ -21,6 +21,7 @@ use super::gather::gather;
 use super::scan::{Filter, Scan};
 use super::{REGISTERS_AT_ONCE, TIMEOUT, authorize_all};
 use crate::base::keyspaces;
+use crate::cluster::settings::late_keys;
 use crate::registers;
 use crate::repair::expiry;
 use crate::requests::Gate;
@@ -58,6 +59,14 @@ impl Gate {
         caller: &dyn Caller,
         mut request: pb::ReadRecordsRequest,
     ) -> Result<pb::ReadRecordsResponse, Failure> {
+        let mut late_of = None;
+        if let [only] = request.keyspaces.as_mut_slice()
+            && let Some(name) = only.strip_prefix(late_keys::PREFIX)
+        {
+            late_of = Some(Keyspace::new(name)?);
+            *only = name.to_owned();
+        }
+
         if request.keyspaces.is_empty() {
             authorize_all(caller)?;
         }
@@ -82,6 +91,9 @@ impl Gate {
         let reading = Reading {
             core: &self.core,
             named: named.collect::<Result<_, _>>()?,
+            late: late_of
+                .map(|named| self.late_incarnation(&named))
+                .transpose()?,
             filter: Filter {
                 keyspaces: request.keyspaces,
                 prefix: request.prefix,
@@ -102,6 +114,18 @@ impl Gate {
             let mut failure = error.into();
             self.name_nodes(&mut failure);
             failure
+        })
+    }
+
+    /// Returns the incarnation that has the late keys of a keyspace.
+    fn late_incarnation(&self, named: &Keyspace) -> Result<Keyspace, Failure> {
+        let table = self.core.keyspaces.table();
+        let defined = table.by_name.get(named.as_str());
+        defined.and_then(|defined| defined.late()).ok_or_else(|| {
+            let message = format!(
+                "keyspace \"{named}\" keeps no late keys; `dynamokv status` names those that have some"
+            );
+            Failure::new(ErrorKind::Precondition, Reason::Other, message)
         })
     }
 }
@@ -125,6 +149,8 @@ fn shard(request: &pb::ReadRecordsRequest) -> Result<TokenRange, Failure> {
 struct Reading<'a> {
     core: &'a DataPath,
     named: Vec<Keyspace>,
+    /// The incarnation of late keys that is read in place of the present one.
+    late: Option<Keyspace>,
     filter: Filter,
     tokens: TokenRange,
     quorum: Option<usize>,
@@ -213,8 +239,11 @@ impl Reading<'_> {
         let copies = gathered.page.into_entries();
         let present = copies.into_iter().filter_map(|(key, states)| {
             let (age, settings) = self.core.keyspaces.find(key.keyspace());
-            let is_present = age.is_eq() && settings.linearizable == at.is_linearizable;
-            is_present.then_some((key, settings, states))
+            let is_wanted = match &self.late {
+                Some(late) => key.keyspace() == late,
+                None => age.is_eq() && settings.linearizable == at.is_linearizable,
+            };
+            is_wanted.then_some((key, settings, states))
         });
         let present: Vec<_> = present.collect();
         let end = if at.is_linearizable {
@@ -251,6 +280,9 @@ impl Reading<'_> {
     /// Returns whether a wanted keyspace may be of this kind.
     fn has_kind(&self, is_linearizable: bool) -> bool {
         let keyspaces = &self.core.keyspaces;
+        if self.late.is_some() {
+            return !is_linearizable;
+        }
         if self.named.is_empty() {
             return !is_linearizable || keyspaces.has_linearizable();
         }

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use dynamokv_gossip::{ClusterSettings, Definition, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::{AdminError, pb};
+use dynamokv_storage::Keyspace;
 
 use super::admin_format::names;
 use crate::cluster::settings::added::ADDED;
 use crate::cluster::settings::names::{DENIED, Name};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{COMMAND_WAIT, commands};
+use crate::cluster::settings::{COMMAND_WAIT, commands, late_keys};
 use crate::requests::data_path::DataPath;
 
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -77,21 +78,21 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         let name = keyspace.as_str();
         let waits_for = match metadata.gossiped(core).waits_for(name, of) {
             Some(members) => members,
-            None if of.pending => metadata.creation_waits_for(name),
+            None if of.pending => metadata.creation_waits_for(core, name),
             None => Vec::new(),
         };
-        let usage = metadata.quotas.usage(keyspace);
-        settings.push(pb::ClusterSetting {
+        let meaning = "settings of a keyspace: see `dynamokv keyspace`";
+        let setting = pb::ClusterSetting {
             unaware: names(waits_for),
-            incarnation: keyspace.incarnation(),
-            keys: usage.map(|usage| usage.keys.unsigned_abs()),
-            bytes: usage.map(|usage| usage.bytes.unsigned_abs()),
-            ..set(
-                Name::Keyspace(name),
-                of,
-                "settings of a keyspace: see `dynamokv keyspace`",
-            )
-        });
+            ..set(Name::Keyspace(name), of, meaning)
+        };
+        settings.push(with_usage(core, keyspace, setting));
+    }
+
+    for late in table.late().filter(|late| is_wanted(late.as_str())) {
+        let name = format!("{}{late}", late_keys::PREFIX);
+        let meaning = "keys of members that were away: see `dynamokv keyspace discard`";
+        settings.push(with_usage(core, &late, set(name, "kept", meaning)));
     }
 
     let denied = metadata.denied();
@@ -112,6 +113,21 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         settings,
         lacking: Vec::new(),
         waits_for: names(metadata.catalog.waits_for()),
+    }
+}
+
+/// Adds the number of an incarnation, and its size if that is counted.
+fn with_usage(
+    core: &DataPath,
+    keyspace: &Keyspace,
+    setting: pb::ClusterSetting,
+) -> pb::ClusterSetting {
+    let usage = core.metadata.quotas.usage(keyspace);
+    pb::ClusterSetting {
+        incarnation: keyspace.incarnation(),
+        keys: usage.map(|usage| usage.keys.unsigned_abs()),
+        bytes: usage.map(|usage| usage.bytes.unsigned_abs()),
+        ..setting
     }
 }
 

@@ -61,7 +61,7 @@ impl MonitorService for Services {
         let mut keyspaces: BTreeMap<_, _> = rates.into_iter().map(of_rate).collect();
 
         for (keyspace, usage) in counted.keyspaces {
-            if usage.keys > 0 && !self.core.keyspaces.has_ended(&keyspace) {
+            if usage.keys > 0 && !self.core.keyspaces.is_superseded(&keyspace) {
                 let shown = keyspaces.entry(keyspace.as_str().to_owned()).or_default();
                 shown.keys = usage.keys.unsigned_abs();
                 shown.bytes = usage.bytes.unsigned_abs();
@@ -126,7 +126,7 @@ impl Services {
     /// Returns the largest keys, the largest first.
     pub(crate) fn largest(&self) -> Vec<pb::RankedKey> {
         let all = self.core.metadata.quotas.largest.all().into_iter();
-        let present = all.filter(|(key, _)| !self.core.keyspaces.has_ended(key.keyspace()));
+        let present = all.filter(|(key, _)| !self.core.keyspaces.is_superseded(key.keyspace()));
         let ranked = present.map(|(key, bytes)| pb::RankedKey {
             keyspace: key.keyspace().as_str().to_owned(),
             key: key.key().clone(),

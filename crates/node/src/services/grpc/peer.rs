@@ -313,10 +313,21 @@ impl Services {
     }
 
     fn read(&self, read: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
-        if !read.as_fallback || self.core.keyspaces.has_ended(read.key.keyspace()) {
+        if !read.as_fallback || !self.may_stand_in(&read.key) {
             self.check_ordinary(&read.key)?;
         }
         self.core.replica.read(read)
+    }
+
+    /// Returns whether this node answers a read as a stand-in. For a late key only owners do, which
+    /// the repair of damage asks in this way. Others would help an outdated coordinator to a quorum.
+    fn may_stand_in(&self, key: &ObjectKey) -> bool {
+        let core = &self.core;
+        if !core.keyspaces.is_superseded(key.keyspace()) {
+            return true;
+        }
+        !core.keyspaces.has_ended(key.keyspace())
+            && core.cluster.view().stores(core.me, key.token())
     }
 
     /// Refuses a coordinator that does not know yet that the keyspace is linearizable, or has another

@@ -7,6 +7,7 @@
 
 pub(crate) mod certificate;
 pub(crate) mod file_descriptors;
+mod keyspaces;
 pub(crate) mod losses;
 mod redis;
 pub(crate) mod store_probe;
@@ -123,6 +124,7 @@ pub(crate) fn check(health: &HealthChecks) {
     losses::check(health, &view);
     counts(health, &view);
     room(health);
+    keyspaces::check(health, &view);
     redis::check(health);
     let problems = &health.problems;
     if let Some(memory) = health.memory.get() {

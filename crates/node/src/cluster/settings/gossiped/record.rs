@@ -116,6 +116,7 @@ fn apply(base: &Base, metadata: &Metadata, record: &ClusterSettings) {
             keyspace: Keyspace::new(&name).ok()?,
             settings: Some(settings),
             version: 0,
+            keeps_late_keys: false,
         })
     });
     metadata.define(TableUpdate {

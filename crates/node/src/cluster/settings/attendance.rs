@@ -1,0 +1,112 @@
+//! Which members take part in the creation of a keyspace, and which it goes on without.
+//!
+//! Fewer than W members can be skipped. A write with W copies then has one on another member, which
+//! finds it; and those that are skipped cannot acknowledge such a write among themselves.
+
+use std::collections::BTreeSet;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_coordinator::quorum::PeerHealth;
+use dynamokv_gossip::{ClusterFacts, Status};
+use dynamokv_ring::NodeId;
+use dynamokv_storage::Keyspace;
+
+use super::Metadata;
+use crate::base::Base;
+use crate::cluster::catalog::reachable;
+
+/// The members as this node sees them at one moment.
+pub(crate) struct Attendance {
+    /// The members of both rings, and the live nodes that have left but may still deliver keys.
+    members: BTreeSet<NodeId>,
+    /// The nodes that are not away: neither down, nor failing their probes.
+    pub(crate) present: BTreeSet<NodeId>,
+    /// Whether a node that leaves or is removed may return with keys. It is never awaited.
+    has_lost_holder: bool,
+    allows_absence: bool,
+    write_quorum: usize,
+}
+
+/// The members that have not taken a step.
+pub(crate) struct Missing {
+    pub(crate) awaited: Vec<NodeId>,
+    /// Whether further nodes are missing, but not awaited.
+    pub(crate) skips_any: bool,
+}
+
+impl Attendance {
+    /// O(members).
+    pub(crate) fn now(base: &Base, metadata: &Metadata) -> Self {
+        let allows_absence = metadata.allows_absent_members();
+        let mut present = reachable(base);
+        if allows_absence {
+            present.retain(|node| {
+                let health = base.cluster.breakers.health(*node);
+                !matches!(health, PeerHealth::Impaired | PeerHealth::Unreachable)
+            });
+        }
+
+        base.cluster.gossip().with(|gossip| {
+            let mut members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
+            let leaving: BTreeSet<NodeId> = gossip
+                .members()
+                .filter(|state| state.profile.status == Status::Leaving)
+                .map(|state| state.id)
+                .collect();
+            members.extend(leaving.intersection(&present));
+
+            let removes_any = gossip
+                .open_change()
+                .is_some_and(|open| !open.removing.is_empty());
+            Self {
+                has_lost_holder: allows_absence && (removes_any || !leaving.is_subset(&members)),
+                members,
+                present,
+                allows_absence,
+                write_quorum: base.write_quorum().get(),
+            }
+        })
+    }
+
+    /// Returns whether no node is away.
+    pub(crate) fn is_full(&self) -> bool {
+        !self.has_lost_holder && self.members.is_subset(&self.present)
+    }
+
+    /// Returns the members for which `is_done` does not hold.
+    pub(crate) fn missing(&self, keyspace: &Keyspace, is_done: impl Fn(NodeId) -> bool) -> Missing {
+        let members = self.members.iter().copied();
+        let mut awaited: Vec<NodeId> = members.filter(|node| !is_done(*node)).collect();
+        let away = awaited.iter().filter(|node| !self.present.contains(node));
+
+        // Without the switch, the keys of a skipped member are discarded. That is acceptable only
+        // for a name that an operator has emptied before.
+        let may_skip = self.allows_absence || keyspace.incarnation() > 0;
+        let skips_members = may_skip && (1..self.write_quorum).contains(&away.count());
+        if skips_members {
+            awaited.retain(|node| self.present.contains(node));
+        }
+
+        Missing {
+            awaited,
+            skips_any: skips_members || self.has_lost_holder,
+        }
+    }
+}
+
+/// Returns whether this node hears so few members that a keyspace may have been created without
+/// it. O(members).
+pub(super) fn is_cut_off(base: &Base) -> bool {
+    let view = base.cluster.view();
+    let members = view.current.members();
+    let heard = base.cluster.gossip().with(|gossip| {
+        members
+            .iter()
+            .filter(|member| gossip.is_live(member.id))
+            .count()
+    });
+
+    // With W = 1 no member is skipped, but a node that is alone may run on an old disk.
+    let enough = base.write_quorum().get().max(2);
+    heard < enough.min(members.len())
+}
