@@ -66,6 +66,8 @@ async fn step(
         .expired(now_ms, from.as_ref(), PAGE_ITEMS, is_wanted)?;
     *after = next;
     due.retain(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
+    // Late keys take no deletes, and must not slow the worker down as failures do.
+    due.retain(|expired| !base.keyspaces.is_superseded(expired.key.keyspace()));
     let overdue = due
         .first()
         .map(|first| Duration::from_millis(now_ms - first.expires_ms));
