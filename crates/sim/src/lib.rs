@@ -22,6 +22,7 @@ mod applications;
 mod backups;
 mod conditions;
 mod courier;
+mod creations;
 pub mod dice;
 pub mod disk;
 mod down;

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::admin::create;
 use crate::applications::{APPLICATIONS, Applications};
+use crate::creations::Creations;
 use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
 use crate::expiry::Expiring;
@@ -80,6 +81,7 @@ struct Beside {
     expiring: Expiring,
     dropping: Dropping,
     incarnations: Incarnations,
+    creations: Creations,
     last_writer: LastWriter,
     orders: Orders,
     ranges: Ranges,
@@ -96,6 +98,7 @@ async fn play(world: &Arc<World>) -> Report {
                 expiring: Expiring::new(world),
                 dropping: Dropping::new(world),
                 incarnations: Incarnations::new(world),
+                creations: Creations::new(world),
                 orders: Orders::new(world),
                 ranges: Ranges::new(world),
                 registers: Registers::new(world.record(), Arc::clone(world) as _, create).await,
@@ -195,6 +198,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.dropping.work() => {}
         () = beside.registers.work(Phone::new(Arc::clone(world), registers::CLIENT)) => {}
         () = beside.incarnations.work() => {}
+        () = beside.creations.work() => {}
         () = beside.orders.work() => {}
         () = beside.ranges.work() => {}
         () = beside.last_writer.work() => {}
@@ -229,6 +233,7 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     beside.registers.end(phone, world.occupied()).await;
     beside.orders.end().await;
     beside.incarnations.end().await;
+    beside.creations.end().await;
     beside.ranges.end().await;
     beside.last_writer.end().await;
 
