@@ -129,7 +129,8 @@ class Check:
 
 def read_table() -> dict[str, dict[str, str]]:
     """Returns the cells by call and fault."""
-    lines = PAGE.read_text().replace("`", "").splitlines()
+    first_section = PAGE.read_text().split("\n## ")[1]
+    lines = first_section.replace("`", "").splitlines()
     head, *rows = [
         line.strip("| ").split(" | ") for line in lines if line.startswith("| ")
     ]
