@@ -182,7 +182,7 @@ async fn change(args: &KeyspaceArgs, change: Change) -> Result<Keyspaces> {
     if before.is_none() && after.needs_new_keyspace() {
         if late_keys::of(&answer, &args.name).is_some() {
             note(
-                "warning: if a member that is away has keys of this name, `dynamokv status` reports them on its return",
+                "warning: if a member that is away has keys of this name, `dynamokv status` reports them on its return, unless it has also missed a drop or clear",
             );
         } else if !answer.lacking.is_empty() {
             note("warning: keys of this name that only such a member has are discarded");
