@@ -1,6 +1,7 @@
 //! Connections to the admin service of nodes.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::future::Future;
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
@@ -11,11 +12,12 @@ use dynamokv_rpc::host_port;
 use dynamokv_rpc::operator::{Link, fail_over};
 use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::keyspaces_client::KeyspacesClient;
+use dynamokv_rpc::pb::monitor_client::MonitorClient;
 use dynamokv_rpc::pb::workers_client::WorkersClient;
 use dynamokv_rpc::pb::{
-    CountKeyspacesRequest, KeyLocator, ListWorkersRequest, Member, MembersRequest, NodeStatus,
-    RingRequest, RingResponse, SettingsRequest, SettingsResponse, StatusRequest, StatusResponse,
-    WorkerStatus,
+    CountKeyspacesRequest, IdentifyRequest, KeyLocator, ListWorkersRequest, Member, MembersRequest,
+    NodeStatus, RingRequest, RingResponse, SettingsRequest, SettingsResponse, StatusRequest,
+    StatusResponse, WorkerStatus,
 };
 use dynamokv_settings::items;
 use futures_util::future::join_all;
@@ -111,14 +113,37 @@ impl Connect {
 
     /// Connects to the admin service of the first node that answers.
     pub(crate) async fn admin(&self) -> Result<Admin> {
+        self.admin_among(self.nodes().cloned().collect()).await
+    }
+
+    /// As [`admin`](Self::admin), for other addresses.
+    pub(crate) async fn admin_among(&self, addresses: Vec<String>) -> Result<Admin> {
         self.security()?;
 
+        let has_choice = addresses.len() > 1;
         let attempt = |address: String| async move {
-            let admin = self.admin_of(&address).await;
-            admin.map_err(|reason| format!("cannot connect to {address}: {reason}"))
+            let unreached = |reason| format!("cannot connect to {address}: {reason}");
+            let admin = self.admin_of(&address).await.map_err(unreached)?;
+            if has_choice {
+                admin.probe().await.map_err(unreached)?;
+            }
+            Ok::<_, String>(admin)
         };
-        let admin = fail_over(self.nodes().cloned().collect(), attempt).await;
+
+        let admin = fail_over(addresses, attempt).await;
         admin.map_err(|failures| Error::NotDone(failures.join("; ")).with_hint(NO_NODE))
+    }
+
+    /// Connects to the node that a command changes: the one that `target` names, or else that at the
+    /// first address. No other node may leave because that one is slow.
+    pub(crate) async fn admin_to_change(&self, target: Option<&str>) -> Result<Admin> {
+        match target {
+            Some(_) => self.admin_named(target).await,
+            None => {
+                self.admin_among(self.nodes().take(1).cloned().collect())
+                    .await
+            }
+        }
     }
 
     /// Connects to the member that `target` [names](find), or else to the first node that answers.
@@ -261,6 +286,18 @@ impl Admin {
             call(client, request)
         };
         self.link.call(message, self.timeout, method).await
+    }
+
+    /// Checks that the node answers, if only with a refusal. The operating system accepts
+    /// connections for a frozen process too.
+    async fn probe(&self) -> Result<(), String> {
+        let call = async |channel, request| MonitorClient::new(channel).identify(request).await;
+        match self.link.call(IdentifyRequest {}, self.timeout, call).await {
+            Err(status) if status.code() == Code::DeadlineExceeded || status.source().is_some() => {
+                Err(status.message().to_owned())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fetches the state of the node.

@@ -249,9 +249,15 @@ impl RetryState {
         self.in_flight = self.in_flight.saturating_sub(1);
         let cause = failed.cause;
         self.uncertain |= self.kind != Kind::Read && retry(cause) == Retry::IfIdempotent;
-        // What a node has said tells more than that another one was not reached.
-        let has_answer = |last: &AttemptError| matches!(last.cause, Cause::Said(_));
-        if cause != Cause::NotSent || !self.last.as_ref().is_some_and(has_answer) {
+
+        // What a node has said tells more than that another one was not reached. The owners that a
+        // read lacks also tell more than an attempt that the deadline may have cut short.
+        let tells_more = |last: &AttemptError| match cause {
+            Cause::NotSent => matches!(last.cause, Cause::Said(_)),
+            Cause::Lost => self.kind == Kind::Read && last.failure.reason == Reason::Unreadable,
+            Cause::Said(_) => false,
+        };
+        if !self.last.as_ref().is_some_and(tells_more) {
             self.last = Some(failed);
         }
         let next = match after(self.kind, cause) {

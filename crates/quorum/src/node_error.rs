@@ -11,6 +11,14 @@ use crate::error::list;
 use crate::present_version::PRESENT;
 use crate::{Answer, ErrorKind, QuorumError, Refusal};
 
+/// Returns the advice for a field that linearizable keyspaces do not support.
+fn instead_of(field: &str) -> &'static str {
+    match field {
+        "item" | "items" | "range" => "keep items in a keyspace of another kind",
+        _ => "leave it out",
+    }
+}
+
 /// Why a DynamoKV node did not carry out a request, and whether it may have had an effect.
 ///
 /// Other programs need only [`QuorumError`], which converts into this.
@@ -156,7 +164,10 @@ pub enum Error {
     )]
     NotLinearizable,
     /// The request has a field that linearizable keyspaces do not support. Nothing was done.
-    #[error("{field}: not possible in a linearizable keyspace; leave it out")]
+    #[error(
+        "{field}: not possible in a linearizable keyspace; {}",
+        instead_of(field)
+    )]
     Linearizable {
         /// The field.
         field: &'static str,

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use crate::{Degrade, QuorumMode};
 
+/// The timers of tokio have this resolution.
+const TICK_MIN: Duration = Duration::from_millis(1);
+
 /// Defaults of requests, and limits of a coordinator. Change the fields of `Config::default()`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -49,6 +52,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns the time between two looks at slow nodes. It is never zero, or a request would spin.
+    pub(crate) fn tick(&self) -> Duration {
+        self.slow_after.max(TICK_MIN)
+    }
+
     /// Returns the least time that replicas get for their copies, however soon the caller gives up.
     pub(crate) fn copy_timeout_min(&self) -> Duration {
         self.slow_after.saturating_mul(2).min(self.timeout)

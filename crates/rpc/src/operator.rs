@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use dynamokv_proto::{AddressError, endpoint};
 use dynamokv_security::{Access, ClientSecurity};
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, TimeoutExpired};
 
 /// A node that is silent for this time while a response is awaited is probed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// After this time without an answer, the next address is tried as well.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 /// A connection to all services of one node, with the identity of the tool. Clones share it.
 #[derive(Debug, Clone)]
@@ -76,12 +80,15 @@ impl Link {
         };
 
         request.set_timeout(timeout);
-        let Ok(answer) = tokio::time::timeout(timeout, method(self.channel(), request)).await
-        else {
-            let message = format!("no answer within {} ms", timeout.as_millis());
-            return Err(Status::deadline_exceeded(message));
-        };
-        Ok(answer?.into_inner())
+        match tokio::time::timeout(timeout, method(self.channel(), request)).await {
+            Ok(Ok(answer)) => Ok(answer.into_inner()),
+            // The channel has a timer too, and either may end first.
+            Ok(Err(status)) if status.message() != TimeoutExpired(()).to_string() => Err(status),
+            _ => {
+                let message = format!("no answer within {} ms", timeout.as_millis());
+                Err(Status::deadline_exceeded(message))
+            }
+        }
     }
 }
 
@@ -139,7 +146,8 @@ impl Links {
     }
 }
 
-/// Tries one address after another, and returns the first success.
+/// Tries one address after another, and returns the first success. A slow attempt goes on beside
+/// the next one, so attempts must change nothing.
 ///
 /// # Errors
 /// The failure of each address, in their order.
@@ -150,14 +158,22 @@ pub async fn fail_over<A, E, F>(
 where
     F: Future<Output = Result<A, E>>,
 {
-    let mut failures = Vec::new();
-    for address in addresses {
-        match attempt(address).await {
-            Ok(answer) => return Ok(answer),
-            Err(failure) => failures.push(failure),
+    let mut untried = addresses.into_iter().enumerate();
+    let mut attempts = FuturesUnordered::new();
+    let mut failures = BTreeMap::new();
+
+    loop {
+        if let Some((index, address)) = untried.next() {
+            attempts.push(attempt(address).map(move |result| (index, result)));
+        }
+
+        match tokio::time::timeout(HEAD_START, attempts.next()).await {
+            Ok(Some((_, Ok(answer)))) => return Ok(answer),
+            Ok(Some((index, Err(failure)))) => drop(failures.insert(index, failure)),
+            Ok(None) => return Err(failures.into_values().collect()),
+            Err(_) => {}
         }
     }
-    Err(failures)
 }
 
 /// Returns the innermost cause of a failed connection: the error of the operating system, or of TLS.

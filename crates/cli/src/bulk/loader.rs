@@ -216,7 +216,9 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
         }
         match cause {
             None => return Ok(loaded),
-            Some(cause) if !retries.pause().await => return Err(Error::NotDone(cause)),
+            Some(cause) if !retries.pause(nodes, &cause).await => {
+                return Err(Error::NotDone(cause));
+            }
             Some(_) => {}
         }
     }

@@ -5,6 +5,7 @@ mod nodes;
 mod pace;
 mod pages;
 mod progress;
+mod waits;
 
 pub(crate) use loader::{Loaded, Loader, Method};
 pub(crate) use nodes::{Nodes, Services};

@@ -17,12 +17,16 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use super::waits::{QUIET, Waits};
 use crate::command::connected;
 use crate::error::{Error, Result};
 use crate::node::{Admin, Connect};
+use crate::output::Screen;
 
 /// A node tries each step of a request for 5 s, and a request has several.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
+/// Until then, a node that has not answered may itself be waiting for another one.
+const STEP_TIME: Duration = Duration::from_secs(7);
 /// A request is repeated for so long, in which the cluster notices a node that is down.
 const PATIENCE: Duration = Duration::from_secs(20);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -38,6 +42,7 @@ pub(crate) struct Nodes {
     connect: Connect,
     first: String,
     links: Links,
+    waits: Waits,
 }
 
 /// The services of one node.
@@ -58,7 +63,7 @@ impl Services {
 }
 
 impl Nodes {
-    pub(crate) async fn connect(connect: &Connect) -> Result<Arc<Self>> {
+    pub(crate) async fn connect(connect: &Connect, screen: &Screen) -> Result<Arc<Self>> {
         let topology = connected(connect).await?.topology();
         let admin = connect.admin().await?;
         Ok(Arc::new(Self {
@@ -67,6 +72,7 @@ impl Nodes {
             topology,
             connect: connect.clone(),
             links: Links::default(),
+            waits: Waits::new(screen),
         }))
     }
 
@@ -115,11 +121,15 @@ impl Nodes {
 
         loop {
             let address = self.choose(token);
-            let error = match self.links.get_or_open(address, self.open(address)).await {
-                Err(reason) => Error::NotDone(format!("cannot connect to {address}: {reason}")),
+            let silence = format!("{address} has not answered yet");
+            let link = self.links.get_or_open(address, self.open(address));
+
+            let error = match self.waits.during(link, QUIET, &silence).await {
+                Err(reason) => format!("cannot connect to {address}: {reason}"),
                 Ok(link) => {
                     let send = |channel, request| call(Services(channel), request);
-                    let status = match link.call(request.clone(), Some(timeout), send).await {
+                    let answer = link.call(request.clone(), Some(timeout), send);
+                    let status = match self.waits.during(answer, STEP_TIME, &silence).await {
                         Ok(answer) => return Ok(answer),
                         Err(status) => status,
                     };
@@ -128,16 +138,18 @@ impl Nodes {
                     if !may_pass(&status) {
                         return Err(error);
                     } else if failure_in(&status).is_some() {
-                        refusal = Some(Error::NotDone(error.to_string()));
+                        refusal = Some(error.to_string());
                     }
-                    Error::NotDone(error.to_string())
+                    error.to_string()
                 }
             };
 
             self.links.fail(address);
-            if !retries.pause().await {
-                // A node that works knows more than a connection that fails.
-                return Err(refusal.unwrap_or(error));
+
+            // A node that works knows more than a connection that fails.
+            let cause = refusal.clone().unwrap_or(error);
+            if !retries.pause(self, &cause).await {
+                return Err(Error::NotDone(cause));
             }
         }
     }
@@ -183,8 +195,12 @@ pub(super) struct Retries(Option<Instant>);
 
 impl Retries {
     /// Waits, the longer the longer the request has failed. Returns whether another attempt is due.
-    pub(super) async fn pause(&mut self) -> bool {
+    pub(super) async fn pause(&mut self, nodes: &Nodes, cause: &str) -> bool {
         let failing = self.0.get_or_insert_with(Instant::now).elapsed();
+        if (QUIET..PATIENCE).contains(&failing) {
+            nodes.waits.tell(cause).await;
+        }
+
         if failing < PATIENCE {
             sleep((failing / 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }

@@ -61,11 +61,16 @@ impl<'a> Pages<'a> {
             }
 
             let known = self.absent.lock().await.clone();
-            let mut new = page
+            let awaited = page
                 .absent
                 .iter()
-                .filter(|answer| !known.contains(&answer.node));
-            if new.all(|answer| answer.kind() == AnswerKind::Down) || !retries.pause().await {
+                .find(|answer| answer.kind() != AnswerKind::Down && !known.contains(&answer.node));
+            let Some(awaited) = awaited else {
+                break page;
+            };
+
+            let cause = format!("{} fails ({})", awaited.node, awaited.reason);
+            if !retries.pause(self.nodes, &cause).await {
                 break page;
             }
         };

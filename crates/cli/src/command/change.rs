@@ -18,7 +18,7 @@ use crate::output::{Format, Screen, View, note};
 use crate::view::{ClusterSettings, Ordered, Preview};
 
 pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin_named(args.target.as_deref()).await?;
+    let admin = args.connect.admin_to_change(args.target.as_deref()).await?;
     let members = admin.members().await?;
     let me = admin.own_member(&members).await?;
     let request = PreviewChangeRequest {
@@ -84,7 +84,7 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()> {
-    let admin = args.connect.admin_named(args.target.as_deref()).await?;
+    let admin = args.connect.admin_to_change(args.target.as_deref()).await?;
     let members = admin.members().await?;
     let subject = admin.own_member(&members).await?;
 
@@ -271,14 +271,11 @@ async fn observer(connect: &Connect, members: &[Member], going: &Member) -> Resu
     let staying = members
         .iter()
         .filter(|member| member.node != going.node && member.live && member.in_ring);
-    for member in staying {
-        if let Ok(admin) = connect.admin_of(&member.address).await {
-            return Ok(admin);
-        }
-    }
-    Err(Error::NotDone(
-        "no other member answers, so the change cannot be followed".to_owned(),
-    ))
+    let addresses = staying.map(|member| member.address.clone()).collect();
+
+    connect.admin_among(addresses).await.map_err(|_| {
+        Error::NotDone("no other member answers, so the change cannot be followed".to_owned())
+    })
 }
 
 async fn is_gone(admin: &Admin, subject: &Member) -> Result<bool> {

@@ -21,7 +21,7 @@ use crate::view::Exported;
 const BUFFER_BYTES: usize = 64 << 10;
 
 pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
-    let nodes = Nodes::connect(&args.connect).await?;
+    let nodes = Nodes::connect(&args.connect, screen).await?;
 
     let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
     let name = path.map_or("standard output".to_owned(), |path| {

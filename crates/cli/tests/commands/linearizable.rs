@@ -84,6 +84,21 @@ async fn a_write_is_applied_once_and_never_after_it_is_settled() {
     assert_eq!(run(&shell, "settle k").await.0, 2);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_option_is_to_be_left_out() {
+    let (_nodes, shell) = start().await;
+    for (args, advice) in [
+        (["range", "k"].as_slice(), "another kind"),
+        (&["keys", "--items"], "another kind"),
+        (&["get", "k", "--sort", "a"], "another kind"),
+        (&["get", "k", "--quorum", "1"], "leave it out"),
+    ] {
+        let output = shell.run(&[args, &["-k", "exact"]].concat()).await;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains(advice), "{args:?}: {error}");
+    }
+}
+
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_outcome_comes_with_the_command_that_settles_it() {

@@ -10,6 +10,7 @@ mod expiry;
 mod first_steps;
 #[cfg(target_os = "linux")]
 mod floods;
+mod frozen;
 mod items;
 mod keyspaces;
 mod linearizable;

@@ -360,3 +360,21 @@ fn the_error_has_the_answer_of_a_node_although_a_later_one_was_not_reached() {
     let error = operation.error().to_string();
     assert!(error.contains("no majority"), "{error}");
 }
+
+#[test]
+fn a_read_names_the_owners_that_it_lacks_although_its_last_attempt_timed_out() {
+    let config = ClientConfig::default();
+    let now = Instant::now();
+    let mut operation = RetryState::new((Kind::Read, 0), &config, now, config.timeout, None, 1);
+    let mut retries = Budget::new(0.0, 5);
+
+    let mut said = AttemptError::new(Cause::Said(ErrorKind::NotApplied), "n4 is down");
+    said.failure.reason = Reason::Unreadable;
+    for (node, failed) in [(1, said), (2, AttemptError::new(Cause::Lost, "no answer"))] {
+        operation.sent(NodeId(node));
+        operation.failed(NodeId(node), failed, now, &mut retries);
+    }
+
+    let error = operation.error().to_string();
+    assert!(error.contains("n4 is down"), "{error}");
+}

@@ -122,6 +122,36 @@ async fn a_failed_range_names_the_node_that_failed_whenever_its_time_ends() {
     }
 }
 
+/// A client that has stopped waiting can only blame the node that it has asked.
+#[tokio::test(start_paused = true)]
+async fn a_listing_names_the_absent_owners_within_its_timeout() {
+    let network = Network::with_majorities();
+    let nodes: [_; 5] = members(3, &network).await;
+    let killed = nodes[3].id();
+    let frozen = nodes[4].id();
+    network.apart.lock().insert(killed);
+    network
+        .delays
+        .lock()
+        .insert(frozen, Duration::from_secs(600));
+
+    for node in &nodes[..3] {
+        let began = Instant::now();
+        let error = list(node).await.unwrap_err().to_string();
+
+        assert!(
+            began.elapsed() < Duration::from_secs(2),
+            "{:?}",
+            began.elapsed()
+        );
+        assert!(error.contains(&format!("{killed} failed")), "{error}");
+        assert!(
+            error.contains(&format!("{frozen} had not answered")),
+            "{error}"
+        );
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_range_refuses_a_quorum_above_n() {
     let nodes = cluster(&Network::default(), 2).await;

@@ -30,9 +30,6 @@ use super::Shared;
 use super::verdicts::{VerdictSender, Verdicts};
 use crate::{DrainGuard, Hints, Membership, NodeId, ReplicaError, Transport, View};
 
-/// The timers of tokio have this resolution.
-const TICK_MIN: Duration = Duration::from_millis(1);
-
 /// Greatest initial capacity of a list of requests. In a large cluster a batch has many short
 /// lists, and room for the whole batch in each would be wasted.
 const LIST_CAPACITY_MAX: usize = 32;
@@ -412,7 +409,7 @@ where
             if now >= deadline {
                 slot.operation.on_deadline();
             } else if slot.operation.on_slow(slow_after) {
-                slot.alarm = deadline.min(now + slow_after.max(TICK_MIN));
+                slot.alarm = deadline.min(now + self.turn.shared.config.tick());
             } else {
                 slot.alarm = deadline;
             }

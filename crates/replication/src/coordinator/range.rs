@@ -126,7 +126,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                     asking.on_answer(&self.shared, node, answer);
                 }
                 Err(_) if slow < deadline => {
-                    slow += slow_after;
+                    slow += self.shared.config.tick();
                     self.shared.suspect(view, calls.nodes());
                     asking.on_slow(slow_after, deadline);
                 }

@@ -17,8 +17,8 @@ use super::Coordinator;
 use super::attempts::{Attempts, Miss, note_refusal};
 use super::calls::Calls;
 use crate::{
-    Answer, Hints, Membership, Options, QuorumError, ReplicaError, ScanAsk, Scanned, Transport,
-    View,
+    Answer, AnswerKind, Hints, Membership, Options, QuorumError, ReplicaError, ScanAsk, Scanned,
+    Transport, View,
 };
 
 /// What a [scan](Coordinator::scan) reads from each owner.
@@ -60,6 +60,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     /// Reads the partitions of some tokens from R owners each, with the limits, hedges and retries
     /// of a [`get`](Self::get). Stand-ins do not count, and nothing is repaired.
     ///
+    /// Owners that are down or avoided get only a quarter of the timeout, at least twice
+    /// [`slow_after`](crate::Config::slow_after). A caller that needs several scans for one request
+    /// then has time left to name them.
+    ///
     /// # Errors
     /// As for a `get` in the first partition.
     pub async fn scan<Q: Scan>(
@@ -68,20 +72,32 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         options: &Options,
         scan: &Q,
     ) -> Result<Scanned<Q::Answer>, QuorumError> {
+        let began = Instant::now();
         let (deadline, _permit) =
-            self.admit_read(&self.shared.membership.view(), Instant::now(), options)?;
+            self.admit_read(&self.shared.membership.view(), began, options)?;
         let mut attempts = Attempts::new(tokens.first, deadline);
+        let patience = ((deadline - began) / 4).max(self.shared.config.copy_timeout_min());
 
         loop {
             let (guard, view) = self.shared.begin();
             let quorum = self.attempt_quorum(&view, options);
             let leader = Q::OWN_FIRST.then_some(view.me);
             let op = ScanOp::new(self.owners(&view, tokens), quorum, leader);
-            let (scanned, refused_by) = self.run_scan(&view, op, scan, deadline).await;
+            let (scanned, refused_by) = self
+                .run_scan(&view, op, scan, began + patience, deadline)
+                .await;
             drop(guard);
 
+            let is_silent = |answer: &Answer| answer.kind == AnswerKind::Silent;
             match scanned {
                 Ok(scanned) => return Ok(scanned),
+                // The attempt has given up on an owner, for which another one would wait again.
+                Err(answers) if Instant::now() < deadline && answers.iter().any(is_silent) => {
+                    return Err(QuorumError::Unreadable {
+                        needed: quorum,
+                        answers,
+                    });
+                }
                 Err(answers) => {
                     let miss = Miss {
                         needed: quorum,
@@ -98,16 +114,15 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     /// Returns the place of an owner among those to ask. Live ones that are neither avoided nor
     /// being refilled come first, among them this node, and then those of its zone.
     pub(super) fn scan_rank(&self, view: &View, owner: NodeId) -> ScanRank {
-        let membership = &self.shared.membership;
-        let is_able = view.live.contains(&owner)
-            && !membership.is_recovering(owner)
-            && !membership.is_avoided(owner);
-
         ScanRank {
-            is_unable: !is_able,
+            is_unable: self.is_away(view, owner) || self.shared.membership.is_recovering(owner),
             is_other_zone: !view.shares_zone(owner),
             turn: owner.0.wrapping_sub(view.me.0),
         }
+    }
+
+    fn is_away(&self, view: &View, node: NodeId) -> bool {
+        !view.live.contains(&node) || self.shared.membership.is_avoided(node)
     }
 
     /// Returns the owners of each partition, in the order in which they are asked.
@@ -135,16 +150,18 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         view: &Arc<View>,
         mut op: ScanOp<Q::Answer>,
         scan: &Q,
+        patient_until: Instant,
         deadline: Instant,
     ) -> (Result<Scanned<Q::Answer>, Vec<Answer>>, Option<NodeId>) {
         let mut calls = Calls::new();
         let mut refused_by = None;
-        let slow_after = self.shared.config.slow_after;
-        let mut slow = Instant::now() + slow_after;
+        let mut slow = Instant::now() + self.shared.config.slow_after;
 
         while !op.is_finished() {
             // Send the requests of the state machine.
+            let mut has_just_asked = false;
             while let Some(ask) = op.poll_ask() {
+                has_just_asked = true;
                 let number = ask.number;
                 let node = ask.node;
                 let asked = Instant::now();
@@ -154,6 +171,13 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                     node,
                     answer.map(move |answer| (number, asked, answer)).boxed(),
                 );
+            }
+
+            if !has_just_asked
+                && Instant::now() >= patient_until
+                && calls.nodes().all(|node| self.is_away(view, node))
+            {
+                break;
             }
 
             // Report the next event: an answer, or slow nodes. The deadline ends the attempt.
@@ -169,7 +193,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
                     );
                 }
                 Err(_) if slow < deadline => {
-                    slow += slow_after;
+                    slow += self.shared.config.tick();
                     self.shared.suspect(view, calls.nodes());
                     op.on_slow();
                 }

@@ -6,4 +6,5 @@ mod conformance;
 mod faults;
 mod hints;
 mod requests;
+mod scans;
 mod support;

@@ -16,6 +16,14 @@ pub(super) fn lost(reason: String) -> ReplicaError {
     ReplicaError::Lost(reason)
 }
 
+/// Returns the text of an error without the words for its kind, for an error of another kind.
+pub(super) fn cause(error: ReplicaError) -> String {
+    match error {
+        ReplicaError::Unreachable(reason) | ReplicaError::Lost(reason) => reason,
+        error => error.to_string(),
+    }
+}
+
 /// Converts the status of a failed call. One with a source comes from the transport of this node:
 /// the request was never sent if there was no connection, and may be applied otherwise. One without
 /// a source comes from the peer; the codes below are those that its services return before they

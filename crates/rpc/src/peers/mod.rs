@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use self::failure::{lost, replica_error, unreachable};
+use self::failure::{cause, lost, replica_error, unreachable};
 use self::handles::Handles;
 use self::pool::{ConnectionPool, Traffic};
 use self::stream::{Outcome, PendingList};
@@ -553,10 +553,7 @@ impl GossipTransport for Peers {
             )
             .await
             .map_err(|error| TransportError::Unreachable {
-                reason: match error {
-                    ReplicaError::Unreachable(reason) | ReplicaError::Lost(reason) => reason,
-                    error => error.to_string(),
-                },
+                reason: cause(error),
             })?;
         match response.outcome {
             None => Ok(None),

@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 use tonic::Request;
 
-use super::failure::{lost, replica_error, unreachable};
+use super::failure::{cause, lost, replica_error, unreachable};
 use super::in_flight::InFlight;
 use super::pool::Client;
 use crate::pb::replica_result;
@@ -75,7 +75,7 @@ async fn run(mut client: Client, envelope: Option<Envelope>, queue: SendQueue) {
                     Ok(Some(message)) => queue.deliver(message.results),
                     Ok(None) => break lost("the peer ended the stream".to_owned()),
                     // Some of the requests may have been applied, whatever the status says.
-                    Err(status) => break lost(replica_error(&status).to_string()),
+                    Err(status) => break lost(cause(replica_error(&status))),
                 }
             }
         }
@@ -309,7 +309,7 @@ impl SendQueue {
             let outcome = if id < sent_below || matches!(reason, ReplicaError::Unreachable(_)) {
                 reason.clone()
             } else {
-                unreachable(reason.to_string())
+                unreachable(cause(reason.clone()))
             };
             waiting.end(Err(outcome));
         }

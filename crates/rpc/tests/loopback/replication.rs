@@ -11,8 +11,8 @@ use dynamokv_rpc::pb::{self, dynamo_rpc_client::DynamoRpcClient};
 use dynamokv_rpc::{PeersConfig, ServerBuilder, ServerConfig};
 use dynamokv_storage::{State, Value};
 use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
-use futures_util::future::join_all;
-use tokio::net::TcpListener;
+use futures_util::future::{join, join_all};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::fakes::{Barrier, FakePeer, NODE, Received, read, siblings, state, write};
 use crate::peers::{builder, peers_at, peers_with, start};
@@ -188,6 +188,34 @@ async fn an_open_stream_does_not_delay_a_stop() {
         matches!(result, Err(ReplicaError::Unreachable(_))),
         "{result:?}"
     );
+}
+
+#[tokio::test]
+async fn a_broken_stream_says_once_that_there_is_no_answer() {
+    let (fake, _, server) = start(FakePeer {
+        put_barrier: Barrier::closed(),
+        ..FakePeer::default()
+    })
+    .await;
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peers = peers_at(relay.local_addr().unwrap());
+
+    let relay_until_the_write = async {
+        let (mut near, _) = relay.accept().await.unwrap();
+        let mut far = TcpStream::connect(server.address).await.unwrap();
+        tokio::select! {
+            _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
+            _ = fake.put_barrier.wait_for_arrival() => {}
+        }
+    };
+    let write_to_open_stream = async {
+        peers.read(NODE, read("r"), TIMEOUT).await.unwrap();
+        peers.write(NODE, write("w"), TIMEOUT).await
+    };
+
+    let ((), written) = in_time(join(relay_until_the_write, write_to_open_stream)).await;
+    let error = written.unwrap_err().to_string();
+    assert_eq!(error.matches("no answer").count(), 1, "{error}");
 }
 
 fn mebibyte() -> ReplicaWrite {

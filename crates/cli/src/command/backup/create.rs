@@ -27,7 +27,7 @@ const AGAIN: &str = "the same command continues the backup";
 
 pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<()> {
     let repository = open_above(&args.to).await?;
-    let nodes = Nodes::connect(&args.connect).await?;
+    let nodes = Nodes::connect(&args.connect, screen).await?;
     let request = ReadRecordsRequest {
         keyspaces: args.keyspaces.clone(),
         shards: SHARDS,

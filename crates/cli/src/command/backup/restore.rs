@@ -32,7 +32,7 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
     let wanted = args.keyspaces.iter().map(|(old, _)| old.clone()).collect();
     let (repository, backup) = choose(&args.chosen, &wanted).await?;
     let manifest = backup.manifest();
-    let nodes = Nodes::connect(&args.connect).await?;
+    let nodes = Nodes::connect(&args.connect, screen).await?;
     let present = catalog::read(&nodes).await?;
     let mut targets = plan::targets(args, manifest, &present, nodes.status.replicas)?;
     let checkpoints = Checkpoints::of(&nodes, &manifest.name, &targets);

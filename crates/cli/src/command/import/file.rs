@@ -27,7 +27,7 @@ type Chunk = Vec<Result<Row, dynamokv_rows::Error>>;
 pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> Result<()> {
     let keyspace = args.keyspace.as_deref().unwrap_or("default");
     let (name, input) = open(path)?;
-    let nodes = Nodes::connect(&args.connect).await?;
+    let nodes = Nodes::connect(&args.connect, screen).await?;
     let options = args.options();
     let reader = tokio::task::spawn_blocking(move || Reader::new(input, &options)).await;
     let reader = reader.map_err(|error| Error::Failed(error.to_string()))?;

@@ -28,7 +28,7 @@ pub(super) async fn import(url: &Url, args: &ImportArgs, screen: &Screen) -> Res
         )));
     }
     let (connection, info) = Connection::open(url, args.connect.timeout()).await?;
-    let nodes = Nodes::connect(&args.connect).await?;
+    let nodes = Nodes::connect(&args.connect, screen).await?;
     let plan = Plan::new(&nodes, &info, url.database, args.keyspace.as_deref()).await?;
     for gap in &plan.gaps {
         note(&format!("warning: {url}: {gap}"));
