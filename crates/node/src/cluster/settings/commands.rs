@@ -20,7 +20,7 @@ use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::names::{DENIED, Name, ON};
 use super::rules::{self, Change, invalid};
-use super::{Metadata, late_keys, token_commands};
+use super::{Metadata, late_keys, majority_loss, token_commands};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Proposer, fetch, reachable};
 
@@ -146,6 +146,10 @@ async fn carry_out(
         }
         Name::Token(id) => {
             token_commands::revoke_by(base, metadata, id, proposer).await?;
+            Ok(None)
+        }
+        Name::Loss => {
+            majority_loss::accept(base, metadata, proposer).await?;
             Ok(None)
         }
         Name::Certificate(_) if change.value.is_some() => {

@@ -116,7 +116,7 @@ impl InForce {
             match (Name::of(name), entry.value.clone()) {
                 (Name::Keyspace(name), _) => defined.extend(defined_by(name, entry)),
                 (Name::Token(id), value) => tokens.push((id, value)),
-                (Name::Backup(_) | Name::Database(_), _) => {}
+                (Name::Backup(_) | Name::Database(_) | Name::Loss, _) => {}
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()
                 }

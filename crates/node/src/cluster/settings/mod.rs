@@ -22,6 +22,7 @@ pub(crate) mod gossiped;
 mod in_force;
 mod keyspace_command;
 pub(crate) mod late_keys;
+pub(crate) mod majority_loss;
 pub(crate) mod names;
 mod origin;
 pub(crate) mod rules;

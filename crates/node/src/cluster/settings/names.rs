@@ -15,6 +15,9 @@ const DATABASE: &str = "backup/database/";
 pub(crate) const DENIED: &str = "denied";
 /// The value that revokes a token.
 pub(super) const REVOKED: &str = "revoked";
+const LOSS: &str = "linearizable-loss";
+/// The value that accepts a loss.
+pub(super) const ACCEPTED: &str = "accepted";
 
 /// What an entry is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +29,8 @@ pub(crate) enum Name<'a> {
     /// By its serial number.
     Certificate(&'a str),
     Token(u64),
+    /// The consent to a [loss](super::majority_loss). Only commands use this name.
+    Loss,
     /// A fact about [backups](super::backups).
     Backup(&'a str),
     /// The mark of a keyspace that was created as a database of Redis.
@@ -42,6 +47,7 @@ impl<'a> Name<'a> {
         let token = || u64::from_str_radix(name.strip_prefix(TOKEN)?, 16).ok();
         (name == ORIGIN)
             .then_some(Self::Origin)
+            .or_else(|| (name == LOSS).then_some(Self::Loss))
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
             .or_else(|| name.strip_prefix(DATABASE).map(Self::Database))
@@ -55,6 +61,7 @@ impl std::fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Origin => f.write_str(ORIGIN),
+            Self::Loss => f.write_str(LOSS),
             Self::Setting(name) => f.write_str(name),
             Self::Keyspace(name) => f.write_str(&KeyspaceSettings::name_of(name)),
             Self::Certificate(serial) => write!(f, "{CERTIFICATE}{serial}"),

@@ -12,7 +12,7 @@ use dynamokv_storage::Keyspace;
 use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::late_keys;
-use super::names::{DENIED, Name, REVOKED};
+use super::names::{ACCEPTED, DENIED, Name, REVOKED};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
 
@@ -48,6 +48,9 @@ pub(super) fn next(
         })),
         (Name::Certificate(_), _) => Err(invalid(format!("{name}: must be `{DENIED}`, or unset"))),
         (Name::Token(_), _) => Err(invalid(format!("{name}: must be `{REVOKED}`"))),
+
+        (Name::Loss, Some(ACCEPTED)) => Ok(None),
+        (Name::Loss, _) => Err(invalid(format!("{name}: must be `{ACCEPTED}`"))),
 
         (Name::Origin | Name::Backup(_) | Name::Database(_) | Name::Setting(_), _) => {
             let value = next_setting(base, assumed, change)?;

@@ -1,0 +1,63 @@
+//! What the catalog keeps when most owners of linearizable keys have lost their disks: the ids of
+//! these nodes, until an operator accepts the loss.
+//!
+//! The entry needs no vote, since the catalog may have lost its majority too. Its rank is a time,
+//! so a report outranks an earlier consent that its node has not seen.
+
+use std::collections::BTreeSet;
+
+use dynamokv_gossip::{format_ids, parse_ids};
+use dynamokv_ring::NodeId;
+use dynamokv_rpc::AdminError;
+
+use super::names::{ACCEPTED, Name};
+use super::{COMMAND_WAIT, Metadata};
+use crate::base::Base;
+use crate::cluster::catalog::{Proposer, fetch};
+
+/// Earlier releases keep the entries below `backup/`, and take no notice of them.
+const ENTRY: &str = "backup/linearizable-loss";
+
+/// Returns the nodes whose loss is reported, and not accepted yet.
+pub(crate) fn unaccepted(metadata: &Metadata) -> Option<BTreeSet<NodeId>> {
+    let value = metadata.catalog.entry(ENTRY).value;
+    parse_ids(&value.filter(|value| value != ACCEPTED)?).ok()
+}
+
+/// Adds nodes to the report, which is then durable on this node. The other members fetch it.
+pub(crate) async fn report(
+    base: &Base,
+    metadata: &Metadata,
+    mut nodes: BTreeSet<NodeId>,
+) -> Result<(), dynamokv_storage::Error> {
+    nodes.extend(unaccepted(metadata).unwrap_or_default());
+
+    let proposer = Proposer::new(base, &metadata.catalog, COMMAND_WAIT);
+    proposer.declare_next(ENTRY, next_rank(base, metadata), Some(format_ids(&nodes)));
+    metadata.catalog.sync().await
+}
+
+/// Accepts the loss that is reported, and no later one.
+pub(super) async fn accept(
+    base: &Base,
+    metadata: &Metadata,
+    proposer: &mut Proposer<'_>,
+) -> Result<(), AdminError> {
+    fetch::catch_up(base, &metadata.catalog).await;
+    if metadata.catalog.entry(ENTRY).value.is_none() {
+        return Err(AdminError::Precondition(format!(
+            "{}: none is reported; accept one when `dynamokv status` shows it",
+            Name::Loss
+        )));
+    }
+
+    if unaccepted(metadata).is_some() {
+        proposer.declare_next(ENTRY, next_rank(base, metadata), Some(ACCEPTED.to_owned()));
+    }
+    proposer.confirm(ENTRY, |_, _| true).await
+}
+
+fn next_rank(base: &Base, metadata: &Metadata) -> u64 {
+    let present = metadata.catalog.entry(ENTRY).rank;
+    base.clock.now_ms().max(present + 1)
+}
