@@ -45,7 +45,7 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::settings::{self, Metadata};
 use crate::recovery::restart_ticket::{self, Ticket};
-use crate::registers::Registers;
+use crate::registers::{Registers, lost_votes};
 
 /// How far the saved limit is ahead of the heartbeats. A copy of the disk that is older than this
 /// is recognised. On a disk that refuses writes, a node can send heartbeats for this long.
@@ -456,7 +456,7 @@ pub(crate) fn adopt_later_start(
     // Give up the votes, the copies and the numbering of writes (the *positions*). The need for a
     // refill is saved before the generation: after a crash in between, the members would otherwise
     // accept a stale disk as complete.
-    quarantine.registers.acceptor.demote_all();
+    lost_votes::begin(&quarantine.registers)?;
     quarantine.metadata.catalog.demote();
     saved_state::save_full_refill(&quarantine.store)?;
     quarantine.store.raise_generation(generation)?;

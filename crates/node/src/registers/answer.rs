@@ -18,7 +18,7 @@ use prost::{DecodeError, Message};
 
 use super::electorate::epoch;
 use super::message::{Digests, Question, Subject};
-use super::{Registers, forward};
+use super::{Registers, forward, lost_votes};
 use crate::base::keyspaces::OTHER_INCARNATION;
 
 /// Answers the encoded request of another node.
@@ -63,6 +63,15 @@ async fn answer_question(
                 .encode_to_vec()
                 .into()
         }
+        Subject::Lost(mut asked) => {
+            for id in &asked.partitions {
+                admit(PartitionId(*id))?;
+            }
+            asked
+                .partitions
+                .retain(|id| lost_votes::has_lost(registers, PartitionId(*id)));
+            asked.encode_to_vec().into()
+        }
         Subject::Compare(compare) if compare.partitions.is_empty() => Bytes::new(),
         Subject::Compare(compare) => {
             let digest = |id| {
@@ -78,7 +87,7 @@ async fn answer_question(
     })
 }
 
-fn unknown() -> ReplicaError {
+pub(super) fn unknown() -> ReplicaError {
     ReplicaError::Failed("this release does not know the request".to_owned())
 }
 
@@ -112,6 +121,7 @@ fn carry_out(
             let key = ObjectKey::decode(&proposal.key)?;
             let ballot = proposal.ballot;
             let partition = ring.partition_of(key.token());
+            lost_votes::admit(registers, partition, action)?;
 
             let usage = |slot: &Slot| Usage::of_values(&key, slot.register.value());
             let mut before = Usage::default();
@@ -152,6 +162,7 @@ fn carry_out(
         Action::Survey(survey) => {
             for standing in &survey.standings {
                 admit(PartitionId(standing.partition))?;
+                lost_votes::admit(registers, PartitionId(standing.partition), action)?;
             }
             Ok(acceptor.survey(ring, survey)?)
         }

@@ -22,7 +22,7 @@ use dynamokv_storage::planted::{self, Bug};
 
 use super::electorate::{epoch, sorted_owners};
 use super::survey::{Quorum, Survey, groups};
-use super::{Registers, has_registers};
+use super::{Registers, has_registers, lost_votes};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
@@ -33,6 +33,10 @@ const SUBJECT: &str = "linearizable keys";
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
     loop {
+        if let Err(error) = lost_votes::review(registers).await {
+            worker.note(error);
+        }
+
         let view = registers.cluster.view();
         if has_registers(registers)
             && let Err(error) = catch_up(registers, &view, behind(registers, &view)).await

@@ -9,7 +9,8 @@ fn the_fields_in_message_are_stable() {
     check_fields::<Question>(
         r#"08 8080808010       = epoch: 4294967296
            3a 070a01ff12020a00 = subject: Some(Submit({ key: b"\xff"
-           42 040a02ac02       = subject: Some(Compare({ partitions: [300]"#,
+           42 040a02ac02       = subject: Some(Compare({ partitions: [300]
+           62 040a02ac02       = subject: Some(Lost({ partitions: [300]"#,
     );
 
     check_fields::<Submit>(

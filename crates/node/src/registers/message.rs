@@ -11,7 +11,7 @@ use prost::{Message, Oneof};
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
-    #[prost(oneof = "Subject", tags = "7, 8")]
+    #[prost(oneof = "Subject", tags = "7, 8, 12")]
     pub(super) subject: Option<Subject>,
 }
 
@@ -23,6 +23,9 @@ pub(super) enum Subject {
     /// Answered by [`Digests`]. Without partitions it only shows that the node answers.
     #[prost(message, tag = "8")]
     Compare(Compare),
+    /// Answered by those of the partitions that the receiver has [lost](super::lost_votes).
+    #[prost(message, tag = "12")]
+    Lost(Compare),
 }
 
 /// A command for the receiver's queue of the key.

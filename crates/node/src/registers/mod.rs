@@ -12,6 +12,7 @@
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`founding`]: the first voters, while a member is away.
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
+//! - [`lost_votes`]: the report and the wait if most owners have lost their disks.
 //! - [`restore`]: values and versions from a backup.
 //!
 //! Invariant: only a round writes a register. Hints, anti-entropy and transfers never copy one,
@@ -27,6 +28,7 @@ pub(crate) mod founding;
 #[cfg(test)]
 mod golden;
 pub(crate) mod local;
+pub(crate) mod lost_votes;
 mod message;
 pub(crate) mod programs;
 mod proposer;
@@ -58,6 +60,7 @@ pub(crate) struct Registers {
     metadata: Arc<Metadata>,
     pauses: Arc<PauseDetector>,
     pub(crate) acceptor: Acceptor,
+    lost_votes: lost_votes::LostVotes,
     ballots: ballots::Ballots,
     /// Tells the leases of this process from all others.
     process: u64,
@@ -87,6 +90,7 @@ impl Registers {
 
         Ok(Self {
             acceptor,
+            lost_votes: lost_votes::LostVotes::open(&base)?,
             ballots,
             process,
             slots: Slots::new(process),

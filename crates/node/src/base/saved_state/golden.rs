@@ -21,6 +21,7 @@ const GOLDEN: &[(&str, &[u8])] = &[
     ("cluster/forgotten", b"1,2"),
     ("cluster/forgotten-latest", b"yes"),
     ("cluster/removed", b"\0\0\0\0\0\0\0\x09"),
+    ("cluster/disk-loss", b"yes"),
     ("cluster/older", b"why"),
     ("cluster/second", b"other:7070"),
 ];
@@ -75,6 +76,7 @@ async fn the_entries_are_stable() {
         .unwrap();
 
     save_refill(&store, &[PartitionId(1), PartitionId(2)].into()).unwrap();
+    save_disk_loss(&store, true).unwrap();
     save_removed(&store, 9).unwrap();
     save_stale_mark(&store, "why").unwrap();
     save_duplicate_cluster(&store, "other:7070").unwrap();

@@ -38,6 +38,8 @@ const WEIGHT_AND_ZONE: &str = "cluster/place";
 const REFILL: &str = "cluster/forgotten";
 /// Not empty if only the latest writes before a stop may be missing there.
 const REFILL_LATEST_ONLY: &str = "cluster/forgotten-latest";
+/// Exists from a loss of synced writes until the node votes on all its registers again.
+const DISK_LOSS: &str = "cluster/disk-loss";
 /// When the node last ran, and its heartbeats: two big-endian numbers of [`LivenessRecord`].
 const ALIVE: &str = "cluster/alive";
 /// The first number of [`ALIVE`], and when the data directory was last confirmed as the newest.
@@ -258,6 +260,26 @@ fn stage_lost_votes(batch: &mut Batch) {
     ObjectStore::stage_meta_removal(batch, CATALOG_VOTER);
 }
 
+/// Saves whether this node lacks votes that it has lost with its disk. Not synced.
+pub(crate) fn save_disk_loss(store: &ObjectStore, is_lost: bool) -> Result<(), Error> {
+    let mut batch = Batch::new();
+    if is_lost {
+        ObjectStore::stage_meta(&mut batch, DISK_LOSS, "yes");
+    } else if has_disk_loss(store)? {
+        ObjectStore::stage_meta_removal(&mut batch, DISK_LOSS);
+    } else {
+        return Ok(());
+    }
+
+    store.write(batch)?;
+    Ok(())
+}
+
+/// Returns what [`save_disk_loss`] has saved.
+pub(crate) fn has_disk_loss(store: &ObjectStore) -> Result<bool, Error> {
+    Ok(store.meta_get(DISK_LOSS)?.is_some())
+}
+
 /// Loads the partitions that need a refill, out of `partitions`.
 pub(crate) fn load_refill(
     store: &ObjectStore,
@@ -328,6 +350,13 @@ pub(crate) fn save_refill_after_loss(engine: &dyn Engine) -> Result<(), Error> {
     ObjectStore::stage_meta(&mut batch, REFILL, ALL);
     ObjectStore::stage_meta_removal(&mut batch, REFILL_LATEST_ONLY);
     stage_lost_votes(&mut batch);
+
+    // A node with the only copies starts only after its operator has accepted the loss.
+    let has_only_copies = matches!(facts_in(engine), Ok(Some(facts)) if facts.current.replicas < 2);
+    if !has_only_copies {
+        ObjectStore::stage_meta(&mut batch, DISK_LOSS, "yes");
+    }
+
     engine.write(batch)?;
     Ok(engine.sync()?)
 }

@@ -129,6 +129,11 @@ kinds! {
         "the values of some keys are lost, and no replica has them"
         => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
          backup or snapshot; the log names all keys"
+    LinearizableLoss "linearizable-loss" Observed after 0:
+        "most owners of some linearizable keys have lost their disks: acknowledged writes may \
+         be undone"
+        => "check the locks and counters of your applications, then run `dynamokv settings \
+         linearizable-loss=accepted`; with `require-catch-up` these keys wait for that"
     Compaction "compaction" Degraded after 3:
         "compaction does not advance, so the data directory grows"
         => "check the disk (`dmesg`, `df`), and make room if it is full; compaction then goes \
@@ -172,6 +177,10 @@ kinds! {
     Down "down" Observed after 3:
         "NODE is down"
         => "start it again, or `dynamokv remove NODE` if it is gone for good"
+    Displaced "displaced" Observed after 3:
+        "a node with another id runs at the address of NODE"
+        => "`dynamokv remove NODE` if its data is gone: a node that returns empty is a new member. \
+         Otherwise start it on its data directory, at any address"
     Unreached "unreached" Observed after 10:
         "NODE sends heartbeats, but cannot be reached at its address"
         => "start it with `--advertise HOST:PORT` if other machines cannot resolve its host \

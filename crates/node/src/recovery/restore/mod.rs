@@ -77,6 +77,8 @@ pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Erro
     match request.new_cluster {
         None => {
             check_age(&store, request)?;
+            // To restore the only copies is to accept the loss of later writes.
+            saved_state::save_disk_loss(&store, !has_only_copies)?;
             saved_state::save_full_refill(&store)?;
         }
         Some(id) => {

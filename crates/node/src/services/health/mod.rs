@@ -33,9 +33,9 @@ use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base, lost};
 use crate::cluster::probes::reach;
-use crate::cluster::settings::Metadata;
 use crate::cluster::settings::rules::KEYSPACES_MAX;
 use crate::cluster::settings::tokens::TOKENS_MAX;
+use crate::cluster::settings::{Metadata, majority_loss};
 use crate::local::memory::MemoryLimit;
 use crate::local::problems::{Effect, Kind, Problem};
 use crate::membership::advice;
@@ -122,6 +122,7 @@ pub(crate) fn check(health: &HealthChecks) {
     membership(health, &view);
     store(health);
     losses::check(health, &view);
+    linearizable_loss(health);
     counts(health, &view);
     room(health);
     keyspaces::check(health, &view);
@@ -244,6 +245,16 @@ fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
     fixed.chain(quorums).collect()
 }
 
+/// Checks whether a member has reported that most owners of registers have lost their disks.
+fn linearizable_loss(health: &HealthChecks) {
+    let Some(nodes) = majority_loss::unaccepted(&health.metadata) else {
+        return health.problems.clear(Kind::LinearizableLoss, "");
+    };
+
+    let names = health.cluster.names(nodes);
+    health.problems.set(Kind::LinearizableLoss, "", names);
+}
+
 /// Checks whether the catalog is nine tenths full.
 fn room(health: &HealthChecks) {
     let keyspaces = KEYSPACES_MAX / 10 * 9;
@@ -331,7 +342,7 @@ fn others(health: &HealthChecks, view: &View) {
             silent_seeds(gossip, &health.config.seeds),
             unreached(gossip),
             down(gossip, view),
-            id_conflicts(gossip, view),
+            id_conflicts(gossip),
             blockers(gossip),
             pending(gossip),
         )
@@ -347,6 +358,10 @@ fn others(health: &HealthChecks, view: &View) {
     problems.replace(Kind::Unreached, unreached);
     problems.replace(Kind::Down, down.into_iter().map(|id| (id, "")));
     problems.replace(Kind::IdConflict, id_conflicts);
+    problems.replace(
+        Kind::Displaced,
+        gossip.with(|gossip| displaced(gossip, view)),
+    );
     problems.replace(Kind::Change, blockers);
     problems.replace(Kind::Pending, pending);
     problems.replace(Kind::Deletes, health.delays.get());
@@ -392,27 +407,35 @@ fn down(gossip: &Gossip, view: &View) -> Vec<NodeId> {
         .collect()
 }
 
-/// Returns nodes whose id is claimed by another node, and members that are down while another node
-/// has their address.
-fn id_conflicts(gossip: &Gossip, view: &View) -> BTreeMap<NodeId, String> {
-    let address_of = |id| gossip.address_of(id).unwrap_or("an unknown address");
+/// Returns nodes whose id is claimed by another node.
+fn id_conflicts(gossip: &Gossip) -> Vec<(NodeId, String)> {
     let claims = gossip.conflicts(gossip.config().interval * CONFLICT_WINDOW);
     let claims = claims.map(|(id, other)| {
-        let known = address_of(id);
+        let known = gossip.address_of(id).unwrap_or("an unknown address");
         (id, format!("one is at {known}, one at {other}"))
     });
-    let (live, silent): (Vec<_>, Vec<_>) =
-        gossip.members().partition(|state| gossip.is_live(state.id));
+    claims.collect()
+}
+
+/// Returns members that are down while another node has their address.
+fn displaced(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
+    let down = down(gossip, view);
+    if down.is_empty() {
+        return Vec::new();
+    }
+
+    let live = gossip.members().filter(|state| gossip.is_live(state.id));
     let at: BTreeMap<&str, NodeId> = live
-        .iter()
         .map(|state| (state.profile.address.as_str(), state.id))
         .collect();
-    let displaced = silent.iter().filter_map(|state| {
-        let address = state.profile.address.as_str();
-        let other = at.get(address).filter(|_| view.has_member(state.id))?;
-        Some((state.id, format!("{other} is at its address {address}")))
+
+    // The memory also has the members that this node has not met since its start.
+    let known = gossip.memory();
+    let displaced = down.into_iter().filter_map(|id| {
+        let address = known.get(&id)?.address.as_str();
+        Some((id, format!("{} at {address}", at.get(address)?)))
     });
-    claims.chain(displaced).collect()
+    displaced.collect()
 }
 
 /// Returns the nodes that block the open change: those that are down or report problems.
