@@ -134,16 +134,19 @@ impl Connect {
         admin.map_err(|failures| Error::NotDone(failures.join("; ")).with_hint(NO_NODE))
     }
 
-    /// Connects to the node that a command changes: the one that `target` names, or else that at the
-    /// first address. No other node may leave because that one is slow.
+    /// Connects to the node that a command changes: the one that `target` names, or else the first
+    /// that accepts a connection. No other node may leave because that one is slow.
     pub(crate) async fn admin_to_change(&self, target: Option<&str>) -> Result<Admin> {
-        match target {
-            Some(_) => self.admin_named(target).await,
-            None => {
-                self.admin_among(self.nodes().take(1).cloned().collect())
-                    .await
+        if target.is_some() || self.nodes().count() == 1 {
+            return self.admin_named(target).await;
+        }
+
+        for address in self.nodes() {
+            if let Ok(admin) = self.admin_of(address).await {
+                return Ok(admin);
             }
         }
+        self.admin().await
     }
 
     /// Connects to the member that `target` [names](find), or else to the first node that answers.
@@ -388,6 +391,11 @@ pub(crate) async fn query_each<A>(
     let queries = present.map(|member| {
         let query = &query;
         async move {
+            if let Some(other) = successor(members, member) {
+                let reason = format!("{} ({}) runs there", other.name, other.node);
+                return (member.clone(), Err(reason));
+            }
+
             let answer = match connect.admin_of(&member.address).await {
                 Ok(admin) => query(admin).await.map_err(|error| error.to_string()),
                 Err(_) if member.address.is_empty() => Err("its address is unknown".to_owned()),
@@ -425,6 +433,26 @@ pub(crate) fn find<'a>(members: &'a [Member], text: &str) -> Result<&'a Member> 
     Err(Error::NotFound(format!(
         "no node has the name or id {text:?}"
     )))
+}
+
+/// As [`find`], but a shared name means the node that is down, if another one runs at its address.
+/// A node that returns empty has its old name and a new id.
+pub(crate) fn find_dead<'a>(members: &'a [Member], text: &str) -> Result<&'a Member> {
+    let named = members
+        .iter()
+        .filter(|member| member.name == text && member.status() != NodeStatus::Left);
+    let dead: Vec<&Member> = named.filter(|member| !member.live).collect();
+
+    match dead.as_slice() {
+        [member] if successor(members, member).is_some() => find(members, text).or(Ok(member)),
+        _ => find(members, text),
+    }
+}
+
+/// Returns the live node at the address of a member that is down.
+fn successor<'a>(members: &'a [Member], of: &Member) -> Option<&'a Member> {
+    let mut live = members.iter().filter(|member| member.live);
+    live.find(|member| !of.live && member.address == of.address)
 }
 
 #[cfg(test)]

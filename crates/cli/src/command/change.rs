@@ -13,7 +13,7 @@ use crate::args::{
 };
 use crate::error::{Error, Result};
 use crate::escape;
-use crate::node::{Admin, Client, Connect, find};
+use crate::node::{Admin, Client, Connect, find_dead};
 use crate::output::{Format, Screen, View, note};
 use crate::view::{ClusterSettings, Ordered, Preview};
 
@@ -48,7 +48,7 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
 pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;
     let members = admin.members().await?;
-    let subject = find(&members, &args.target)?.clone();
+    let subject = find_dead(&members, &args.target)?.clone();
     if subject.live {
         let name = &subject.name;
         note(&format!(
@@ -67,9 +67,15 @@ pub(super) async fn remove(args: &RemoveArgs, screen: &Screen) -> Result<()> {
         members: &members,
         subject,
     };
-    let Some(ordered) = plan.confirm(request, &args.confirm, screen).await? else {
+    let Some(mut ordered) = plan.confirm(request, &args.confirm, screen).await? else {
         return Ok(());
     };
+
+    // The loss is told before the order, also with `--yes`.
+    if args.without_majority && !ordered.shown && screen.format == Format::Table {
+        printed(screen.show(&ordered.preview))?;
+        ordered.shown = true;
+    }
 
     let call = async |mut client: Client, request| client.remove(request).await;
     let request = RemoveRequest {

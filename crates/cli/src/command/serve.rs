@@ -11,7 +11,7 @@ use crate::args::{ConfirmArgs, Flags, JoinArgs, ReplaceArgs};
 use crate::error::{Error, Result};
 use crate::escape;
 use crate::log::Log;
-use crate::node::{Connect, find};
+use crate::node::{Connect, find_dead};
 use crate::output::Screen;
 
 pub(super) async fn serve(flags: &Flags<NodeConfig>, screen: &Screen) -> Result<()> {
@@ -88,7 +88,10 @@ async fn confirm_and_run(
     let admin = Connect::to(config.seeds.clone(), security).admin().await?;
     let members = admin.members().await?;
 
-    let subject = dead.map(|dead| find(&members, dead)).transpose()?.cloned();
+    let subject = dead
+        .map(|dead| find_dead(&members, dead))
+        .transpose()?
+        .cloned();
     config.replace = subject
         .as_ref()
         .map(|dead| dead.node.clone())

@@ -5,6 +5,7 @@ mod activity;
 mod backups;
 mod certs;
 mod degraded;
+mod disasters;
 mod escapes;
 mod expiry;
 mod first_steps;

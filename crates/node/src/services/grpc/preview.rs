@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::ops::ControlFlow;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{ClusterFacts, RingMembers};
@@ -11,28 +12,29 @@ use dynamokv_storage::ObjectStore;
 
 use super::admin::{node_id, weight, zone};
 use super::admin_format::{count, names};
-use crate::base::Base;
 use crate::local::config::Quorums;
+use crate::requests::data_path::DataPath;
 
 /// Previews the requested change, or the next planned one if the request is empty, after the open
 /// change.
 pub(super) fn preview(
-    base: &Base,
+    core: &DataPath,
     request: &pb::PreviewChangeRequest,
 ) -> Result<pb::PreviewChangeResponse, AdminError> {
     let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
-    let (facts, live) = base
+    let (facts, live) = core
         .cluster
         .gossip()
         .with(|gossip| {
             let facts = gossip.facts().cloned()?;
-            let live = facts.current.ids().filter(|id| gossip.is_live(*id));
+            let live = facts.needed().into_iter().filter(|id| gossip.is_live(*id));
             Some((facts.clone(), live.collect::<BTreeSet<NodeId>>()))
         })
         .ok_or_else(wait)?;
+    let removals = core.cluster.gossip().with(|gossip| gossip.removals());
 
     let (before, target) = if *request == pb::PreviewChangeRequest::default() {
-        let coming = base.cluster.gossip().with(|gossip| gossip.next_members());
+        let coming = core.cluster.gossip().with(|gossip| gossip.next_members());
         match (coming, &facts.open) {
             (Some(target), Some(open)) => (open.target.clone(), target),
             (Some(target), None) => (facts.current.clone(), target),
@@ -41,11 +43,14 @@ pub(super) fn preview(
         }
     } else {
         let before = goal(&facts);
-        let ordered = base
+        let ordered = core
             .cluster
             .gossip()
             .with(|gossip| gossip.settings().replicas());
-        (before.clone(), planned(before, request, ordered)?)
+        (
+            before.clone(),
+            planned(before, request, ordered, &removals)?,
+        )
     };
 
     let failed = |error: dynamokv_gossip::Error| AdminError::Failed(error.to_string());
@@ -53,20 +58,29 @@ pub(super) fn preview(
     let next = facts.ring_of(&target).map_err(failed)?;
     let forecast =
         Forecast::of(&current, &next).map_err(|error| AdminError::Failed(error.to_string()))?;
-    let view = base.cluster.view();
-    let density = Density::sample(&base.store, view.current.as_ref(), base.me)
+    let view = core.cluster.view();
+    let density = Density::sample(&core.store, view.current.as_ref(), core.me)
         .map_err(|error| AdminError::Failed(error.to_string()))?;
 
-    let quorums = base.config.quorums();
+    let quorums = core.config.quorums();
     let write_quorum = quorums.write_of(target.replicas).get();
-    let mut warnings = warnings(&before, &target, &forecast, write_quorum, &live);
+    let mut warnings = warnings(&target, &forecast, write_quorum);
+    let allows_absence = core.metadata.allows_absent_members();
+    warnings.extend(down(&before, &target, &live, allows_absence));
     warnings.extend(postponed(&target, request));
     if target.replicas != before.replicas {
         warnings.extend(other_copies(&target, quorums));
     }
-    warnings.extend(minority(base, &facts.current, request)?);
+
+    let going = removed_by(request)?;
+    if !going.is_empty() {
+        let removed = &removals | &going;
+        warnings.extend(minority(&facts.current, &removed));
+        warnings.extend(data_loss(view.read_ring(), &removed, &density));
+    }
+
     for warning in &mut warnings {
-        *warning = base.cluster.with_names(warning);
+        *warning = core.cluster.with_names(warning);
     }
     Ok(answer(&current, &next, &forecast, &density, warnings))
 }
@@ -77,11 +91,12 @@ fn goal(facts: &ClusterFacts) -> &RingMembers {
     open.map_or(&facts.current, |open| &open.target)
 }
 
-/// Returns the members after the requested change.
+/// Returns the members after the requested change, and the `removals` that were requested earlier.
 fn planned(
     before: &RingMembers,
     request: &pb::PreviewChangeRequest,
     ordered: Option<usize>,
+    removals: &BTreeSet<NodeId>,
 ) -> Result<RingMembers, AdminError> {
     let mut members: BTreeMap<NodeId, Member> = before
         .members
@@ -99,11 +114,14 @@ fn planned(
     ];
     for (field, ids) in going {
         for text in ids {
-            if members.remove(&node_id(field, text)?).is_none() {
+            let id = node_id(field, text)?;
+            if members.remove(&id).is_none() && !removals.contains(&id) {
                 return wrong(format!("{field}: {text} is no member, or is named twice"));
             }
         }
     }
+
+    members.retain(|id, _| !removals.contains(id));
 
     for node in &request.altered {
         let id = node_id("altered.node", &node.node)?;
@@ -156,13 +174,7 @@ fn placed(member: Member, node: &pb::PlannedNode) -> Result<Member, AdminError> 
     Ok(member.with_weight(asked).with_zone(stands))
 }
 
-fn warnings(
-    before: &RingMembers,
-    target: &RingMembers,
-    forecast: &Forecast,
-    write_quorum: usize,
-    live: &BTreeSet<NodeId>,
-) -> Vec<String> {
+fn warnings(target: &RingMembers, forecast: &Forecast, write_quorum: usize) -> Vec<String> {
     let members = target.members.len();
     let wanted = target.replicas;
     let mut warnings = Vec::new();
@@ -185,12 +197,26 @@ fn warnings(
             zone = zone.as_str()
         ));
     }
-
-    let awaited = |id: &NodeId| target.contains(*id) && !live.contains(id);
-    for id in before.ids().filter(awaited) {
-        warnings.push(format!("{id} is down and would block the change"));
-    }
     warnings
+}
+
+/// Warns of the members that stay, and are down.
+fn down(
+    before: &RingMembers,
+    target: &RingMembers,
+    live: &BTreeSet<NodeId>,
+    allows_absence: bool,
+) -> Vec<String> {
+    let warning = |id| match allows_absence {
+        true => format!("{id} is down: the change waits for it only where a majority needs it"),
+        false => format!("{id} is down and would block the change"),
+    };
+
+    let staying = before.ids().filter(|id| target.contains(*id));
+    staying
+        .filter(|id| !live.contains(id))
+        .map(warning)
+        .collect()
 }
 
 /// Warns of what R and W mean for another number of copies.
@@ -226,29 +252,67 @@ fn postponed(target: &RingMembers, request: &pb::PreviewChangeRequest) -> Option
     ))
 }
 
-/// Warns if the requested removals, together with earlier ones, leave no majority of the members.
-fn minority(
-    base: &Base,
-    current: &RingMembers,
-    request: &pb::PreviewChangeRequest,
-) -> Result<Option<String>, AdminError> {
+/// Returns the nodes that a request removes or replaces.
+fn removed_by(request: &pb::PreviewChangeRequest) -> Result<BTreeSet<NodeId>, AdminError> {
     let replaced = request.joining.iter().map(|node| &node.replaces);
     let going = request.removing.iter().chain(replaced);
-    let going: BTreeSet<NodeId> = going
+    going
         .filter(|id| !id.is_empty())
         .map(|id| node_id("removing", id))
-        .collect::<Result<_, _>>()?;
-    let removed = &base.cluster.gossip().with(|gossip| gossip.removals()) | &going;
-    if going.is_empty() || current.keeps_majority_without(&removed) {
-        return Ok(None);
+        .collect()
+}
+
+/// Warns if the removals leave no majority of the members.
+fn minority(current: &RingMembers, removed: &BTreeSet<NodeId>) -> Option<String> {
+    if current.keeps_majority_without(removed) {
+        return None;
     }
+
     let remaining = current.ids().filter(|id| !removed.contains(id)).count();
-    Ok(Some(format!(
+    Some(format!(
         "only {remaining} of {} members would remain, and more than half must: `dynamokv \
          remove --without-majority` removes them all the same, and data that only they had \
          is lost",
         current.members.len()
-    )))
+    ))
+}
+
+/// Warns of the data that has all of its copies on the removed nodes, or most of them.
+fn data_loss(ring: &dyn Placement, removed: &BTreeSet<NodeId>, density: &Density) -> Vec<String> {
+    let mut without_copy = 0;
+    let mut without_majority = 0;
+    for id in ring.partition_ids() {
+        let owners = ring.owners_of(id);
+        let gone = owners
+            .iter()
+            .filter(|owner| removed.contains(owner))
+            .count();
+        if gone == owners.len() {
+            without_copy += 1;
+        } else if gone * 2 > owners.len() {
+            without_majority += 1;
+        }
+    }
+
+    let partitions = ring.partitions();
+    let amount = |count| {
+        let keys = density.keys(count, partitions);
+        let mib = density.bytes(count, partitions) as f64 / f64::from(1 << 20);
+        format!("{count} of {partitions} partitions (about {keys} keys, {mib:.1} MiB)")
+    };
+
+    let mut warnings = Vec::new();
+    if without_copy > 0 {
+        let amount = amount(without_copy);
+        warnings.push(format!("{amount} have no other copy: their data is lost"));
+    }
+    if without_majority > 0 {
+        let amount = amount(without_majority);
+        warnings.push(format!(
+            "{amount} keep a copy, but lose most of their owners: their latest writes may be lost"
+        ));
+    }
+    warnings
 }
 
 fn answer(
@@ -325,16 +389,42 @@ impl Density {
             let page = store.scan(range, None, SAMPLE_ITEMS, SAMPLE_BYTES)?;
             // Only the part of the partition before the end of the page was read.
             let last = page.next.map_or(range.last, |next| next.token());
-            let looked = TokenRange {
+            let mut looked = TokenRange {
                 first: range.first,
                 last: Token(last.0.min(range.last.0)),
             };
+            looked.last = density.add_registers(store, looked)?;
+
             let found = store.range_statistics(looked)?;
             density.keys += found.keys;
             density.bytes += found.bytes;
             density.tokens += (looked.last.0 - looked.first.0) as f64 / u64::MAX as f64;
         }
         Ok(density)
+    }
+
+    /// Adds the first registers of a range. Returns the token up to which it has read.
+    fn add_registers(
+        &mut self,
+        store: &ObjectStore,
+        range: TokenRange,
+    ) -> Result<Token, dynamokv_storage::Error> {
+        let mut last = range.last;
+        let mut keys = 0;
+        let mut bytes = 0;
+        store.walk_intact_registers([range], None, |key, record| {
+            keys += 1;
+            bytes += key.key().len() + record.len();
+            if keys < SAMPLE_ITEMS && bytes < SAMPLE_BYTES {
+                return ControlFlow::Continue(());
+            }
+            last = key.token();
+            ControlFlow::Break(())
+        })?;
+
+        self.keys += keys as u64;
+        self.bytes += bytes as u64;
+        Ok(last)
     }
 
     fn bytes(&self, copies: usize, partitions: u32) -> u64 {
