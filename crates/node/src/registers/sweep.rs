@@ -1,5 +1,5 @@
-//! The periodic upkeep of registers. The first live owner of each partition does it, except during
-//! a membership change:
+//! The periodic upkeep of registers. The first live owner of each partition does it, in the ring
+//! that reads go to:
 //!
 //! 1. It compares its digest of the partition with those of the other owners.
 //! 2. It tells all owners to *forget* the registers that were deleted long ago: to delete their
@@ -7,9 +7,11 @@
 //! 3. It reads the registers whose ttl is over, which makes a round delete their values.
 //! 4. Where digests differ, it compares the registers, and runs a round for each that differs.
 //!
-//! Invariant: a register is forgotten only if all its owners have the same delete. An owner that
-//! has missed the delete would otherwise bring the old value back.
+//! Invariant: a register is forgotten only if all its owners have the same delete, during a
+//! membership change those of both rings. An owner that has missed the delete would otherwise bring
+//! the old value back.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
-use super::electorate::Electorate;
+use super::electorate::{Electorate, epoch};
 use super::message::{Compare, Digests, Subject};
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
@@ -58,15 +60,19 @@ pub(crate) async fn run(registers: &Arc<Registers>, worker: &Worker) -> Ended {
 
         let view = registers.cluster.view();
         let led = view.current.partition_ids().filter(|id| {
-            let mut owners = view.current.owners_of(*id).iter();
-            view.next.is_none()
-                && owners.find(|node| view.live.contains(node)) == Some(&registers.me)
+            let mut owners = view.read_ring().owners_of(*id).iter();
+            owners.find(|node| view.live.contains(node)) == Some(&registers.me)
         });
         let groups = groups(&view, led);
 
         let mut done = 0;
         let total = groups.iter().map(Vec::len).sum();
         for group in groups {
+            // The owners would refuse the quorums of an earlier stage.
+            if epoch(&registers.cluster.view()) != epoch(&view) {
+                break;
+            }
+
             if let Err(error) = sweep(registers, &view, &group, worker).await {
                 worker.failed(format_args!("registers not compared: {error}"));
             }
@@ -91,6 +97,8 @@ async fn sweep(
         return Err(ReplicaError::Failed("too few owners are live".to_owned()));
     }
 
+    let all_owners = count_owners(view, group[0]);
+
     // Fetch the digests of the other owners.
     let others = live.iter().filter(|node| **node != registers.me);
     let theirs = join_all(others.map(|node| {
@@ -110,7 +118,7 @@ async fn sweep(
         let mut digests = theirs.iter().map(|of| of.as_ref().ok()?.digests.get(index));
         match &own {
             Some(own) if digests.all(|digest| digest == Some(&own.digest)) => {
-                if live.len() == electorate.owners.nodes().len() {
+                if live.len() == all_owners {
                     forget(&electorate, own.deleted.clone()).await;
                 }
             }
@@ -126,7 +134,16 @@ async fn sweep(
     if differing.is_empty() {
         return Ok(());
     }
-    repair(Survey::new(registers, view, &differing).await?, worker).await
+    let survey = Survey::new(registers, view, &differing).await?;
+    repair(survey, all_owners, worker).await
+}
+
+/// Counts the owners of a partition in both rings. Those that have no vote in this node's stage may
+/// have one for a proposer in another stage.
+fn count_owners(view: &View, partition: PartitionId) -> usize {
+    let rings = [&view.current].into_iter().chain(&view.next);
+    let owners: BTreeSet<_> = rings.flat_map(|ring| ring.owners_of(partition)).collect();
+    owners.len()
 }
 
 /// Returns `None` while the time is in doubt.
@@ -158,7 +175,11 @@ async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
 }
 
 /// Compares the registers of partitions whose digests differ, page by page.
-async fn repair(mut survey: Survey<'_>, worker: &Worker) -> Result<(), ReplicaError> {
+async fn repair(
+    mut survey: Survey<'_>,
+    all_owners: usize,
+    worker: &Worker,
+) -> Result<(), ReplicaError> {
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
@@ -168,7 +189,7 @@ async fn repair(mut survey: Survey<'_>, worker: &Worker) -> Result<(), ReplicaEr
 
         // Forget old deletes here too, since the digests of a busy partition may never agree.
         let mut idle = agreed.len();
-        if page.owners == electorate.owners.nodes().len() {
+        if page.owners == all_owners {
             let slots = agreed.iter().flat_map(|(_, slots)| slots.first().cloned());
             let slots: Vec<_> = slots.collect();
             idle -= forget(electorate, slots).await;

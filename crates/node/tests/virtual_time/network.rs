@@ -37,6 +37,7 @@ pub(crate) struct Network {
     sender: Option<NodeId>,
     has_sites: bool,
     has_majorities: bool,
+    has_default_times: bool,
     /// Calls from the first node to the second get no answer.
     pub(crate) mute_links: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
     /// How long the syncs of a node take, in a cluster [with majorities](Self::with_majorities).
@@ -46,6 +47,8 @@ pub(crate) struct Network {
     services: Arc<Mutex<BTreeMap<NodeId, Arc<Service<Network>>>>>,
     pub(crate) broken: Arc<AtomicBool>,
     pub(crate) keeps_hints: Arc<AtomicBool>,
+    /// Transfers of partitions fail, so that a membership change stays open.
+    pub(crate) stalls_transfers: Arc<AtomicBool>,
     /// How long the answers of a node to scans, to prepares and about the catalog take.
     pub(crate) delays: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// How long the answers of a node to reads of a key take.
@@ -74,6 +77,14 @@ impl Network {
     pub(crate) fn with_majorities() -> Self {
         Self {
             has_majorities: true,
+            ..Self::default()
+        }
+    }
+
+    /// Tombstones, hints and anti-entropy have the times of the default settings.
+    pub(crate) fn with_default_times() -> Self {
+        Self {
+            has_default_times: true,
             ..Self::default()
         }
     }
@@ -246,10 +257,21 @@ impl HandoverTransport for Network {
         true
     }
 
-    reached! {
-        collect_tombstones(&CollectRequest) -> Vec<bool>;
-        fetch_range(&RangeRequest) -> Page;
+    async fn fetch_range(
+        &self,
+        to: NodeId,
+        fence: Fence,
+        request: &RangeRequest,
+        limit: Duration,
+    ) -> Result<Page, ReplicaError> {
+        self.pass_link(to, limit).await?;
+        if self.stalls_transfers.load(Ordering::Relaxed) {
+            return Err(ReplicaError::Failed("not now".to_owned()));
+        }
+        self.reach(to)?.fetch_range(fence, request.clone()).await
     }
+
+    reached! { collect_tombstones(&CollectRequest) -> Vec<bool>; }
 }
 
 impl ListingTransport for Network {
@@ -299,12 +321,14 @@ pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Parts<Networ
         config.write_quorum = 1;
         Arc::new(MemoryEngine::new(Family::CLUSTER))
     };
-    // Tombstones can be deleted within the test.
-    config.tombstone_grace_s = 12;
-    config.hint_age_max_s = 6;
-    config.tombstone_interval_ms = 500;
-    // The test checks whether hints arrive before the owners compare their replicas.
-    config.exchange_interval_ms = 60_000;
+    if !network.has_default_times {
+        // Tombstones can be deleted within the test.
+        config.tombstone_grace_s = 12;
+        config.hint_age_max_s = 6;
+        config.tombstone_interval_ms = 500;
+        // The test checks whether hints arrive before the owners compare their replicas.
+        config.exchange_interval_ms = 60_000;
+    }
     config.bootstrap = id == 1;
     config.seeds = (id > 1).then(|| "node:1".to_owned()).into_iter().collect();
     let began = Instant::now();
@@ -322,11 +346,13 @@ pub(crate) fn start(id: u64, replicas: usize, network: &Network) -> Parts<Networ
     let parts = Parts::start(&config, around, |_| transport.clone()).unwrap();
     network.services.lock().insert(NodeId(id), parts.service());
     let store = Arc::clone(parts.store());
+    // A test of many minutes would spend most of its CPU time in this loop.
+    let usual = Duration::from_millis(if network.has_default_times { 50 } else { 1 });
     tokio::spawn(async move {
         loop {
             store.run_pending_syncs();
             let slow = transport.slow_syncs.lock().get(&NodeId(id)).copied();
-            sleep(slow.unwrap_or(Duration::from_millis(1))).await;
+            sleep(slow.unwrap_or(usual)).await;
         }
     });
     parts

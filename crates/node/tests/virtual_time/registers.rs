@@ -1,5 +1,6 @@
-//! Linearizable keys while no node fails: outcomes are known, and rounds are few.
+//! Linearizable keys: outcomes are known, rounds are few, and expired ones leave no record.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dynamokv::Parts;
@@ -11,7 +12,7 @@ use dynamokv_register::Action;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::network::{Network, members, put, set_keyspace};
+use crate::network::{Network, members, put, set_keyspace, start, until};
 
 async fn cluster(network: &Network) -> [Parts<Network>; 3] {
     let nodes = members(3, network).await;
@@ -136,4 +137,35 @@ async fn idle_registers_are_not_listed_and_yet_expire() {
     for node in &nodes {
         assert!(!node.store().has_registers(TokenRange::ALL).unwrap());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn registers_expire_and_are_repaired_while_a_change_is_open() {
+    let network = Network::default();
+    let nodes: [_; 5] = members(3, &network).await;
+    set_keyspace(&nodes, "locks", "linearizable").await;
+    network.stalls_transfers.store(true, Ordering::Relaxed);
+    let joining = start(6, 3, &network);
+    sleep(Duration::from_secs(30)).await;
+
+    // One owner misses the writes and their expiry. Only its own keys wait for it.
+    network.apart.lock().insert(nodes[2].id());
+    for key in 0..50 {
+        let mut put = Write::put("v");
+        put.ttl = Some(Duration::from_secs(1));
+        write(&nodes[0], &key.to_string(), put).await.unwrap();
+    }
+    sleep(Duration::from_secs(60)).await;
+
+    let view = joining.view();
+    for key in keys().take(50) {
+        let has_record = |node: &Parts<Network>| node.store().register(&key).unwrap().is_some();
+        let awaits_owner = view.stores(nodes[2].id(), key.token());
+        assert_eq!(nodes.iter().any(has_record), awaits_owner);
+    }
+
+    network.apart.lock().clear();
+    let is_empty = |node: &Parts<Network>| !node.store().has_registers(TokenRange::ALL).unwrap();
+    until(async || nodes.iter().chain([&joining]).all(is_empty)).await;
+    assert!(joining.view().next.is_some());
 }
