@@ -22,6 +22,7 @@ use dynamokv::storage::{
     Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions, visible_values,
 };
 use dynamokv::vclock::CausalContext;
+use dynamokv_api::{Outcome, Request, Store, Trusted, Write};
 use network::{Network, members, put, set_keyspace, until};
 use tokio::time::sleep;
 
@@ -44,6 +45,32 @@ async fn the_deleted_value_stays_deleted() -> bool {
     sleep(Duration::from_secs(60)).await;
     let state = owner.store().get(&key).unwrap();
     state.is_none_or(|state| state.values().count() == 0)
+}
+
+/// Returns whether a value without a ttl stays replaced by a later one that has expired, although
+/// only an absent member has ever had it.
+async fn the_unseen_value_stays_replaced() -> bool {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+    set_keyspace(&nodes, "profiles", "last-writer").await;
+    let [present, _, absent] = &nodes;
+    let key = ObjectKey::new("profiles", "key").unwrap();
+
+    network.apart.lock().insert(absent.id());
+    put(absent, &key, Some("earlier"), CausalContext::new()).await;
+    sleep(Duration::from_secs(1)).await;
+
+    let mut later = Write::put("later");
+    later.ttl = Some(Duration::from_secs(1));
+    let later = Request::new("profiles", "key", later);
+    let outcome: Outcome = present.service().send(&Trusted, later).await;
+    outcome.unwrap();
+    sleep(Duration::from_secs(60)).await;
+
+    network.apart.lock().clear();
+    sleep(Duration::from_secs(90)).await;
+    let state = present.store().get(&key).unwrap();
+    state.is_none_or(|state| visible_values(&state).is_empty())
 }
 
 /// Returns whether, of two starts on one data directory, only the first one can redeem the restart
@@ -126,6 +153,13 @@ fn a_deleted_value_stays_deleted_unless_only_owners_are_asked() {
     assert!(run(None, the_deleted_value_stays_deleted()));
     let bug = Some(Bug::MemberNotAsked);
     assert!(!run(bug, the_deleted_value_stays_deleted()));
+}
+
+#[test]
+fn an_unseen_value_stays_replaced_unless_only_seen_ones_are_awaited() {
+    assert!(run(None, the_unseen_value_stays_replaced()));
+    let bug = Some(Bug::UnseenValuesIgnored);
+    assert!(!run(bug, the_unseen_value_stays_replaced()));
 }
 
 #[test]

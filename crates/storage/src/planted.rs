@@ -107,6 +107,9 @@ bugs! {
     ExpiredTombstoneKept = "expired-tombstone-kept",
     /// The tombstone of values that expire goes before they have expired.
     ExpiryNotAwaited = "expiry-not-awaited",
+    /// Where the last writer wins, a tombstone goes without an absent member once the values that
+    /// it has seen have expired.
+    UnseenValuesIgnored = "unseen-values-ignored",
     /// A sync of the log engine skips all files but the newest.
     LogSyncForgotten = "log-sync-forgotten",
     /// The log engine does not verify the checksums of values.

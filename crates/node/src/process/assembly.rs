@@ -122,6 +122,7 @@ pub(super) fn assemble(
     });
     let tombstone_gc = TombstoneGc {
         base: base(),
+        metadata: metadata(),
         hints: hints(),
         pauses: Arc::clone(&pauses),
         agenda,

@@ -7,6 +7,6 @@ pub(crate) mod recipients; // sends entries to the nodes that must have them
 
 pub(crate) mod hint_delivery; // sends hints to their targets
 pub(crate) mod observers; // passes changes of the store to hash trees, quotas and the agenda
-pub(crate) mod tombstone_gc; // deletes tombstones that every member has confirmed
+pub(crate) mod tombstone_gc; // deletes tombstones once no old value can come back
 
 pub(crate) mod anti_entropy; // compares replicas by hash trees, and repairs them

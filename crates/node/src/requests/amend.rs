@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 use super::gate;
 use super::time_left::TimeLeft;
 use crate::base::lost;
+use crate::repair::tombstone_gc;
 use crate::requests::data_path::DataPath;
 
 /// Siblings that a touch writes at the same time.
@@ -48,7 +49,7 @@ pub(super) async fn object(
     }
 
     let time = TimeLeft::of(core, &request.options);
-    let read = GetRequest {
+    let mut read = GetRequest {
         key: request.key.clone(),
         options: time.limit(Options {
             quorum: r.or(keyspace.read_quorum.map(|r| r.get() as usize)),
@@ -58,6 +59,10 @@ pub(super) async fn object(
     };
     if kind == WriteKind::Replace {
         return replace(core, keyspace, read, request, terms, &time).await;
+    }
+
+    if kind == WriteKind::Touch && terms.last_writer && keyspace.ttl_max_s.is_some() {
+        require_owners_in_minority(core, &mut read);
     }
 
     // After a degraded read, these writes could bring back an old value or an old ttl.
@@ -79,6 +84,21 @@ pub(super) async fn object(
         }),
     };
     reply.map(in_full)
+}
+
+/// Makes a read need half of the key's owners if most members are out of reach. With most of the
+/// owners, those members collect the tombstone of a delete after `ttl-max`. A value that touches
+/// kept alive here would then come back.
+fn require_owners_in_minority(core: &DataPath, read: &mut GetRequest) {
+    let view = core.cluster.view();
+    if !core.metadata.allows_absent_members() || !tombstone_gc::is_in_minority(&view) {
+        return;
+    }
+
+    let half = view.read_ring().owners(read.key.token()).len().div_ceil(2);
+    let usual = core.read_quorum(&view).get();
+    read.options.quorum = Some(read.options.quorum.unwrap_or(usual).max(half));
+    read.options.mode = QuorumMode::Strict;
 }
 
 fn in_full(reply: PutReply) -> Amended {

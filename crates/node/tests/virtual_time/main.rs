@@ -5,6 +5,7 @@
 mod catalog;
 mod creation;
 mod degraded;
+mod expiry;
 mod network;
 mod registers;
 mod scans;

@@ -84,7 +84,7 @@ async fn step(
 
 /// Returns whether it is for this node to delete a value that expired so long ago.
 fn is_turn(view: &View, token: Token, overdue_ms: u64) -> bool {
-    let owners = view.current.owners(token).iter();
+    let owners = view.read_ring().owners(token).iter();
     let mut live = owners.filter(|owner| **owner == view.me || view.live.contains(owner));
     let turn = live.position(|owner| *owner == view.me);
     turn.is_some_and(|turn| overdue_ms / TURN_MS >= turn as u64)

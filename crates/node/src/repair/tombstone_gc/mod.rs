@@ -1,6 +1,6 @@
 //! Tombstone garbage collection: deletes a tombstone once no node can bring the old value back.
 //!
-//! The first owner of a partition collects its tombstones. Each goes through these steps:
+//! The first live owner of a partition collects its tombstones. Each goes through these steps:
 //!
 //! 1. **Wait** until the operations that began before the delete have ended ([`ripe_after`]).
 //! 2. **Confirm.** Every member is asked, since a stand-in or a former owner may have an old value
@@ -15,10 +15,17 @@
 //! [`Agenda`] is a queue in memory of the tombstones that are due soon; writes and [`search`] fill
 //! it. [`answer`] is the side of the members that are asked.
 //!
-//! Invariant: a tombstone is deleted only after every member has agreed, durably, under one ring
-//! and with no membership change open. So one member that is down delays all collection.
-//! `docs/deletes.md` shows for each place of an old value why that is enough.
+//! While a member is absent or a membership change is open, only [`obsolete`] tombstones go, by step
+//! 4 among the live members. Stand-ins then delete their copies and hints too. Other tombstones
+//! leave the agenda until the [`Presence`] changes.
+//!
+//! Invariant: a tombstone that is not obsolete is deleted only after every member has agreed,
+//! durably, under one ring and with no membership change open. `docs/deletes.md` shows for each
+//! place of an old value why that is enough.
 
+mod member;
+mod obsolete;
+mod presence;
 mod schedule;
 mod search;
 
@@ -26,22 +33,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::{Fence, Membership, PauseDetector, Refusal, ReplicaError, View};
-use dynamokv_gossip::Status;
+use dynamokv_coordinator::{Membership, PauseDetector, ReplicaError, View};
 use dynamokv_handoff::{CollectRequest, CollectStep};
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation, WriteSeq};
+use dynamokv_storage::{ObjectKey, StateHash, TombstoneConfirmation};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+pub(crate) use self::member::answer;
+pub(crate) use self::presence::is_in_minority;
+use self::presence::{Presence, has_majorities, is_collector};
 use self::schedule::{Needs, Schedule};
 use self::search::Search;
 use crate::NodeConfig;
 use crate::base::hints::Hints;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
+use crate::cluster::settings::Metadata;
 use crate::repair::agenda::Agenda;
 use crate::repair::recipients::{accepted_by_all, by_recipient};
 
@@ -66,12 +76,26 @@ type Found = (ObjectKey, StateHash);
 /// What the collection of tombstones uses, and what it waits for.
 pub(crate) struct TombstoneGc {
     pub(crate) base: Arc<Base>,
+    pub(crate) metadata: Arc<Metadata>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) agenda: Arc<Agenda>,
     pub(crate) delays: Arc<Delays>,
 }
 deref_to_base!(TombstoneGc);
+
+impl TombstoneGc {
+    /// Returns the present rules, or `None` if the clock is too uncertain to measure ages.
+    fn schedule(&self, view: &View) -> Option<Schedule<'_>> {
+        Some(Schedule {
+            config: &self.config,
+            keyspaces: &self.keyspaces,
+            allows_absence: self.metadata.allows_absent_members(),
+            change: view.fence.number,
+            now_ms: self.clock.confirmed_ms()?,
+        })
+    }
+}
 
 /// Members that prevent the deletion of tombstones, with the last reason of each.
 #[derive(Default)]
@@ -105,19 +129,22 @@ pub(crate) fn ripe_after(config: &NodeConfig) -> Duration {
 pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
     let interval = Duration::from_millis(gc.config.tombstone_interval_ms);
     let mut search = Search::default();
-    loop {
-        let mut period = Period {
-            gc,
-            worker,
-            view: gc.cluster.view(),
-            ends: Instant::now() + interval,
-            deleted: 0,
-            delays: BTreeMap::new(),
-        };
+    let mut collector = Collector {
+        gc,
+        worker,
+        view: gc.cluster.view(),
+        presence: Presence::default(),
+        awaits_members: false,
+        period_ends: Instant::now(),
+        deleted: 0,
+        delays: BTreeMap::new(),
+    };
 
-        while Instant::now() < period.ends {
+    loop {
+        collector.period_ends = Instant::now() + interval;
+        while Instant::now() < collector.period_ends {
             let began = Instant::now();
-            match period.step(&mut search).await {
+            match collector.step(&mut search).await {
                 Ok(Some(overdue)) => worker.pace(began, overdue).await,
                 Ok(None) => worker.rest(interval.min(EVERY)).await,
                 Err(error) => {
@@ -126,25 +153,8 @@ pub(crate) async fn run(gc: &TombstoneGc, worker: &Worker) -> Ended {
                 }
             }
         }
-
-        if period.deleted > 0 {
-            tracing::info!(objects = period.deleted, "tombstones deleted");
-        }
-        gc.delays.replace(period.delays);
+        collector.end_period();
     }
-}
-
-/// Returns all members, and the nodes that have left the ring but may still deliver data.
-fn all_members(gc: &TombstoneGc, view: &View) -> Vec<NodeId> {
-    let members = view.current.members().iter().map(|member| member.id);
-    let mut all_members: Vec<NodeId> = members.collect();
-    gc.cluster.gossip().with(|gossip| {
-        let leaving = gossip.members().filter(|state| {
-            state.profile.status == Status::Leaving && !view.current.contains(state.id)
-        });
-        all_members.extend(leaving.map(|state| state.id));
-    });
-    all_members
 }
 
 /// The tombstones of one step, by what they need.
@@ -156,31 +166,51 @@ struct Due {
     overdue: Option<Duration>,
 }
 
-/// One `tombstone-interval-ms` of work. A tombstone whose step fails waits for the next period.
-struct Period<'a> {
+/// Works in periods of `tombstone-interval-ms`. A tombstone whose step fails waits for the next one.
+struct Collector<'a> {
     gc: &'a TombstoneGc,
     worker: &'a Worker,
     /// The view of the present step.
     view: Arc<View>,
-    ends: Instant,
+    presence: Presence,
+    /// Whether a tombstone has left the agenda since the presence was last complete.
+    awaits_members: bool,
+    period_ends: Instant,
     deleted: usize,
     delays: BTreeMap<NodeId, String>,
 }
 
-impl Period<'_> {
+impl Collector<'_> {
+    /// Tells operators what the period has deleted, and which members have delayed it.
+    fn end_period(&mut self) {
+        let deleted = std::mem::take(&mut self.deleted);
+        if deleted > 0 {
+            tracing::info!(objects = deleted, "tombstones deleted");
+        }
+
+        let mut delays = std::mem::take(&mut self.delays);
+        if self.awaits_members {
+            let absent = self.presence.absent.iter();
+            delays.extend(absent.map(|node| (*node, "it is down".to_owned())));
+        }
+        self.gc.delays.replace(delays);
+    }
+
     /// Handles a page of tombstones, and returns how overdue it was. Returns `None` if nothing is
-    /// due, a membership change is open, or the clock is too uncertain to measure ages.
+    /// due, or the clock is too uncertain to measure ages.
     async fn step(&mut self, search: &mut Search) -> Result<Option<Duration>, crate::Error> {
         let gc = self.gc;
         self.view = gc.cluster.view();
-        let Some(now_ms) = gc.clock.confirmed_ms().filter(|_| self.view.next.is_none()) else {
+        let gossip = gc.cluster.gossip();
+        let presence = gossip.with(|gossip| Presence::of(&self.view, gossip));
+        if presence != self.presence {
+            search.request_pass();
+            self.awaits_members &= !presence.is_complete();
+            self.presence = presence;
+        }
+
+        let Some(schedule) = gc.schedule(&self.view) else {
             return Ok(None);
-        };
-        let schedule = Schedule {
-            config: &gc.config,
-            keyspaces: &gc.keyspaces,
-            change: self.view.fence.number,
-            now_ms,
         };
 
         // Fill the agenda, and advance the tombstones that are due.
@@ -194,7 +224,7 @@ impl Period<'_> {
         let done: BTreeSet<_> = confirmed.iter().chain(&removed).flatten().collect();
         let asked = due.confirmation.iter().chain(&due.removal);
         for (key, hash) in asked.filter(|(_, hash)| !done.contains(hash)) {
-            gc.agenda.put_back(key, *hash, self.ends);
+            gc.agenda.put_back(key, *hash, self.period_ends);
         }
 
         confirmed.and(removed)?;
@@ -202,8 +232,8 @@ impl Period<'_> {
     }
 
     /// Takes a page of due tombstones from the agenda, and sorts them by their next step. Drops
-    /// those whose key was written since, and those that another node collects.
-    fn take_due(&self, schedule: &Schedule<'_>) -> Due {
+    /// those whose key was written since, that another node collects, or that wait for members.
+    fn take_due(&mut self, schedule: &Schedule<'_>) -> Due {
         let gc = self.gc;
         let now = Instant::now();
         let mut due = Due::default();
@@ -211,7 +241,7 @@ impl Period<'_> {
 
         for (key, hash, at) in std::iter::from_fn(|| gc.agenda.take_due(now)).take(PAGE_ITEMS) {
             due.overdue.get_or_insert(now - at);
-            if self.view.current.owners(key.token()).first() != Some(&gc.me) {
+            if !is_collector(&self.view, key.token()) {
                 continue;
             }
 
@@ -221,8 +251,16 @@ impl Period<'_> {
                 continue;
             };
 
+            let needs = if self.presence.is_complete() {
+                schedule.needs(&key, proof, state.context().expires_by_ms())
+            } else {
+                let has_majorities = has_majorities(&self.view, key.token());
+                schedule.needs_among_live(&key, proof, &state, has_majorities)
+            };
+
             bytes += key.key().len();
-            match schedule.needs(&key, proof, state.context().expires_by_ms()) {
+            match needs {
+                Needs::Members => self.awaits_members = true,
                 Needs::Confirmation => due.confirmation.push((key, hash)),
                 Needs::Removal => due.removal.push((key, hash)),
                 Needs::Time(left) => self.wait(&key, hash, left, schedule),
@@ -264,8 +302,8 @@ impl Period<'_> {
         Ok(agreed.into_iter().map(|(_, hash)| hash).collect())
     }
 
-    /// Asks all members again, deletes the tombstones to which all agree, and returns them. The
-    /// other owners delete first. If only some do, a retry succeeds once anti-entropy has returned
+    /// Asks the live members, deletes the tombstones to which all agree, and returns them. The
+    /// other nodes delete first. If only some do, a retry succeeds once anti-entropy has returned
     /// the tombstone to them.
     async fn remove(&mut self, tombstones: &[Found]) -> Result<Vec<StateHash>, crate::Error> {
         let agreed = self.ask(CollectStep::Confirm, tombstones.to_vec()).await?;
@@ -277,12 +315,12 @@ impl Period<'_> {
         // If a membership change has begun meanwhile, the answers may not cover all members. This
         // node keeps its tombstones then, and anti-entropy returns them to the other owners.
         let (_guard, view) = self.gc.coordinator.begin();
-        if view.fence != self.view.fence || view.next.is_some() {
+        if view.fence != self.view.fence || view.next.is_some() != self.view.next.is_some() {
             return Ok(Vec::new());
         }
 
         for (key, hash) in &gone {
-            self.gc.store.delete_tombstone(key, *hash)?;
+            member::delete(self.gc, key, |_, stored| stored == *hash)?;
         }
         self.deleted += gone.len();
         self.worker.did(gone.len() as u64, "tombstones");
@@ -290,17 +328,21 @@ impl Period<'_> {
     }
 
     /// Returns the nodes that have to agree to a step.
-    fn needed(&self, step: CollectStep, token: Token, all_members: &[NodeId]) -> Vec<NodeId> {
+    fn needed(&self, step: CollectStep, token: Token) -> Vec<NodeId> {
         let step = if planted::is(Bug::MemberNotAsked) || planted::is(Bug::TombstoneCollectedEarly)
         {
             CollectStep::Drop
         } else {
             step
         };
-        match step {
-            CollectStep::Confirm => all_members.to_vec(),
-            CollectStep::Drop => self.view.current.owners(token).to_vec(),
+
+        // While all members are there, stand-ins lose their copies by delivering them.
+        let mut nodes = self.presence.live.clone();
+        if step == CollectStep::Drop && self.presence.is_complete() {
+            let owners = self.view.current.owners(token);
+            nodes.retain(|node| owners.contains(node));
         }
+        nodes
     }
 
     /// Returns the tombstones to which all required nodes agree.
@@ -315,22 +357,9 @@ impl Period<'_> {
 
         // Find the nodes to ask, each with the indices of its tombstones.
         let gc = self.gc;
-        let live = Arc::clone(&self.view.live);
-        let members = all_members(gc, &self.view);
         let tokens = tombstones.iter().map(|(key, _)| key.token());
-        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token, &members));
-        let by_recipient = by_recipient
-            .into_iter()
-            .filter(|(to, _)| live.contains(to) || !planted::is(Bug::TombstoneCollectedEarly));
-        let by_recipient: Vec<(NodeId, Vec<usize>)> = by_recipient.collect();
-
-        // If one of them is down, the step cannot succeed, so no node is asked.
-        let down = by_recipient.iter().filter(|(to, _)| !live.contains(to));
-        let down = down.map(|(to, _)| (*to, "it is down".to_owned()));
-        self.delays.extend(down);
-        if let Some((to, _)) = by_recipient.iter().find(|(to, _)| !live.contains(to)) {
-            return Err(ReplicaError::Unreachable(format!("{to} is down")).into());
-        }
+        let by_recipient = by_recipient(gc.me, tokens, |token| self.needed(step, token));
+        let by_recipient: Vec<(NodeId, Vec<usize>)> = by_recipient.into_iter().collect();
 
         // Ask them, a limited number at a time.
         let mut answers = Vec::with_capacity(by_recipient.len());
@@ -389,79 +418,4 @@ impl Period<'_> {
             .filter_map(|(found, agreed)| agreed.then_some(found))
             .collect())
     }
-}
-
-/// Answers the first owner of a partition. Agrees only under the same ring, without an open change,
-/// and not within a minute after a pause of this process. To confirm, an owner must have exactly
-/// the tombstone, any other node that or nothing.
-///
-/// # Errors
-/// A refusal, with nothing done, or a failure of the store.
-pub(crate) async fn answer(
-    gc: &TombstoneGc,
-    fence: Fence,
-    request: CollectRequest,
-) -> Result<Vec<bool>, ReplicaError> {
-    // The collector must have asked the members of the ring that this node knows. A fence names a
-    // node's ring, and the latest change that it has acknowledged.
-    let (_guard, view) = gc.coordinator.begin();
-    view.fence.admit(&fence, view.required)?;
-    if view.fence != fence || view.next.is_some() {
-        return Err(Refusal::StaleRing {
-            required: view.fence.seen.max(fence.seen),
-        }
-        .into());
-    }
-
-    // An operation that was suspended with this process may still store or send an old value.
-    if !gc.pauses.no_recent_pause(Instant::now()) {
-        return Err(ReplicaError::Failed(PAUSED.to_owned()));
-    }
-
-    let mut newest: Option<WriteSeq> = None;
-    let mut agreed = Vec::with_capacity(request.tombstones.len());
-    for (key, hash) in &request.tombstones {
-        let owned = view.stores(view.me, key.token());
-        let answer = match request.step {
-            CollectStep::Confirm if owned => gc.store.is_tombstone(key, *hash),
-            CollectStep::Confirm => has_nothing_older(gc, key, *hash),
-            CollectStep::Drop if owned => gc.store.delete_tombstone(key, *hash),
-            CollectStep::Drop => return Err(Refusal::NotOwner.into()),
-        };
-        match answer {
-            Ok((agrees, seq)) => {
-                newest = newest.max(Some(seq));
-                agreed.push(agrees);
-            }
-            // Disagreeing only keeps this tombstone. An error would delay the whole page.
-            Err(error) => {
-                tracing::debug!(%key, %error, "tombstone not checked");
-                agreed.push(false);
-            }
-        }
-    }
-
-    // Without the sync, a power loss could bring back an old value after this node has agreed.
-    if let Some(newest) = newest {
-        gc.store.wait_fsync(newest).await?;
-    }
-    Ok(agreed)
-}
-
-/// Returns whether this node, which does not own the key, has no state of it or exactly the
-/// tombstone. The returned write must be synced before the answer.
-fn has_nothing_older(
-    gc: &TombstoneGc,
-    key: &ObjectKey,
-    tombstone: StateHash,
-) -> Result<(bool, WriteSeq), dynamokv_storage::Error> {
-    let settled = gc.store.update_locked(key, |state, _| {
-        state.is_none_or(|(_, hash)| hash == tombstone)
-    })?;
-
-    // A copy without a hint would stay here and block the tombstone: wake the cleanup for it.
-    if !settled.output && !gc.hints.is_held(key)? {
-        gc.hints.unowned_found();
-    }
-    Ok((settled.output, settled.seq))
 }

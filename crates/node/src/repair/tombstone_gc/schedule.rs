@@ -6,14 +6,17 @@
 //! - The key has only ever had values that expire, all have expired, and their writes can no longer
 //!   be repeated. The tombstone is *harmless* to lose then, and needs no earlier confirmation.
 //!
-//! Invariant: at either time, no disk that may still be restored has a deleted value that a reader
-//! would get.
+//! Both need all members. Without some, a tombstone is due when it is [obsolete](super::obsolete).
+//!
+//! Invariant: at each of these times, no disk that may still be restored has a deleted value that a
+//! reader would get.
 
 use std::time::Duration;
 
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{ObjectKey, TombstoneConfirmation};
+use dynamokv_storage::{ObjectKey, State, TombstoneConfirmation};
 
+use super::obsolete::{expired_by_ms, hides_unseen};
 use crate::NodeConfig;
 use crate::base::keyspaces::Keyspaces;
 use crate::local::clock;
@@ -28,14 +31,18 @@ pub(super) enum Needs {
     Confirmation,
     /// It must wait for this long.
     Time(Duration),
-    /// It can be deleted, if all members agree.
+    /// It can be deleted, if the live members agree.
     Removal,
+    /// It must wait for absent members, or for the end of a membership change.
+    Members,
 }
 
 /// The rules at one moment, and under one ring.
 pub(super) struct Schedule<'a> {
     pub(super) config: &'a NodeConfig,
     pub(super) keyspaces: &'a Keyspaces,
+    /// Whether the switch `absent-members` is on.
+    pub(super) allows_absence: bool,
     /// Number of the membership change that made the ring.
     pub(super) change: u64,
     pub(super) now_ms: u64,
@@ -68,6 +75,41 @@ impl Schedule<'_> {
         } else {
             Needs::Time(left)
         }
+    }
+
+    /// As [`needs`](Self::needs), while a member is absent or a membership change is open.
+    /// `has_majorities` is whether most members and most owners of the key are live.
+    pub(super) fn needs_among_live(
+        &self,
+        key: &ObjectKey,
+        proof: Option<TombstoneConfirmation>,
+        state: &State,
+        has_majorities: bool,
+    ) -> Needs {
+        // Without these majorities, the absent members can keep a hidden value alive by touches.
+        let may_be_renewed =
+            !has_majorities && hides_unseen(state, &self.keyspaces.get(key.keyspace()));
+        let obsolete_in = self.obsolete_in(key, state).filter(|_| !may_be_renewed);
+        let among_all = self.needs(key, proof, state.context().expires_by_ms());
+
+        match (obsolete_in, among_all) {
+            (Some(Duration::ZERO), _) => Needs::Removal,
+            (Some(left), Needs::Time(usual)) => Needs::Time(left.min(usual)),
+            (Some(left), _) | (None, Needs::Time(left)) => Needs::Time(left),
+            (None, _) => Needs::Members,
+        }
+    }
+
+    /// Returns whether a record is [obsolete](super::obsolete).
+    pub(super) fn is_obsolete(&self, key: &ObjectKey, state: &State) -> bool {
+        self.obsolete_in(key, state) == Some(Duration::ZERO)
+    }
+
+    /// Returns the time until a record is obsolete, or `None` if it may never be.
+    fn obsolete_in(&self, key: &ObjectKey, state: &State) -> Option<Duration> {
+        let at_ms = expired_by_ms(state, &self.keyspaces.get(key.keyspace()))?;
+        let is_decidable = self.allows_absence && self.keyspaces.is_known();
+        is_decidable.then(|| self.harmless_in(at_ms))
     }
 
     /// Returns what is left of the grace time, or `None` without a valid confirmation. A
@@ -126,6 +168,7 @@ mod tests {
         let schedule = Schedule {
             config: &NodeConfig::default(),
             keyspaces: &Keyspaces::default(),
+            allows_absence: true,
             change: 7,
             now_ms: NOW_S * 1_000,
         };

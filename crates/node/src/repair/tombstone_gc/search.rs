@@ -1,9 +1,9 @@
-//! Searches the index for tombstones that the agenda lacks: those from before a start or a
-//! membership change, those that were not due for a long time, and those for which it had no room.
+//! Searches the index for tombstones that the agenda lacks: those from before a start or a change
+//! of the live members, those that were not due for a long time, and those for which it had no room.
 //!
-//! A pass goes through the partitions of which this node is the first owner, a page at a time, and
-//! adds the tombstones that are due before the next pass. So the agenda may forget any tombstone:
-//! that delays its collection, but never prevents it.
+//! A pass goes through the partitions that this node collects, a page at a time, and adds the
+//! tombstones that are due before the next pass. So the agenda may forget any tombstone: that delays
+//! its collection, but never prevents it.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::{Cursor, ObjectKey, TombstoneConfirmation};
 use tokio::time::Instant;
 
+use super::presence::is_collector;
 use super::schedule::Schedule;
 use super::{PAGE_ITEMS, TombstoneGc};
 use crate::base::workers::Worker;
@@ -19,10 +20,11 @@ use crate::base::workers::Worker;
 /// Greatest number of partitions in one step. Many may be without a tombstone.
 const PARTITIONS_AT_ONCE: u32 = 256;
 
-/// Passes over the partitions of which this node is the first owner.
+/// Passes over the partitions that this node collects.
 #[derive(Default)]
 pub(super) struct Search {
     last_pass: Option<PassStart>,
+    is_requested: bool,
     /// Where the pass continues; `None` after its end.
     next: Option<Position>,
 }
@@ -50,6 +52,12 @@ impl Position {
 }
 
 impl Search {
+    /// Asks for another pass. It begins at least `tombstone-interval-ms` after the last one, since
+    /// a member may come and go all the time.
+    pub(super) fn request_pass(&mut self) {
+        self.is_requested = true;
+    }
+
     /// Searches about a page of the index if a pass is due. Returns whether it did.
     pub(super) fn step(
         &mut self,
@@ -63,8 +71,13 @@ impl Search {
 
         // Under a new ring a pass begins at once. Otherwise the last one must have ended first.
         let last_pass = self.last_pass.filter(|pass| pass.change == change);
-        let is_due = |at: Instant| at.elapsed() >= schedule.horizon() || gc.agenda.take_missed();
+        let mut pause = schedule.horizon();
+        if self.is_requested {
+            pause = pause.min(Duration::from_millis(gc.config.tombstone_interval_ms));
+        }
+        let is_due = |at: Instant| at.elapsed() >= pause || gc.agenda.take_missed();
         if last_pass.is_none_or(|pass| self.next.is_none() && is_due(pass.at)) {
+            self.is_requested = false;
             self.last_pass = Some(PassStart {
                 at: Instant::now(),
                 change,
@@ -91,12 +104,12 @@ impl Search {
         while end < ring.partitions().min(first.0 + PARTITIONS_AT_ONCE) && added < PAGE_ITEMS {
             let partition = PartitionId(end);
             end += 1;
-            if ring.owners_of(partition).first() != Some(&gc.me) {
+            let range = ring.range_of(partition);
+            let after = after.take();
+            if !is_collector(view, range.first) {
                 continue;
             }
 
-            let range = ring.range_of(partition);
-            let after = after.take();
             let found = gc
                 .store
                 .tombstones_where(range, after.as_ref(), PAGE_ITEMS, is_wanted);
