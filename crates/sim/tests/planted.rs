@@ -68,13 +68,14 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
-const CAUGHT_ELSEWHERE: [Bug; 6] = [
+const CAUGHT_ELSEWHERE: [Bug; 7] = [
     Bug::RemovalsCheckedApart,
     Bug::FloorNotRaised,
     Bug::GenerationIgnored,
     Bug::LossAcceptedUnasked,
     Bug::TicketRedeemedTwice,
     Bug::MemberNotAsked,
+    Bug::UnseenValuesIgnored,
 ];
 
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
