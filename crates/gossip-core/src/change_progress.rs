@@ -4,8 +4,8 @@
 //! stage in it. A node enters a stage once the marks of all needed nodes show the stage before, or
 //! one of them has passed that barrier already.
 //!
-//! Invariant: needed nodes are at most one stage apart. So a node that finds itself further behind
-//! has lost its mark, and resumes one stage before the furthest node.
+//! Invariant: nodes that wait for each other are at most one stage apart. So a node that finds itself
+//! further behind was excused or has lost its mark. It resumes one stage before the furthest node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

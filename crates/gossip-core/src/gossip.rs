@@ -1,6 +1,7 @@
 //! The gossip state machine: its state, and the calls of the program that drives it. Submodules
 //! hold the rounds, the message exchange and the failure detection.
 
+mod absence;
 mod clock;
 mod cluster_time;
 mod compare;
@@ -25,6 +26,7 @@ use dynamokv_ring::{NodeId, Zone};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use crate::barrier::Barrier;
 use crate::detector::{HeartbeatDelay, PeerLiveness, deviations_at};
 use crate::node::too_long;
 use crate::node_table::{NodeTable, Row};
@@ -86,6 +88,10 @@ pub struct Gossip {
     left: BTreeMap<NodeId, Instant>,
     facts: Option<ClusterFacts>,
     partial_facts: Option<PartialFacts>,
+    /// The barrier of the last change that was [chosen](Self::set_chosen).
+    barrier: Option<Barrier>,
+    /// See [`set_absent`](Self::set_absent).
+    absent: BTreeSet<NodeId>,
     /// See [`define_settings`](Self::define_settings).
     pub(crate) added_settings: &'static [AddedSetting],
     rng: ChaCha8Rng,
@@ -172,6 +178,8 @@ impl Gossip {
             heartbeats_allowed: u64::MAX,
             began: now,
             partial_facts: None,
+            barrier: None,
+            absent: BTreeSet::new(),
             added_settings: &[],
             process: rng.next_u64(),
             rng,

@@ -15,7 +15,8 @@ use crate::{ChangeId, Error, Result};
 ///
 /// A node enters a stage only when every needed node has gossiped the one before, and only after it
 /// has done the duty of the stage. Needed are the members of both rings, except those being
-/// removed. A needed node that is down blocks the change.
+/// removed. A needed node that is down blocks the change, unless that was
+/// [chosen](crate::Gossip::set_chosen).
 ///
 /// | stage        | needed of all | duty before entering                            | writes to | reads from |
 /// |--------------|---------------|-------------------------------------------------|-----------|------------|
@@ -30,8 +31,8 @@ use crate::{ChangeId, Error, Result};
 /// A joining node enters `Announced` only after all needed members of the current ring have. Until
 /// then, a competing change whose proposer has a lower id may still win.
 ///
-/// Two needed nodes are never more than one stage apart. So whatever ring one of them reads from,
-/// all others write to it (a test below checks the table for this). After `Finished`, a cleanup
+/// Nodes that wait for each other are at most one stage apart. So whatever ring one of them reads
+/// from, the others write to it (a test below checks the table for this). After `Finished`, a cleanup
 /// sends data that a node no longer owns to its owners and deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
@@ -89,11 +90,9 @@ impl Stage {
     /// Returns what holds in the whole cluster once a node is at the stage.
     pub fn invariant(self) -> &'static str {
         match self {
-            Stage::Announced => {
-                "nothing yet: a competing change of a proposer with a lower id may still win"
-            }
+            Stage::Announced => "nothing yet",
             Stage::Double => {
-                "all nodes have acknowledged the change: no competing change can win, and requests that do not know of it are refused"
+                "no competing change can win, and requests that do not know of it are refused"
             }
             Stage::Streamed => "every write acknowledged from now on is on W owners of each ring",
             Stage::ReadNew => "every acknowledged write is on W owners of the next ring",
@@ -102,6 +101,20 @@ impl Stage {
                 "no node uses the old ring: a node may delete data that it no longer owns once the owners have it"
             }
         }
+    }
+
+    /// Returns the number of steps that the requests of a node at this stage have yet to take:
+    /// writing to the next ring, and reading from it.
+    pub fn lag(self) -> u8 {
+        u8::from(self < Stage::Double) + u8::from(self < Stage::ReadNew)
+    }
+
+    /// Returns the stage with the greatest [lag](Self::lag) that a replica at `stage` serves; `None`
+    /// if senders need not know of the change. A replica that has *sealed* its stage no longer serves
+    /// the one before. It must seal `Double` before it sends data to a new owner.
+    pub fn oldest_admitted(stage: Option<Stage>, is_sealed: bool) -> Option<Stage> {
+        let before = stage?.before()?;
+        if is_sealed { stage } else { Some(before) }
     }
 
     /// Returns the rings that a node at this stage writes to.

@@ -18,7 +18,7 @@ use crate::wire::{read_facts, write_facts};
 use crate::{
     Candidate, Change, ChangeId, ChangePlanner, ChangeView, ClusterFacts, Error, Event,
     FactsDigest, FactsPart, FactsState, KEY_CHANGE, MembershipRequest, NodeState, PendingRequest,
-    Result, RingMembers, StageMark, WaitReason,
+    Result, RingMembers, StageMark, Status, WaitReason,
 };
 
 /// Facts of which only the first part has arrived.
@@ -56,6 +56,17 @@ impl Gossip {
     pub fn proposal(&self) -> Option<Change> {
         let me = self.local.id;
         self.with_planner(|planner| {
+            // An absent member may still gossip, but the others must not leave the proposal to it.
+            let mut candidates = planner.candidates.to_vec();
+            for candidate in &mut candidates {
+                let is_absent = self.absent.contains(&candidate.member.id);
+                candidate.live &= !is_absent || candidate.status != Status::Up;
+            }
+            let planner = ChangePlanner {
+                candidates: &candidates,
+                ..planner
+            };
+
             let planned = planner.change_keeping(me, &self.held_removals(planner.remove));
             self.with_replicas(&planner, me, planned)
         })?
@@ -354,7 +365,11 @@ impl Gossip {
         let fenced = self.removals();
         let me = self.local.id;
         let mark = self.local.stage_mark();
-        let facts = if self.facts.is_none() && !facts.current.contains(from) {
+        let ignores_change = match &self.facts {
+            Some(own) => self.is_chosen() && own.current.number == facts.current.number,
+            None => !facts.current.contains(from),
+        };
+        let facts = if ignores_change {
             facts.without_open()
         } else {
             facts
@@ -408,7 +423,7 @@ impl Gossip {
 
     /// Withdraws the acknowledgement of a change that lost to a competing one, before this node
     /// sends anything else.
-    fn withdraw_superseded(&mut self) {
+    pub(super) fn withdraw_superseded(&mut self) {
         let open = self.facts.as_ref().and_then(|facts| facts.open.as_ref());
         let (Some(open), Some(mark)) = (open, self.local.stage_mark()) else {
             return;

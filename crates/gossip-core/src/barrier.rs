@@ -1,0 +1,148 @@
+//! Decides which absent nodes a stage of a membership change need not wait for.
+//!
+//! An absent node is *excused* if the others are a majority of each ring's members. From `ReadNew`
+//! on, they must also be a majority of each moving partition's old and new owners. The stages before
+//! only add copies, so the partitions that have their owners are copied meanwhile.
+//!
+//! An excused node may still run, and read from the old ring. So before writes leave that ring, the
+//! others *seal* `ReadNew`: they refuse such reads. Decision 0013 has the argument.
+//!
+//! Invariant: whichever nodes are taken for absent, a read by a majority sees each earlier write to
+//! a majority.
+
+#[cfg(test)]
+mod model;
+
+use std::collections::BTreeSet;
+
+use dynamokv_ring::{NodeId, Placement};
+
+use crate::{Change, ChangeView, ClusterFacts, RingMembers, Stage};
+
+type Nodes = BTreeSet<NodeId>;
+
+/// The majorities that the stages of one change need.
+#[derive(Debug)]
+pub(crate) struct Barrier {
+    pub(crate) change: Change,
+    current: RingMembers,
+    /// See [`ClusterFacts::needed`].
+    needed: Nodes,
+    moves: BTreeSet<Move>,
+}
+
+/// The owners of a partition before and after the change, where they differ.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Move {
+    old: Nodes,
+    new: Nodes,
+}
+
+/// What a node knows of the others.
+pub(crate) struct Attendance {
+    pub(crate) view: ChangeView,
+    /// The nodes that it would go on without.
+    pub(crate) absent: Nodes,
+    /// The nodes that have sealed `ReadNew`.
+    pub(crate) sealed: Nodes,
+}
+
+impl Barrier {
+    /// Returns the barrier of the open change, if the facts are valid and have one. O(partitions).
+    pub(crate) fn of(facts: &ClusterFacts) -> Option<Self> {
+        let current = facts.current_ring().ok()?;
+        let next = facts.next_ring().ok()??;
+        let moves = current.partition_ids().map(|id| Move {
+            old: current.owners_of(id).iter().copied().collect(),
+            new: next.owners_of(id).iter().copied().collect(),
+        });
+
+        Some(Self {
+            change: facts.open.clone()?,
+            current: facts.current.clone(),
+            needed: facts.needed(),
+            moves: moves.filter(|owners| owners.old != owners.new).collect(),
+        })
+    }
+
+    /// Returns the absent nodes that a node need not wait for to enter `stage`.
+    pub(crate) fn excused(&self, stage: Stage, attendance: &Attendance) -> Nodes {
+        let mut missing = self.behind(stage, attendance);
+        if stage == Stage::SingleNew && !missing.is_empty() {
+            missing = &self.awaited(attendance) - &attendance.sealed;
+            if !missing.is_subset(&attendance.absent)
+                || !self.indispensable(stage, &missing, attendance).is_empty()
+            {
+                return Nodes::new();
+            }
+        }
+
+        missing.retain(|id| attendance.absent.contains(id));
+        &missing - &self.indispensable(stage, &missing, attendance)
+    }
+
+    /// Returns the absent nodes without which reads cannot move to the next ring.
+    pub(crate) fn blockers(&self, attendance: &Attendance) -> Nodes {
+        let missing = &self.behind(Stage::ReadNew, attendance) & &attendance.absent;
+        self.indispensable(Stage::ReadNew, &missing, attendance)
+    }
+
+    /// Returns whether a node at `ReadNew` should seal it: only absent nodes read from the old ring,
+    /// in its own opinion or in that of another node.
+    pub(crate) fn is_seal_due(&self, attendance: &Attendance) -> bool {
+        let behind = self.behind(Stage::SingleNew, attendance);
+        !behind.is_empty() && behind.is_subset(&attendance.absent) || !attendance.sealed.is_empty()
+    }
+
+    /// Returns the nodes of both rings that are not being removed.
+    fn awaited(&self, attendance: &Attendance) -> Nodes {
+        &self.needed - &attendance.view.excused
+    }
+
+    /// Returns the nodes that have not reached the stage before `stage`. A node that joins enters
+    /// `Announced` after the members.
+    fn behind(&self, stage: Stage, attendance: &Attendance) -> Nodes {
+        let before = stage.before().or(Some(Stage::Announced));
+        let stage_of = |id: &NodeId| attendance.view.marks.get(id)?.stage_of(self.change.id());
+
+        let mut behind = self.awaited(attendance);
+        behind.retain(|id| stage_of(id) < before);
+        behind
+    }
+
+    /// Returns those of the `missing` nodes that belong to a group without a majority. Such a group
+    /// needs all its nodes that are not being removed.
+    fn indispensable(&self, stage: Stage, missing: &Nodes, attendance: &Attendance) -> Nodes {
+        let target = &self.change.target;
+        if missing.is_empty() || target.replicas != self.current.replicas {
+            return missing.clone();
+        }
+
+        let present = &self.awaited(attendance) - missing;
+        let mut in_minority = Nodes::new();
+        for ring in [&self.current, target] {
+            let away = ring.ids().filter(|id| !present.contains(id)).collect();
+            if !ring.keeps_majority_without(&away) {
+                in_minority.extend(away);
+            }
+        }
+
+        let can_store: Nodes = target.ids().filter(|id| present.contains(id)).collect();
+        for Move { old, new } in &self.moves {
+            if stage >= Stage::ReadNew {
+                let lacks_majority =
+                    |owners: &&Nodes| owners.intersection(&present).count() * 2 <= owners.len();
+                in_minority.extend([old, new].into_iter().filter(lacks_majority).flatten());
+                continue;
+            }
+
+            // Double writes must find enough new owners or stand-ins, or the change would make them
+            // fail. An old owner is no stand-in.
+            let outgoing = old.difference(new).filter(|id| can_store.contains(id));
+            if (can_store.len() - outgoing.count()) * 2 <= new.len() {
+                in_minority.extend(new);
+            }
+        }
+        missing & &in_minority
+    }
+}

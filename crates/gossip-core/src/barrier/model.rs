@@ -1,0 +1,297 @@
+//! Every interleaving of a change that moves one partition, with one write and a later read.
+//!
+//! Each node takes all that are behind for absent, which is the worst that a failure detector can
+//! say. The requests come from a member that no stage waits for, so they follow any stage that a
+//! node has reached. A write reaches its replicas one by one, at any time.
+
+use std::collections::{HashMap, HashSet};
+
+use dynamokv_ring::{Member, ReadRing, WriteRings};
+
+use super::*;
+use crate::{ChangeProgress, StageMark};
+
+/// A set of owners, with a bit for each id.
+type Set = u8;
+
+const OWNERS_MAX: usize = 5;
+const OLD: Set = 0b00111;
+/// The member that sends the requests, and owns nothing.
+const SENDER: u64 = 7;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    SourceSeals,
+    ReadsAreSealed,
+    OwnersAreMajorities,
+    LateOwnerRefills,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Progress {
+    stages: [Option<Stage>; OWNERS_MAX],
+    /// The owners that have sealed their present stage.
+    sealed: Set,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct State {
+    progress: Progress,
+    /// The sources that each new owner has read.
+    sources: [Set; OWNERS_MAX],
+    /// The new owners that have missed the transfer, and not refilled yet.
+    refilling: Set,
+    acknowledged: Set,
+    has_write: Set,
+}
+
+struct Model {
+    new: Set,
+    /// The stage by which the write is routed.
+    written_at: Option<Stage>,
+    broken: Option<Rule>,
+    facts: ClusterFacts,
+    barrier: Barrier,
+    /// The results of [`Model::next_stage`].
+    known: HashMap<(Progress, usize), Option<Stage>>,
+}
+
+fn each(set: Set) -> impl Iterator<Item = usize> {
+    (0..OWNERS_MAX).filter(move |node| set >> node & 1 == 1)
+}
+
+fn set_of(nodes: impl Iterator<Item = usize>) -> Set {
+    nodes.map(|node| 1 << node).sum()
+}
+
+fn ids(set: Set) -> Nodes {
+    each(set).map(|node| NodeId(node as u64)).collect()
+}
+
+fn is_majority(some: Set, owners: Set) -> bool {
+    (some & owners).count_ones() * 2 > owners.count_ones()
+}
+
+impl Progress {
+    fn furthest(&self) -> Option<Stage> {
+        self.stages.into_iter().max().flatten()
+    }
+
+    fn admits(&self, node: usize, sender: Option<Stage>) -> bool {
+        let oldest = Stage::oldest_admitted(self.stages[node], self.sealed >> node & 1 == 1);
+        oldest.is_none_or(|oldest| sender.is_some_and(|sender| sender.lag() <= oldest.lag()))
+    }
+}
+
+impl Model {
+    fn new(new: Set, written_at: Option<Stage>, broken: Option<Rule>) -> Self {
+        let members = ids(OLD | new).into_iter().chain([NodeId(SENDER)]);
+        let mut facts = ClusterFacts::bootstrap(1, "model", 1, 3, Member::new(NodeId(0))).unwrap();
+        facts.current.members = members.map(Member::new).collect();
+        facts.open = Some(Change {
+            proposer: NodeId(0),
+            target: RingMembers {
+                number: 1,
+                ..facts.current.clone()
+            },
+            removing: Vec::new(),
+        });
+
+        let mut barrier = Barrier::of(&facts).unwrap();
+        if broken != Some(Rule::OwnersAreMajorities) {
+            barrier.moves.insert(Move {
+                old: ids(OLD),
+                new: ids(new),
+            });
+        }
+        Self {
+            new,
+            written_at,
+            broken,
+            facts,
+            barrier,
+            known: HashMap::new(),
+        }
+    }
+
+    fn follows(&self, rule: Rule) -> bool {
+        self.broken != Some(rule)
+    }
+
+    /// Returns the stage that the product lets a node resume or enter.
+    fn next_stage(&self, progress: Progress, node: usize) -> Option<Stage> {
+        let change = self.barrier.change.id();
+        let mark = |node: usize| progress.stages[node].map(|stage| StageMark { change, stage });
+        let marks = (0..OWNERS_MAX).filter_map(|node| Some((NodeId(node as u64), mark(node)?)));
+        let refuses_reads = |node: &usize| match self.follows(Rule::ReadsAreSealed) {
+            true => !progress.admits(*node, Some(Stage::Streamed)),
+            false => progress.stages[*node] >= Some(Stage::ReadNew),
+        };
+        let mut attendance = Attendance {
+            view: ChangeView {
+                marks: marks.collect(),
+                excused: Nodes::new(),
+            },
+            absent: self.facts.needed(),
+            sealed: ids(set_of((0..OWNERS_MAX).filter(refuses_reads))),
+        };
+
+        let stage = Stage::after(progress.stages[node])?;
+        attendance.view.excused = self.barrier.excused(stage, &attendance);
+        let own = ChangeProgress::new(NodeId(node as u64), mark(node));
+        let lost = own.lost_stage(&self.facts, &attendance.view);
+        let step = lost.or_else(|| own.next_step(&self.facts, &attendance.view))?;
+        Some(step.stage)
+    }
+
+    /// Enters or resumes the next stage. A new owner needs its data for `Streamed`, unless the
+    /// others have gone on without it.
+    fn advance(&mut self, mut state: State, node: usize) -> Option<State> {
+        let key = (state.progress, node);
+        if !self.known.contains_key(&key) {
+            self.known
+                .insert(key, self.next_stage(state.progress, node));
+        }
+        let stage = self.known[&key]?;
+
+        let passes_transfer =
+            state.progress.stages[node] < Some(Stage::Streamed) && stage >= Stage::Streamed;
+        let mut successions = each(self.new & !OLD).zip(each(OLD & !self.new));
+        if passes_transfer && let Some((_, replaced)) = successions.find(|(new, _)| *new == node) {
+            let sources = std::mem::take(&mut state.sources[node]);
+            if state.progress.furthest() > Some(Stage::Streamed) {
+                state.refilling |= Set::from(self.follows(Rule::LateOwnerRefills)) << node;
+            } else if sources >> replaced & 1 == 0 && !is_majority(sources, OLD) {
+                return None;
+            }
+        }
+
+        state.progress.stages[node] = Some(stage);
+        state.progress.sealed &= !(1 << node);
+        Some(state)
+    }
+
+    fn copy(&self, mut state: State, source: usize, node: usize) -> Option<State> {
+        let stages = state.progress.stages;
+        let is_due = OLD >> node & 1 == 0 && stages[node] == Some(Stage::Double);
+        if !is_due || Stage::writes_to(stages[source]) != WriteRings::Both {
+            return None;
+        }
+
+        if stages[source] == Some(Stage::Double) && self.follows(Rule::SourceSeals) {
+            state.progress.sealed |= 1 << source;
+        }
+        state.sources[node] |= 1 << source;
+        state.has_write |= (state.has_write >> source & 1) << node;
+        Some(state)
+    }
+
+    fn seal(mut state: State, node: usize) -> Option<State> {
+        state.progress.sealed |= 1 << node;
+        (state.progress.stages[node] == Some(Stage::ReadNew)).then_some(state)
+    }
+
+    /// Ends a refill by comparing with both other owners.
+    fn refill(&self, mut state: State, node: usize) -> Option<State> {
+        let is_finished = state.progress.stages[node] == Some(Stage::Finished);
+        let is_due = is_finished && state.refilling >> node & 1 == 1;
+        state.refilling &= !(1 << node);
+        state.has_write |= Set::from(state.has_write & self.new != 0) << node;
+        is_due.then_some(state)
+    }
+
+    fn write_sets(&self) -> [Set; 2] {
+        match Stage::writes_to(self.written_at) {
+            WriteRings::Current => [OLD, OLD],
+            WriteRings::Both => [OLD, self.new],
+            WriteRings::Next => [self.new, self.new],
+        }
+    }
+
+    fn write(&self, mut state: State, node: usize) -> Option<State> {
+        let is_sent = self.written_at <= state.progress.furthest()
+            && self.write_sets().iter().any(|set| set >> node & 1 == 1);
+        state.acknowledged |= 1 << node;
+        state.has_write |= 1 << node;
+        (is_sent && state.progress.admits(node, self.written_at)).then_some(state)
+    }
+
+    /// Returns whether the write is acknowledged, and a majority would answer a read without it.
+    fn is_write_missed(&self, state: &State) -> bool {
+        let misses = |sender: Stage| {
+            let owners = match Stage::reads_from(Some(sender)) {
+                ReadRing::Current => OLD,
+                ReadRing::Next => self.new,
+            };
+            let answers = |node: &usize| {
+                let has_data =
+                    OLD >> node & 1 == 1 || state.progress.stages[*node] >= Some(Stage::Streamed);
+                has_data && state.progress.admits(*node, Some(sender))
+            };
+            let lacking = each(owners & !state.has_write & !state.refilling).filter(answers);
+            Some(sender) <= state.progress.furthest() && is_majority(set_of(lacking), owners)
+        };
+
+        let has_quorum = |owners: Set| is_majority(state.acknowledged, owners);
+        self.write_sets().into_iter().all(has_quorum) && Stage::ALL.into_iter().any(misses)
+    }
+
+    /// Returns all states that can be reached, or the first in which a read misses the write.
+    fn explore(&mut self) -> Result<HashSet<State>, State> {
+        let mut seen = HashSet::new();
+        let mut open = vec![State::default()];
+
+        while let Some(state) = open.pop() {
+            if self.is_write_missed(&state) {
+                return Err(state);
+            }
+            for node in each(OLD | self.new) {
+                let steps = [
+                    self.advance(state, node),
+                    Self::seal(state, node),
+                    self.refill(state, node),
+                    self.write(state, node),
+                ];
+                let copies = each(OLD).map(|source| self.copy(state, source, node));
+                let reached = steps.into_iter().chain(copies).flatten();
+                open.extend(reached.filter(|next| seen.insert(*next)));
+            }
+        }
+        Ok(seen)
+    }
+}
+
+/// Returns the models in which one or two owners are replaced, for each way to route the write.
+fn models(broken: Option<Rule>) -> impl Iterator<Item = Model> {
+    let routes = [Stage::Announced, Stage::Double, Stage::SingleNew];
+    let of_owners = move |new| routes.map(|stage| Model::new(new, Some(stage), broken));
+    [0b01011, 0b11001].into_iter().flat_map(of_owners)
+}
+
+#[test]
+fn no_read_misses_a_write_and_the_change_finishes_without_any_one_owner() {
+    for mut model in models(None) {
+        let states = model.explore().unwrap();
+        println!("{} states", states.len());
+
+        for absent in each(OLD | model.new) {
+            let is_finished = |State { progress, .. }: &State| {
+                progress.furthest() == Some(Stage::Finished) && progress.stages[absent].is_none()
+            };
+            assert!(states.iter().any(is_finished), "without {absent}");
+        }
+    }
+}
+
+#[test]
+fn each_rule_is_needed() {
+    for rule in [
+        Rule::SourceSeals,
+        Rule::ReadsAreSealed,
+        Rule::OwnersAreMajorities,
+        Rule::LateOwnerRefills,
+    ] {
+        let is_caught = models(Some(rule)).any(|mut model| model.explore().is_err());
+        assert!(is_caught, "{rule:?}");
+    }
+}

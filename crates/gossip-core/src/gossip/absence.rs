@@ -1,0 +1,137 @@
+//! Lets a membership change go on without absent nodes, by the rules of [`Barrier`].
+//!
+//! That is only for a change that the program has *chosen* by consensus. The rule that the lowest
+//! id wins needs all members.
+
+use std::collections::BTreeSet;
+
+use dynamokv_ring::NodeId;
+
+use super::Gossip;
+use crate::barrier::{Attendance, Barrier};
+use crate::{ChangeProgress, ChangeView, ClusterFacts, Event, Result, Stage};
+
+/// Key of the id of the last change in which a node has sealed `ReadNew`.
+const KEY_SEALED: &str = "change-sealed";
+
+impl Gossip {
+    /// Opens the change of `chosen`, on which a majority has agreed by consensus. It replaces a
+    /// competing change that is not past `Announced` here, and none replaces it. Facts of another
+    /// ring are ignored. O(partitions) for a new change.
+    pub fn set_chosen(&mut self, chosen: &ClusterFacts) {
+        let Some(facts) = &self.facts else {
+            return;
+        };
+        let is_open = facts == chosen;
+        let is_settled = if is_open {
+            self.is_chosen()
+        } else {
+            self.own_stage() > Some(Stage::Announced)
+        };
+        if is_settled || facts.without_open() != chosen.without_open() {
+            return;
+        }
+
+        self.barrier = chosen.validate().ok().and_then(|()| Barrier::of(chosen));
+        if self.barrier.is_some() && !is_open {
+            self.facts = Some(chosen.clone());
+            self.withdraw_superseded();
+            self.relay_removals();
+            self.push(Event::FactsChanged);
+        }
+    }
+
+    /// Returns whether a change is open that was [chosen](Self::set_chosen).
+    pub fn is_chosen(&self) -> bool {
+        self.barrier().is_some()
+    }
+
+    /// Sets the nodes that chosen changes should go on without. A wrong verdict is safe if the
+    /// program refuses requests by [`Stage::oldest_admitted`].
+    pub fn set_absent(&mut self, absent: BTreeSet<NodeId>) {
+        self.absent = absent;
+    }
+
+    /// Returns the [absent](Self::set_absent) nodes, or none unless the open change is chosen.
+    pub fn absent(&self) -> BTreeSet<NodeId> {
+        let absent = self.is_chosen().then(|| self.absent.clone());
+        absent.unwrap_or_default()
+    }
+
+    /// As [`change_view`](Self::change_view), but also excuses the absent nodes that this node's
+    /// next stage can do without. O(nodes + partitions).
+    pub fn next_stage_view(&self) -> ChangeView {
+        let Some((barrier, stage)) = self.barrier().zip(Stage::after(self.own_stage())) else {
+            return self.change_view();
+        };
+
+        let mut attendance = self.attendance(barrier);
+        let excused = barrier.excused(stage, &attendance);
+        attendance.view.excused.extend(excused);
+        attendance.view
+    }
+
+    /// Returns the nodes that the open change waits for: for this node's next stage, or since a
+    /// partition has too few owners without them. O(nodes + partitions).
+    pub fn change_waits_for(&self) -> BTreeSet<NodeId> {
+        let Some(facts) = &self.facts else {
+            return BTreeSet::new();
+        };
+
+        let progress = ChangeProgress::new(self.local.id, self.local.stage_mark());
+        let mut nodes = BTreeSet::from_iter(progress.blocked_by(facts, &self.next_stage_view()));
+        if let Some(barrier) = self.barrier() {
+            nodes.extend(barrier.blockers(&self.attendance(barrier)));
+        }
+        nodes
+    }
+
+    /// Returns whether this node should seal `ReadNew` now: refuse senders that read from the old
+    /// ring, also after a restart, and then [say so](Self::set_sealed).
+    pub fn is_seal_due(&self) -> bool {
+        let is_due = |barrier: &Barrier| {
+            let attendance = self.attendance(barrier);
+            !attendance.sealed.contains(&self.local.id) && barrier.is_seal_due(&attendance)
+        };
+        self.own_stage() == Some(Stage::ReadNew) && self.barrier().is_some_and(is_due)
+    }
+
+    /// Gossips that this node has sealed `ReadNew` of the change that it is in.
+    ///
+    /// # Errors
+    /// [`Error::TooLong`](crate::Error::TooLong) if this node has 256 keys already.
+    pub fn set_sealed(&mut self) -> Result<()> {
+        if let Some(mark) = self.local.stage_mark() {
+            self.set_kv(KEY_SEALED, mark.change.to_string())?;
+        }
+        Ok(())
+    }
+
+    fn own_stage(&self) -> Option<Stage> {
+        self.local.stage_mark()?.stage_of(self.open_change()?.id())
+    }
+
+    fn barrier(&self) -> Option<&Barrier> {
+        let is_open = |barrier: &&Barrier| self.open_change() == Some(&barrier.change);
+        self.barrier.as_ref().filter(is_open)
+    }
+
+    fn attendance(&self, barrier: &Barrier) -> Attendance {
+        let change = barrier.change.id().to_string();
+        let sealed = self
+            .members()
+            .filter(|state| state.value(KEY_SEALED) == Some(&change));
+
+        // A node that leaves is waited for. Outside the rings it would be forgotten, with the writes
+        // that only it has.
+        let removals = self.removals();
+        let may_be_absent =
+            |id: &NodeId| barrier.change.target.contains(*id) || removals.contains(id);
+
+        Attendance {
+            view: self.change_view(),
+            absent: self.absent.iter().copied().filter(may_be_absent).collect(),
+            sealed: sealed.map(|state| state.id).collect(),
+        }
+    }
+}
