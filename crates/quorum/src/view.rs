@@ -8,6 +8,7 @@
 //! Invariant: once writes go to both rings, a replica refuses senders that do not know of the
 //! change. Their writes would miss the new owners.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -32,11 +33,39 @@ pub struct Fence {
     pub number: u64,
     /// Fingerprint of the ring that this change created.
     pub fingerprint: u64,
-    /// The greatest change number that the sender has acknowledged, finished or open.
+    /// The greatest change number that the sender has acknowledged, finished or open. Its two
+    /// highest bits are the [lag](Self::lagging).
     pub seen: u64,
 }
 
+/// Number of bits below the lag in [`Fence::seen`].
+const CHANGE_BITS: u32 = 62;
+
+/// Orders values of [`Fence::seen`]: by the change, and then by the lesser lag.
+fn progress(seen: u64) -> (u64, Reverse<u8>) {
+    let change = seen & ((1 << CHANGE_BITS) - 1);
+    (change, Reverse((seen >> CHANGE_BITS) as u8))
+}
+
 impl Fence {
+    /// Returns the value of [`seen`](Self::seen), or of [`View::required`], for a sender that knows
+    /// `change` and has yet to take `lag` of its steps, at most 3. By that, replicas can refuse a
+    /// node that the change has left behind. Releases without lags admit every such sender.
+    pub fn lagging(change: u64, lag: u8) -> u64 {
+        change | u64::from(lag) << CHANGE_BITS
+    }
+
+    /// Returns the change number in [`seen`](Self::seen).
+    pub fn change(&self) -> u64 {
+        progress(self.seen).0
+    }
+
+    /// Returns the [lag](Self::lagging) in [`seen`](Self::seen).
+    pub fn lag(&self) -> u8 {
+        let (_, Reverse(lag)) = progress(self.seen);
+        lag
+    }
+
     /// Checks whether a node with this fence may serve a request that carries `theirs`.
     ///
     /// `required` is the change number that every sender must have seen. From the stage on in which
@@ -49,7 +78,8 @@ impl Fence {
             return Err(Refusal::OtherCluster);
         }
         let rings_differ = self.number == theirs.number && self.fingerprint != theirs.fingerprint;
-        if theirs.seen < required || rings_differ {
+        if progress(theirs.seen) < progress(required) || rings_differ {
+            let (required, _) = progress(required);
             return Err(Refusal::StaleRing { required });
         }
         Ok(())
@@ -100,7 +130,8 @@ pub struct View {
     pub phase: u64,
     /// What this node's requests tell about its knowledge.
     pub fence: Fence,
-    /// The change number that the senders of requests to this node must have seen.
+    /// The change number that the senders of requests to this node must have seen, with the
+    /// greatest [lag](Fence::lagging) that they may have in it.
     pub required: u64,
     /// The nodes that count as live, including this one.
     pub live: Arc<BTreeSet<NodeId>>,

@@ -63,6 +63,14 @@ bugs! {
     ExchangeOverwrites = "exchange-overwrites",
     /// Tombstones are deleted at once, from all owners that are reachable.
     TombstoneCollectedEarly = "tombstone-collected-early",
+    /// A node that has missed membership changes takes its new partitions for complete.
+    MissedGainsCounted = "missed-gains-counted",
+    /// Requests do not tell how far their sender is with the open membership change.
+    LagNotTold = "lag-not-told",
+    /// A node takes its own membership change for chosen, without a vote.
+    ChangeNotVotedOn = "change-not-voted-on",
+    /// A copy for an absent owner is given up without a hint.
+    AbsentOwnerForgotten = "absent-owner-forgotten",
     /// A node that gains a partition skips the last key of each page.
     MoveSkipsKey = "move-skips-key",
     /// A node that gains a partition considers it complete when its first page was requested.

@@ -1,7 +1,9 @@
 //! Tells an operator why a removal is refused or waits, with the command that overrides it. Gossip
 //! knows neither the command line nor the kinds of keys.
 
-use dynamokv_gossip::{Error, WaitReason};
+use std::collections::BTreeSet;
+
+use dynamokv_gossip::{Error, Gossip, WaitReason};
 
 /// Returns the message for a refused removal.
 pub(crate) fn on_refusal(error: &Error) -> String {
@@ -19,13 +21,32 @@ pub(crate) fn on_refusal(error: &Error) -> String {
 }
 
 /// Returns the message for a membership request that waits.
-pub(crate) fn on_wait(wait: WaitReason) -> String {
+pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason) -> String {
     let (removed, why) = match wait {
         WaitReason::Majority { removed, .. } => (removed, wait.to_string()),
         WaitReason::Owners { removed } => (removed, OWNERS.to_owned()),
+        WaitReason::Proposal(_) => return on_minority(gossip).unwrap_or_else(|| wait.to_string()),
         _ => return wait.to_string(),
     };
     format!("{why}: `dynamokv remove {removed} --without-majority` removes it anyway")
+}
+
+/// Returns why no change can be chosen, if too many members are down.
+pub(crate) fn on_minority(gossip: &Gossip) -> Option<String> {
+    let members = &gossip.facts()?.current;
+    let down: BTreeSet<_> = members.ids().filter(|id| !gossip.is_live(*id)).collect();
+    let awaited: Vec<String> = (&down - &gossip.removals())
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+
+    let is_blocked = !members.keeps_majority_without(&down) && !awaited.is_empty();
+    is_blocked.then(|| {
+        format!(
+            "a change needs a majority of the members; start or remove {}",
+            awaited.join(", ")
+        )
+    })
 }
 
 const OWNERS: &str = "linearizable keys would lose most of their owners, with other removed nodes \

@@ -2,19 +2,23 @@
 //!
 //! 1. [`bootstrap`] creates a cluster with one member.
 //! 2. Nodes gossip their requests to join or leave. The live member with the lowest id proposes a
-//!    *change* from the current ring to the next one.
+//!    *change* from the current ring to the next one, and the catalog makes the [`choice`].
 //! 3. On each node, the [`change_executor`] goes through the stages of that change, in step with
-//!    the other nodes. [`rebalance`] moves the data.
+//!    the nodes that are not [absent](absence). [`rebalance`] moves the data.
 //! 4. From gossip and this node's stage, [`view`](crate::base::view) makes the
 //!    [`View`](dynamokv_coordinator::View) that routes all requests. [`gossip_events`] keeps it up
 //!    to date, and stops a node that the cluster has removed or refuses.
 //!
-//! Invariant: at each moment of a change, every node writes to the ring from which any other reads.
+//! Invariant: at each moment of a change, every node writes to the ring from which any other reads,
+//! or a majority of the owners refuses one of the two.
 
+mod absence;
 pub(crate) mod advice;
 mod audit;
 pub(crate) mod bootstrap;
 pub(crate) mod change_executor;
+mod choice;
+mod gains;
 pub(crate) mod gossip_events;
 pub(crate) mod keyspace_creation;
 pub(crate) mod keyspace_drops;

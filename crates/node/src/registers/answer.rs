@@ -160,6 +160,7 @@ fn carry_out(
             Ok((response, written))
         }
         Action::Survey(survey) => {
+            registers.cluster.check_source_of_votes(&fence)?;
             for standing in &survey.standings {
                 admit(PartitionId(standing.partition))?;
                 lost_votes::admit(registers, PartitionId(standing.partition), action)?;
@@ -185,8 +186,9 @@ fn admit(
 ) -> Result<(), ReplicaError> {
     let view = registers.cluster.view();
     view.fence.admit(&fence, view.required)?;
+    registers.cluster.check_not_behind(&fence)?;
     if senders_epoch < epoch(&view) {
-        let required = view.required;
+        let required = view.fence.change();
         return Err(Refusal::StaleRing { required }.into());
     }
 

@@ -93,6 +93,30 @@ impl<'a> Electorate<'a> {
         nodes
     }
 
+    /// Returns whether the partition moves while an old owner is absent. Owners that have restarted
+    /// cannot be proven then, so the move counts them whenever requests would.
+    pub(super) fn moves_with_unproven(&self) -> bool {
+        let Owners {
+            deciding, filling, ..
+        } = &self.owners;
+        if self.registers.config.require_catch_up
+            || filling.is_empty()
+            || deciding.contains(filling)
+        {
+            return false;
+        }
+
+        let absent = self
+            .registers
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.absent());
+        deciding
+            .iter()
+            .flatten()
+            .any(|owner| absent.contains(owner))
+    }
+
     pub(super) fn request(&self, action: Action) -> Outgoing {
         let request = Request {
             epoch: epoch(&self.view),

@@ -320,7 +320,7 @@ impl<'a> Proposer<'a> {
     /// Voters that have not caught up since their start are *unproven*: their disk may be an old
     /// copy, whose vote could undo a write. They count as a last resort, when the other owners have
     /// failed or are slow; otherwise one restart while another owner is down would stop the key.
-    /// They never do with `require-catch-up`, or for [`Reach::All`].
+    /// They never do with `require-catch-up`, and for [`Reach::All`] only to move a partition.
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
         let electorate = &self.electorate;
         let deadline = self.deadline;
@@ -358,7 +358,10 @@ impl<'a> Proposer<'a> {
         let mut tally = Tally {
             votes: Vec::new(),
             is_outbid: false,
-            may_trust: reach != Reach::All && !electorate.registers.config.require_catch_up,
+            may_trust: match reach {
+                Reach::All => electorate.moves_with_unproven(),
+                Reach::Fewest | Reach::Quorum => !electorate.registers.config.require_catch_up,
+            },
         };
         loop {
             let is_quorum = electorate.owners.is_quorum(&tally.votes);

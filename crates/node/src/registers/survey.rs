@@ -212,11 +212,18 @@ impl<'a> Survey<'a> {
                 slot: Slot::default(),
             })
         });
+        let votes: Vec<Vote> = votes.collect();
 
         let owners = &self.electorate.owners;
         match self.quorum {
-            Quorum::OfVoters => owners.is_quorum(&Vec::from_iter(votes)),
-            Quorum::OfOwners => owners.could_decide(&Vec::from_iter(votes.map(|vote| vote.node))),
+            Quorum::OfVoters => {
+                owners.is_quorum(&votes)
+                    || owners.with_unproven(&votes).is_some()
+                        && self.electorate.moves_with_unproven()
+            }
+            Quorum::OfOwners => {
+                owners.could_decide(&Vec::from_iter(votes.iter().map(|vote| vote.node)))
+            }
         }
     }
 }

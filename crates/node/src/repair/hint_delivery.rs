@@ -1,7 +1,8 @@
 //! Hint delivery: sends the writes kept for other nodes to them as soon as they can be reached.
 //!
 //! [`Delivery`] decides which target gets the next batch, and when; this module sends it. Hints
-//! that are too old go to the other owners of the key instead.
+//! that are too old go to the other owners of the key instead. A node that has left the ring gives
+//! its hints to stand-ins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::local::clock::sleep_until;
 use crate::local::config::HandoffSettings;
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
-use crate::repair::recipients::{damage, every_owner, send_to_recipients};
+use crate::repair::recipients::handover::Handover;
+use crate::repair::recipients::{damage, every_owner};
 
 /// Longest interval between checks for expired hints; a quarter of `hint-age-max-s` if that is
 /// shorter.
@@ -116,6 +118,7 @@ fn update_targets(
     let view = base.cluster.view();
     let serves = |target: &NodeId| {
         view.live.contains(target)
+            || !view.has_member(base.me) && Handover::new(base, hints, &view).uses_stand_ins()
             || !view.has_member(*target)
             || is_aged(base, hints, *target, age_max)
     };
@@ -174,6 +177,15 @@ async fn try_deliver(
     };
 
     let (guard, view) = base.coordinator.begin();
+    let mut handover = Handover::new(base, hints, &view);
+    if handover.uses_stand_ins() && handover.away.contains(&target) {
+        // All owners get the entry too, since the stand-in may be the holder of its other copy.
+        let owners = |token| every_owner(&view, token);
+        return deliver_page(base, hints, &handover, retries, &job, &limits, owners).await;
+    }
+
+    // A second hint for the target would not replace this one.
+    handover.away.remove(&target);
     let is_member = view.has_member(target);
     if !is_member || view.live.contains(&target) {
         let gone = match view.next {
@@ -181,7 +193,8 @@ async fn try_deliver(
             None => BTreeSet::new(),
         };
         let recipients = |token| without_gone(recipients(&view, target, token), target, &gone);
-        let delivered = deliver_page(base, hints, &view, retries, &job, &limits, recipients).await;
+        let delivered =
+            deliver_page(base, hints, &handover, retries, &job, &limits, recipients).await;
         let taken = |delivered: &Delivered| delivered.released > 0 || delivered.left == 0;
         let is_aged = || is_aged(base, hints, target, settings.age_max);
         if delivered.as_ref().is_ok_and(taken) || !is_member || !is_aged() {
@@ -197,26 +210,28 @@ async fn try_deliver(
         ..limits
     };
     let others = |token| others(&view, target, token, base.write_quorum().get());
-    deliver_page(base, hints, &view, retries, &job, &limits, others).await
+    let mut handover = Handover::new(base, hints, &view);
+    handover.away.clear();
+    deliver_page(base, hints, &handover, retries, &job, &limits, others).await
 }
 
 async fn deliver_page(
     base: &Base,
     hints: &Hints,
-    view: &View,
+    handover: &Handover<'_>,
     retries: &Mutex<Retries>,
     job: &DeliveryJob,
     limits: &PageLimits,
     recipients: impl Fn(Token) -> Vec<NodeId>,
 ) -> Result<Delivered, crate::Error> {
     let HintPage { page, pending } = hints.batch(job, limits)?;
-    damage::replace(base, view, pending.damaged_keys()).await?;
+    damage::replace(base, handover.view, pending.damaged_keys()).await?;
     let keeps = |key: &ObjectKey| base.cluster.view().stores(base.me, key.token());
     if planted::is(Bug::HintLostBeforeAck) {
         let all = vec![true; page.entries.len()];
         hints.acknowledge(pending.clone(), &all, keeps)?;
     }
-    let accepted = send_to_recipients(base, view, retries, &page.entries, recipients).await?;
+    let accepted = handover.send(retries, &page.entries, recipients).await?;
     Ok(hints.acknowledge(pending, &accepted, keeps)?)
 }
 

@@ -2,6 +2,7 @@
 //! change.
 
 mod breakers;
+mod fences;
 mod notifier;
 mod report_throttle;
 
@@ -15,7 +16,7 @@ use arc_swap::ArcSwap;
 use dynamokv_api::NodeNames;
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::{Fence, Membership, View};
-use dynamokv_gossip::{ChangeId, ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
+use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionId, PartitionRing, Placement};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -53,7 +54,13 @@ pub(crate) struct ViewPublisher {
 /// What the view depends on beside gossip.
 struct ViewInputs {
     mark: Option<StageMark>,
+    /// The last stage that this node has [sealed](fences).
+    sealed: Option<StageMark>,
+    /// Whether requests tell their [lag](Stage::lag), which earlier releases misread.
+    tells_lag: bool,
     rings: Rings,
+    /// The number of the latest ring that this node is [prepared](ViewPublisher::allow_ring) for.
+    allowed_ring: u64,
     /// Nodes known before the start that gossip has not met yet. They count as live until a request
     /// to them fails.
     assumed_live: BTreeSet<NodeId>,
@@ -63,7 +70,7 @@ struct ViewInputs {
 
 /// The rings of the cluster facts, rebuilt only when these change.
 struct Rings {
-    of: Option<(u64, Option<ChangeId>)>,
+    of: Option<ClusterFacts>,
     current: Arc<PartitionRing>,
     next: Option<Arc<PartitionRing>>,
 }
@@ -81,7 +88,7 @@ impl Rings {
             });
         };
         Ok(Self {
-            of: Some((facts.current.number, facts.open_id())),
+            of: Some(facts.clone()),
             current: Arc::new(facts.current_ring()?),
             next: facts.next_ring()?.map(Arc::new),
         })
@@ -101,7 +108,11 @@ impl ViewPublisher {
         let rings = gossip.with(|gossip| Rings::of(gossip.facts(), &empty_ring))?;
         let inputs = ViewInputs {
             mark,
+            // Seals are not saved, so a start assumes one.
+            sealed: mark,
+            tells_lag: false,
             rings,
+            allowed_ring: 0,
             assumed_live,
             forgotten: Arc::new(forgotten),
         };
@@ -176,6 +187,16 @@ impl ViewPublisher {
         self.refresh()
     }
 
+    /// Lets the view follow gossip up to the ring with this number. The partitions that this node has
+    /// gained without their data must be marked first, or it would answer "not found" for them.
+    pub(crate) fn allow_ring(&self, number: u64) {
+        let mut inputs = self.inputs.lock();
+        if inputs.allowed_ring < number {
+            inputs.allowed_ring = number;
+            self.republish(inputs);
+        }
+    }
+
     /// Makes this node the first member of a new cluster. It needs no refill.
     pub(crate) fn bootstrap_cluster(&self, facts: ClusterFacts) -> Result<(), crate::Error> {
         let mut inputs = self.inputs.lock();
@@ -195,7 +216,11 @@ impl ViewPublisher {
         let view = self.gossip.with(|gossip| {
             let facts = gossip.facts();
             let was_unknown = inputs.rings.of.is_none();
-            if inputs.rings.of != facts.map(|facts| (facts.current.number, facts.open_id())) {
+            let rings_of = inputs.rings.of.as_ref();
+            let is_allowed = rings_of.zip(facts).is_none_or(|(old, new)| {
+                new.current.number <= old.current.number.max(inputs.allowed_ring)
+            });
+            if is_allowed && rings_of != facts {
                 match Rings::of(facts, &self.empty_ring) {
                     Ok(rings) => inputs.rings = rings,
                     // Gossip accepts valid facts only.
@@ -306,11 +331,18 @@ fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
 fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {
     let rings = &inputs.rings;
     let mark = inputs.mark;
-    let facts = gossip.facts();
+    let facts = rings.of.as_ref();
     let open = facts.and_then(ClusterFacts::open_id);
     let stage = open.and_then(|open| mark.and_then(|mark| mark.stage_of(open)));
     let number = facts.map_or(0, |facts| facts.current.number);
-    let open_number = open.map_or(number, |open| open.number);
+
+    let lagging = |stage: Stage| Fence::lagging(number + 1, stage.lag());
+    let seen = match stage {
+        Some(stage) if inputs.tells_lag => lagging(stage),
+        Some(_) => number + 1,
+        None => number,
+    };
+    let required = Stage::oldest_admitted(stage, inputs.sealed == mark).map_or(number, lagging);
 
     let in_a_ring = |id: &NodeId| {
         rings.current.contains(*id) || rings.next.as_ref().is_some_and(|next| next.contains(*id))
@@ -340,13 +372,9 @@ fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> Vie
             cluster: facts.map_or(0, |facts| facts.cluster_id),
             number,
             fingerprint: rings.current.fingerprint(),
-            seen: if stage.is_some() { open_number } else { number },
+            seen,
         },
-        required: if stage >= Some(Stage::Double) {
-            open_number
-        } else {
-            number
-        },
+        required,
         live: Arc::new(live),
     }
 }

@@ -86,7 +86,8 @@ pub(crate) async fn run(base: &Base, catalog: &Catalog, worker: &Worker) -> Ende
 /// a majority has accepted or confirmed. It is then a voter, unless it was demoted meanwhile.
 pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     let cluster = &base.cluster;
-    let members = Members::new(&cluster.view(), cluster.given_up());
+    let view = cluster.view();
+    let members = Members::of_catch_up(&view, cluster.given_up());
     let (own, demotions) = {
         let state = catalog.state.lock();
         (
@@ -109,7 +110,9 @@ pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     answers.retain(|_, theirs| generation(theirs) == generation(&own));
     answers.insert(base.me, own);
 
-    let is_complete = members.meets_every_quorum(&answers);
+    // Requests with a later fence would pass members that refuse the quorums of `view`.
+    let is_valid = view.fence.lag() == 0 || cluster.fence() == view.fence;
+    let is_complete = is_valid && members.meets_every_quorum(&answers);
     if is_complete {
         catalog.promote(Some(demotions));
     }

@@ -250,7 +250,8 @@ impl Catalog {
     /// Answers with a page of the records that the sender may lack.
     pub(crate) fn answer_fetch(&self, base: &Base, fence: Fence, fetch: &Fetch) -> Response {
         let state = self.state.lock();
-        let standing = standing(base, fence, state.flags());
+        let mut standing = standing(base, fence, state.flags());
+        standing.counts &= base.cluster.check_source_of_votes(&fence).is_ok();
         let page = state.table.page(fetch);
         let digest = state.table.digest();
         Response {

@@ -41,6 +41,17 @@ impl Members {
         Self { rings, given_up }
     }
 
+    /// Returns the members whose majorities a catch-up must meet. As long as the current ring admits
+    /// a node that lags, each decision needs a majority of it. The next ring is left out then: its
+    /// new members and one absent member may be a majority without a voter.
+    pub(super) fn of_catch_up(view: &View, given_up: BTreeSet<NodeId>) -> Self {
+        let mut members = Self::new(view, given_up);
+        if view.fence.lag() > 0 {
+            members.rings.truncate(1);
+        }
+        members
+    }
+
     /// Returns the members that have not answered, or whose answer does not count.
     pub(super) fn without(&self, answered: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
         let all: BTreeSet<NodeId> = self.rings.iter().flatten().copied().collect();

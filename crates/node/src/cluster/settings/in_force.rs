@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dynamokv_gossip::{ClusterSettings, Feature, GossipHandle, KeyspaceSettings};
+use dynamokv_gossip::{ClusterSettings, Feature, KeyspaceSettings};
 use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,6 +20,7 @@ use super::late_keys;
 use super::names::{Name, ON};
 use super::tokens::ClusterTokens;
 use crate::base::keyspaces::{Defined, Keyspaces};
+use crate::base::view::ViewPublisher;
 use crate::cluster::catalog::{Changes, Entry};
 use crate::cluster::quotas::Quotas;
 
@@ -40,7 +41,7 @@ pub(crate) struct InForce {
     pub(crate) create_now: Notify,
     /// Wakes the worker that deletes the data of dropped keyspaces.
     pub(crate) purge_now: Notify,
-    gossip: GossipHandle,
+    cluster: Arc<ViewPublisher>,
     listed: Mutex<Listed>,
 }
 
@@ -68,7 +69,7 @@ impl InForce {
         store: Arc<ObjectStore>,
         keyspaces: Arc<Keyspaces>,
         quotas: Arc<Quotas>,
-        gossip: GossipHandle,
+        cluster: Arc<ViewPublisher>,
     ) -> Self {
         Self {
             named_messages: AtomicBool::default(),
@@ -83,7 +84,7 @@ impl InForce {
             tokens: ClusterTokens::default(),
             create_now: Notify::new(),
             purge_now: Notify::new(),
-            gossip,
+            cluster,
             listed: Mutex::default(),
         }
     }
@@ -116,7 +117,7 @@ impl InForce {
             match (Name::of(name), entry.value.clone()) {
                 (Name::Keyspace(name), _) => defined.extend(defined_by(name, entry)),
                 (Name::Token(id), value) => tokens.push((id, value)),
-                (Name::Backup(_) | Name::Database(_) | Name::Loss, _) => {}
+                (Name::Backup(_) | Name::Change(_) | Name::Database(_) | Name::Loss, _) => {}
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()
                 }
@@ -135,7 +136,8 @@ impl InForce {
 
         // Apply tokens and denials.
         let cluster = self
-            .gossip
+            .cluster
+            .gossip()
             .with(|gossip| gossip.facts().map_or(0, |facts| facts.cluster_id));
         let are_all_tokens = !tokens.is_empty() && tokens.len() == changes.entries.len();
         self.tokens.apply(cluster, tokens);
@@ -220,9 +222,16 @@ impl InForce {
             }
         }
         let allows_absence = record.get(ABSENT_MEMBERS) == Some(ON);
+        if allows_absence {
+            self.cluster.tell_lag();
+        }
         self.absent_members.store(allows_absence, Ordering::Release);
 
-        if let Err(error) = self.gossip.with(|gossip| gossip.set_settings(record)) {
+        if let Err(error) = self
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.set_settings(record))
+        {
             tracing::error!(%error, "cluster settings not gossiped");
         }
     }

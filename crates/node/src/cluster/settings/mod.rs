@@ -93,7 +93,7 @@ impl Metadata {
             Arc::clone(store),
             Arc::clone(&base.keyspaces),
             quotas,
-            base.cluster.gossip().clone(),
+            Arc::clone(&base.cluster),
         ));
         let observer = Arc::clone(&in_force);
         let observer = Box::new(move |changes: &Changes<'_>| observer.apply(changes));

@@ -8,6 +8,7 @@ pub(super) const ORIGIN: &str = "origin";
 pub(super) const ON: &str = "on";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
+const CHANGE: &str = "change/";
 const BACKUP: &str = "backup/";
 /// Earlier releases keep the entries below `backup/`, and take no notice of them.
 const DATABASE: &str = "backup/database/";
@@ -31,6 +32,8 @@ pub(crate) enum Name<'a> {
     Token(u64),
     /// The consent to a [loss](super::majority_loss). Only commands use this name.
     Loss,
+    /// One of the last membership changes, by its slot.
+    Change(u64),
     /// A fact about [backups](super::backups).
     Backup(&'a str),
     /// The mark of a keyspace that was created as a database of Redis.
@@ -52,6 +55,7 @@ impl<'a> Name<'a> {
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
             .or_else(|| name.strip_prefix(DATABASE).map(Self::Database))
             .or_else(|| name.strip_prefix(BACKUP).map(Self::Backup))
+            .or_else(|| name.strip_prefix(CHANGE)?.parse().ok().map(Self::Change))
             .or_else(|| token().map(Self::Token))
             .unwrap_or(Self::Setting(name))
     }
@@ -65,6 +69,7 @@ impl std::fmt::Display for Name<'_> {
             Self::Setting(name) => f.write_str(name),
             Self::Keyspace(name) => f.write_str(&KeyspaceSettings::name_of(name)),
             Self::Certificate(serial) => write!(f, "{CERTIFICATE}{serial}"),
+            Self::Change(slot) => write!(f, "{CHANGE}{slot}"),
             Self::Backup(fact) => write!(f, "{BACKUP}{fact}"),
             Self::Database(keyspace) => write!(f, "{DATABASE}{keyspace}"),
             Self::Token(id) => write!(f, "{TOKEN}{id:016x}"),

@@ -52,7 +52,10 @@ pub(super) fn next(
         (Name::Loss, Some(ACCEPTED)) => Ok(None),
         (Name::Loss, _) => Err(invalid(format!("{name}: must be `{ACCEPTED}`"))),
 
-        (Name::Origin | Name::Backup(_) | Name::Database(_) | Name::Setting(_), _) => {
+        (
+            Name::Origin | Name::Backup(_) | Name::Change(_) | Name::Database(_) | Name::Setting(_),
+            _,
+        ) => {
             let value = next_setting(base, assumed, change)?;
             // The switch `catalog` has no entry of its own: it is on wherever there are entries.
             let is_changed = value != entry.value && name != Feature::Catalog.name();

@@ -1,35 +1,34 @@
 //! Takes this node through membership changes, from the current ring to the next one.
 //!
 //! No node leads a change. Each gossips its [`Stage`], and enters the next one when all nodes of
-//! both rings, except those being removed, have reached its present one:
+//! both rings have reached its present one, except those being removed and an absent minority:
 //!
-//! 1. `Announced`: it has saved the change. A competing change may still replace it.
+//! 1. `Announced`: it has saved the change.
 //! 2. `Double`: it writes to both rings.
 //! 3. `Streamed`: it has copied the partitions that it gains, the catalog and the registers.
 //! 4. `ReadNew`: it reads from the next ring.
 //! 5. `SingleNew`: it writes to the next ring only.
 //! 6. `Finished`: the next ring is its current one.
 //!
-//! [`ChangeProgress`] decides when a stage may be entered; this worker does the I/O. It also
-//! proposes the next change if this node has the lowest id of the live members that are not being
-//! removed, and resumes a stage that the disk has lost. The *facts* are the cluster's identity, its
-//! current ring and the open change.
+//! [`ChangeProgress`] decides when a stage may be entered; this worker does the I/O. It also makes
+//! the [`proposal`] of the next change, and catches up if this node is [`late`]. The *facts* are the
+//! cluster's identity, its current ring and the open change.
 //!
 //! Invariant: a stage is gossiped only after its work is done, the requests that were routed by the
-//! earlier rules have ended, and the stage is durable. So nodes are at most one stage apart, also
-//! after a crash, and every node writes to the ring from which any other reads.
+//! earlier rules have ended, and the stage is durable. So the nodes that are present are at most one
+//! stage apart, also after a crash, and each writes to the ring from which any other reads.
 
-use std::collections::BTreeSet;
+mod late;
+mod proposal;
+mod streaming;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{
     Change, ChangeProgress, ClusterFacts, Gossip, KEY_REMOVE, KEY_REPLACES, Stage, StageMark,
     Status,
 };
-use dynamokv_handoff::{GainedPartition, gained_partitions};
-use dynamokv_ring::{NodeId, PartitionId};
 use tokio::sync::watch;
 
 use crate::Error;
@@ -37,9 +36,10 @@ use crate::base::Base;
 use crate::base::saved_state::{self, SavedMembership};
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::settings::{self, Metadata};
-use crate::membership::audit;
+use crate::membership::absence::Absences;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
-use crate::membership::rebalance::stream_in::{self, StreamInStatus};
+use crate::membership::rebalance::stream_in::StreamInStatus;
+use crate::membership::{choice, gains};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 
@@ -54,6 +54,7 @@ pub(crate) struct ChangeExecutor {
     metadata: Arc<Metadata>,
     registers: Arc<Registers>,
     progress: ChangeProgress,
+    absences: Absences,
     streaming: watch::Sender<Option<StreamInStatus>>,
     /// What is durable already, so that only differences are written.
     saved: SavedMembership,
@@ -77,6 +78,7 @@ impl ChangeExecutor {
             metadata,
             registers,
             progress,
+            absences: Absences::default(),
             streaming,
             saved,
             worker,
@@ -89,8 +91,13 @@ impl ChangeExecutor {
         let mut cleaned_up = self.base.cluster.last_cleanup();
         loop {
             changes.mark_seen();
-            if self.advance().await? {
-                continue;
+            match self.advance().await {
+                Ok(false) => {}
+                Ok(true) => continue,
+                Err(error) => {
+                    self.wait_for_disk(error).await?;
+                    continue;
+                }
             }
 
             let _idle = self.worker.resting();
@@ -103,12 +110,12 @@ impl ChangeExecutor {
         }
     }
 
-    /// Returns the longest time to sleep. A node without a cluster looks every gossip interval,
-    /// since the answers of its seeds do not change the view and so do not wake this worker.
+    /// Returns the longest time to sleep. A node without a cluster, or in a change, looks every
+    /// gossip interval: neither the answers of its seeds nor the end of a grace time wake this worker.
     fn pause(&self) -> Duration {
-        match self.saved.facts {
-            Some(_) => LOOK_EVERY,
-            None => LOOK_EVERY.min(self.with_gossip(|gossip| gossip.config().interval)),
+        match &self.saved.facts {
+            Some(facts) if facts.open.is_none() => LOOK_EVERY,
+            _ => LOOK_EVERY.min(self.with_gossip(|gossip| gossip.config().interval)),
         }
     }
 
@@ -134,6 +141,7 @@ impl ChangeExecutor {
     /// Takes one step if one is due. Returns whether it did.
     async fn advance(&mut self) -> Result<bool, Error> {
         self.bootstrap_cluster()?;
+        self.review();
 
         // Save what gossip has brought. That may end the change that removes this node, so the
         // removal is looked up first.
@@ -159,7 +167,46 @@ impl ChangeExecutor {
             other => other,
         })?;
 
-        Ok(self.resume().await? || self.propose().await? || self.step().await?)
+        // Gossip may have brought other facts during the save.
+        let is_outdated = self.with_gossip(|gossip| gossip.facts() != self.saved.facts.as_ref());
+        self.seal()?;
+        Ok(is_outdated || self.resume().await? || self.propose().await? || self.step().await?)
+    }
+
+    /// Tells gossip which change is chosen, and which nodes are absent.
+    fn review(&self) {
+        if self.metadata.allows_absent_members() {
+            choice::follow(&self.base, &self.metadata.catalog);
+            self.absences.review(&self.base);
+        }
+    }
+
+    /// Refuses reads from the old ring, once only absent nodes may still send them.
+    fn seal(&self) -> Result<(), Error> {
+        if let Some(mark) = self.saved.mark
+            && self.with_gossip(|gossip| gossip.is_seal_due())
+        {
+            self.base.cluster.seal(mark);
+            self.with_gossip(Gossip::set_sealed)?;
+            self.base.cluster.gossip().gossip_now();
+        }
+        Ok(())
+    }
+
+    /// Completes when a condition holds that depends on gossip or on time.
+    async fn until(&self, holds: impl Fn() -> bool) {
+        let mut changes = self.base.cluster.changes();
+        while !holds() {
+            let _ = tokio::time::timeout(self.pause(), changes.changed()).await;
+        }
+    }
+
+    /// Returns the facts of gossip if they are saved. This node must not act on others: it may have
+    /// missed the changes that led to them.
+    fn facts<'a>(&self, gossip: &'a Gossip) -> Option<&'a ClusterFacts> {
+        gossip
+            .facts()
+            .filter(|facts| self.saved.facts.as_ref() == Some(facts))
     }
 
     fn is_being_removed(&self) -> bool {
@@ -188,66 +235,37 @@ impl ChangeExecutor {
                     .is_some_and(|facts| facts.current.contains(me)),
         });
 
-        let missed = self.missed_gains(&now)?;
-        if !missed.is_empty() {
-            tracing::warn!(
-                partitions = missed.len(),
-                "membership change finished without this node: gained partitions are refilled"
-            );
-            self.begin_refill(missed)?;
+        if let Some(facts) = &now.facts {
+            self.mark_missed_gains(facts).await?;
         }
-
         self.save(now).await
-    }
-
-    /// Returns the partitions that this node owns by a change that finished without it, as for a
-    /// node that was wrongly declared dead.
-    fn missed_gains(&self, now: &SavedMembership) -> Result<BTreeSet<PartitionId>, Error> {
-        let (Some(before), Some(now)) = (&self.saved.facts, &now.facts) else {
-            return Ok(BTreeSet::new());
-        };
-
-        let number = now.current.number;
-        let streamed = self
-            .progress
-            .mark()
-            .is_some_and(|mark| (mark.change.number, mark.stage) >= (number, Stage::Streamed));
-        if number <= before.current.number || streamed {
-            return Ok(BTreeSet::new());
-        }
-
-        let me = self.base.me;
-        let write_quorum = self
-            .base
-            .config
-            .quorums()
-            .acknowledged_of(now.current.replicas);
-        let old = before.current_ring()?;
-        let new = now.current_ring()?;
-        let gained = gained_partitions(&old, &new, me, write_quorum, &BTreeSet::new())?;
-        Ok(gained.iter().map(GainedPartition::partition).collect())
     }
 
     /// Makes the membership state durable, and retries while the disk is full or cannot sync. The
     /// node continues to serve meanwhile, but enters no stage.
     async fn save(&mut self, now: SavedMembership) -> Result<(), Error> {
-        loop {
-            match saved_state::save(&self.base.store, &self.saved, &now).await {
-                Err(Error::Storage(
-                    error @ (dynamokv_storage::Error::DiskFull { .. }
-                    | dynamokv_storage::Error::Unsynced { .. }),
-                )) => {
-                    self.worker
-                        .failed(format_args!("membership state not saved: {error}"));
-                    self.worker.back_off().await;
-                }
-                saved => {
-                    saved?;
-                    self.saved = now;
-                    return Ok(());
-                }
-            }
+        while let Err(error) = saved_state::save(&self.base.store, &self.saved, &now).await {
+            self.wait_for_disk(error).await?;
         }
+
+        if let Some(facts) = &now.facts {
+            self.base.cluster.allow_ring(facts.current.number);
+        }
+        self.saved = now;
+        Ok(())
+    }
+
+    /// Pauses if the disk is full or cannot sync. Returns any other error, which stops the node.
+    async fn wait_for_disk(&self, error: Error) -> Result<(), Error> {
+        use dynamokv_storage::Error::{DiskFull, Unsynced};
+        let Error::Storage(cause @ (DiskFull { .. } | Unsynced { .. })) = &error else {
+            return Err(error);
+        };
+
+        self.worker
+            .failed(format_args!("membership state not saved: {cause}"));
+        self.worker.back_off().await;
+        Ok(())
     }
 
     /// Changes the status to `Up` when this node has become a member, and to `Left` when all its
@@ -279,35 +297,6 @@ impl ChangeExecutor {
         })
     }
 
-    /// Resumes the stage of the open change that this node has lost with its disk, if there is one:
-    /// see [`ChangeProgress::lost_stage`].
-    async fn resume(&mut self) -> Result<bool, Error> {
-        let lost =
-            self.with_gossip(|gossip| Some((gossip.facts()?.clone(), self.lost_stage(gossip)?)));
-        let Some((facts, lost)) = lost else {
-            return Ok(false);
-        };
-        tracing::warn!(
-            change = %lost.change, stage = %lost.stage,
-            "lost stage of the membership change resumed"
-        );
-
-        // The other nodes take the gained partitions for copied, but the disk has lost them too.
-        if lost.stage >= Stage::Streamed {
-            let gained = self.gains(&facts, &BTreeSet::new())?;
-            self.begin_refill(gained.iter().map(GainedPartition::partition).collect())?;
-        }
-
-        // Enter the stage as usual: route by it, drain older requests, save it, gossip it.
-        self.progress.resume(lost);
-        let phase = self.base.cluster.act_on(Some(lost));
-        self.base.coordinator.drain().ended_before(phase).await;
-        self.save_changes().await?;
-        self.gossip_stage(lost)?;
-        self.base.cluster.gossip().gossip_now();
-        Ok(true)
-    }
-
     fn saved_change(&self) -> Option<&Change> {
         self.saved.facts.as_ref()?.open.as_ref()
     }
@@ -318,94 +307,15 @@ impl ChangeExecutor {
         Ok(())
     }
 
-    fn lost_stage(&self, gossip: &Gossip) -> Option<StageMark> {
-        self.progress
-            .lost_stage(gossip.facts()?, &gossip.change_view())
-    }
-
-    /// Excludes this node's copies of these partitions from reads until anti-entropy has refilled
-    /// them, and makes it a learner of their registers and of the catalog. The next save syncs
-    /// this.
-    fn begin_refill(&self, partitions: BTreeSet<PartitionId>) -> Result<(), Error> {
-        for id in &partitions {
-            self.registers.acceptor.demote(*id, None)?;
-        }
-        self.metadata.catalog.demote();
-        self.base.cluster.begin_refill(&partitions);
-        saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
-    }
-
-    /// Proposes the membership change that is due, if this node has to propose it.
-    async fn propose(&mut self) -> Result<bool, Error> {
-        if self.request_replacements() {
-            // The next call of `advance` saves the removal requests before a change relies on them.
-            return Ok(true);
-        }
-        if self.may_have_forgotten_a_change() {
-            return Ok(false);
-        }
-
-        let proposal =
-            self.with_gossip(|gossip| Some((gossip.facts()?.clone(), gossip.proposal()?)));
-        let Some((mut facts, change)) = proposal else {
-            return Ok(false);
-        };
-
-        // Save the change before gossip has it. Otherwise this node could forget it in a crash, and
-        // propose another one with the same id.
-        facts.open(change.clone())?;
-        let current = facts.current.clone();
-        let target = change.target.clone();
-        self.save(SavedMembership {
-            facts: Some(facts),
-            ..self.saved.clone()
-        })
-        .await?;
-
-        let id = change.id();
-        let members = target.members.len();
-        // A competing proposal may have arrived meanwhile. This node follows that one then.
-        if self.with_gossip(|gossip| gossip.open(change)).is_ok() {
-            tracing::info!(change = %id, members, "membership change proposed");
-            self.with_gossip(|gossip| audit::record(gossip, &current, &target));
-            self.base.cluster.refresh();
-            self.base.cluster.gossip().gossip_now();
-        }
-        Ok(true)
-    }
-
-    /// Returns whether this node may have proposed a change that its disk has lost, so that a new
-    /// proposal would reuse its id. That is possible until the refill has ended: the other owners
-    /// refuse to refill a node that does not know their latest change.
-    fn may_have_forgotten_a_change(&self) -> bool {
-        let view = self.base.cluster.view();
-        // `forgotten` has the partitions whose refill has not ended.
-        let mut refilled = view.forgotten.iter();
-        refilled.any(|partition| view.current.owns(view.me, *partition))
-    }
-
-    /// Requests the removal of dead members that other nodes want to replace, if this node has to.
-    /// Returns whether it did.
-    fn request_replacements(&self) -> bool {
-        let dead = self.with_gossip(Gossip::request_replacements);
-        if dead.is_empty() {
-            return false;
-        }
-        tracing::info!(?dead, "removal requested for replaced members");
-        self.base.cluster.refresh();
-        true
-    }
-
     /// Enters the next stage if the other nodes are far enough. Returns whether it tried to.
     async fn step(&mut self) -> Result<bool, Error> {
         let allowed = self.with_gossip(|gossip| {
-            let facts = gossip.facts()?;
-            Some((
-                facts.clone(),
-                self.progress.next_step(facts, &gossip.change_view())?,
-            ))
+            let facts = self.facts(gossip)?;
+            let view = gossip.next_stage_view();
+            let step = self.progress.next_step(facts, &view)?;
+            Some((facts.clone(), step, view.excused))
         });
-        let Some((facts, step)) = allowed else {
+        let Some((facts, step, excused)) = allowed else {
             return Ok(false);
         };
 
@@ -413,7 +323,9 @@ impl ChangeExecutor {
         // requests are routed by the previous stage again.
         let entered = self.prepare_stage(&facts, step).await?
             && self.base.cluster.gossip().with(|gossip| {
-                let view = gossip.change_view();
+                // A node that has returned meanwhile stays excused from this stage.
+                let mut view = gossip.change_view();
+                view.excused.extend(excused);
                 gossip
                     .facts()
                     .is_some_and(|now| self.progress.entered(step, now, &view).is_ok())
@@ -448,7 +360,7 @@ impl ChangeExecutor {
                 self.base.coordinator.drain().ended_before(phase).await;
                 Ok(true)
             }
-            Stage::Streamed => self.stream(facts, step).await,
+            Stage::Streamed => self.stream(facts, step.change).await,
             Stage::Announced => {
                 // The view may still have the ring from before the last change.
                 self.base.cluster.refresh();
@@ -465,86 +377,23 @@ impl ChangeExecutor {
                     self.worker.back_off().await;
                     return Ok(false);
                 }
+
+                // A node that does not know the switch yet may have opened a change without a vote.
+                self.review();
+                let is_chosen = self.with_gossip(|gossip| gossip.is_chosen());
+                if self.metadata.allows_absent_members() && !is_chosen {
+                    self.vote(facts).await;
+                    return Ok(false);
+                }
                 Ok(true)
             }
             Stage::Finished => Ok(true),
         }
     }
 
-    /// Streams in the partitions that this node gains, then catches up with the catalog and the
-    /// registers. Returns `false` if the plan of the transfer has become outdated.
-    async fn stream(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
-        let unavailable = self.base.cluster.given_up();
-        let gains = self.gains(facts, &unavailable)?;
-
-        // The plan is outdated if the change is superseded, the members give up a source as dead,
-        // or this node turns out to have lost a stage. Replacements are requested here too: if this
-        // node is the proposer, the transfer would otherwise wait for ever for a dead source.
-        let mut changes = self.base.cluster.changes();
-        let superseded = async {
-            let open = || self.with_gossip(|gossip| gossip.facts().and_then(ClusterFacts::open_id));
-            let lost = || self.with_gossip(|gossip| self.lost_stage(gossip)).is_some();
-            while open() == Some(step.change)
-                && self.base.cluster.given_up() == unavailable
-                && !lost()
-                && !self.request_replacements()
-            {
-                changes.changed().await;
-            }
-        };
-
-        let streamed = async {
-            stream_in::run(
-                &self.base,
-                &self.base.config.transfer(),
-                step.change,
-                gains,
-                &self.streaming,
-            )
-            .await?;
-
-            // Every node catches up with the catalog. Otherwise a majority of the next ring could
-            // lack an entry that a majority of the current one has confirmed. This waits only for
-            // members that the change needs anyway.
-            while !matches!(
-                settings::catch_up(&self.base, &self.metadata).await,
-                Ok(true)
-            ) {
-                tokio::time::sleep(self.base.config.gossip_interval() / 4).await;
-            }
-            registers::catch_up::with_next_ring(&self.registers).await;
-            Ok(true)
-        };
-
-        tokio::select! {
-            biased;
-            streamed = streamed => streamed,
-            () = superseded => Ok(false),
-        }
-    }
-
-    /// Returns the partitions that this node gains by the open change.
-    fn gains(
-        &self,
-        facts: &ClusterFacts,
-        unavailable: &BTreeSet<NodeId>,
-    ) -> Result<Vec<GainedPartition>, Error> {
-        let current = facts.current_ring()?;
-        let next = facts.next_ring()?;
-        let gained = next.map(|next| {
-            let write_quorum = self
-                .base
-                .config
-                .quorums()
-                .acknowledged_of(facts.current.replicas);
-            gained_partitions(&current, &next, self.base.me, write_quorum, unavailable)
-        });
-        Ok(gained.transpose()?.unwrap_or_default())
-    }
-
     /// Makes the next ring the current one: on disk, then in gossip, then for requests.
     async fn finish(&mut self, mut facts: ClusterFacts, step: StageMark) -> Result<(), Error> {
-        let gained = self.gains(&facts, &BTreeSet::new())?;
+        let gained = gains::partitions(&self.base, &facts)?;
         facts.finish(step.change)?;
         let mark = self.progress.mark();
         self.save(SavedMembership {
@@ -564,10 +413,7 @@ impl ChangeExecutor {
         })?;
         self.base.cluster.act_on(Some(step));
 
-        let positions = saved_state::drop_transfer_progress(
-            &self.base.store,
-            gained.iter().map(GainedPartition::partition),
-        );
+        let positions = saved_state::drop_transfer_progress(&self.base.store, gained);
         if let Err(error) = positions {
             // The leftover positions do no harm: a later change overwrites them.
             tracing::debug!(%error, "progress of the transfer not deleted");

@@ -5,8 +5,8 @@
 //! accepted. It leaves objects with a hint to hinted handoff. A node that leaves the cluster stops
 //! only after a complete cleanup.
 //!
-//! Invariant: a copy is deleted only if all owners have synced exactly its state. It may be the
-//! only copy of a write.
+//! Invariant: a copy is deleted only if each owner, or a stand-in for it, has synced exactly its
+//! state. It may be the only copy of a write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
 use crate::registers::{Registers, local};
-use crate::repair::recipients::{damage, send_to_recipients};
+use crate::repair::recipients::damage;
+use crate::repair::recipients::handover::Handover;
 
 const PAGE_ITEMS: usize = 128;
 const PAGE_BYTES: usize = 1 << 20;
@@ -154,7 +155,8 @@ async fn clean_up_range(
         }
         let owners = |token| view.write_sets(token).concat();
         // After a failure the next pages may still contain objects whose owners can be reached.
-        let accepted = send_to_recipients(base, &view, retries, &unowned, owners)
+        let accepted = Handover::new(base, hints, &view)
+            .send(retries, &unowned, owners)
             .await
             .unwrap_or_else(|_| vec![false; unowned.len()]);
 

@@ -4,7 +4,7 @@
 //! before it enters the stage *streamed*. When the change has finished, each node sends data that
 //! it no longer owns to the owners, and deletes its own copy ([`cleanup`]).
 //!
-//! Invariant: nothing is deleted before every owner has acknowledged exactly that state, synced.
+//! Invariant: nothing is deleted before every owner or its stand-in has synced exactly that state.
 //!
 //! `dynamokv_handoff` decides which page to fetch next, from which node and at which rate.
 

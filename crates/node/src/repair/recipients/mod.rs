@@ -1,6 +1,7 @@
 //! Sends entries to the nodes that must have them, and asks the owners for damaged ones.
 
 pub(crate) mod damage;
+pub(crate) mod handover;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The failure of the last recipient, if none could be reached.
-pub(crate) async fn send_to_recipients(
+async fn send_to_recipients(
     base: &Base,
     view: &View,
     retries: &Mutex<Retries>,

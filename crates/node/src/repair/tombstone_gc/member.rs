@@ -26,7 +26,7 @@ pub(crate) async fn answer(
     let misses_change = view.next.is_some() && fence.seen == fence.number;
     if view.fence != fence || misses_change {
         return Err(Refusal::StaleRing {
-            required: view.fence.seen.max(fence.seen),
+            required: view.fence.change().max(fence.change()),
         }
         .into());
     }

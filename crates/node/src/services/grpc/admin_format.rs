@@ -35,7 +35,6 @@ pub(super) fn open_change(
         .unwrap_or_default();
     let walk = ChangeProgress::new(view.me, gossip.local().stage_mark());
     let stage = walk.stage(facts);
-    let blockers = walk.blocked_by(facts, &gossip.change_view());
 
     Some(pb::OpenChange {
         number: open.target.number,
@@ -45,7 +44,7 @@ pub(super) fn open_change(
         joining: names(coming(facts, open)),
         leaving: names(leaving(facts, open)),
         removing: names(open.removing.iter().copied()),
-        blocked_by: names(blockers),
+        blocked_by: names(gossip.change_waits_for()),
         partitions_gained: count(progress.partitions),
         partitions_streamed: count(progress.complete),
         altered: names(altered(facts, open)),
@@ -58,9 +57,10 @@ pub(super) fn pending_requests(gossip: &Gossip) -> Vec<pb::PendingWish> {
     let show = |pending: PendingRequest| pb::PendingWish {
         node: pending.node.to_string(),
         wish: pending.wish.to_string(),
-        waits_for: pending
-            .waits_for
-            .map_or_else(|| "a live member".to_owned(), advice::on_wait),
+        waits_for: pending.waits_for.map_or_else(
+            || "a live member".to_owned(),
+            |wait| advice::on_wait(gossip, wait),
+        ),
     };
     gossip.pending().into_iter().map(show).collect()
 }

@@ -212,6 +212,8 @@ impl PeerService for Services {
         };
         let partitions = stream_out::accepted(request.partition, &request.further, gives)?;
         let core = &self.core;
+        core.cluster.seal_as_source(&fence)?;
+
         let ring = view.current.as_ref();
         let wanted = Wanted {
             partitions: &partitions,
@@ -316,6 +318,7 @@ impl Services {
         if !read.as_fallback || !self.may_stand_in(&read.key) {
             self.check_ordinary(&read.key)?;
         }
+        self.core.cluster.check_not_behind(&read.fence)?;
         self.core.replica.read(read)
     }
 
@@ -345,8 +348,11 @@ impl Services {
         if self.core.cluster.is_quarantined() {
             return Err(ReplicaError::Failed(QUARANTINED.to_owned()));
         }
+        // The check comes before the view is taken, which is then at least as new.
+        let is_recent = self.core.cluster.check_not_behind(fence);
         let view = self.core.cluster.view();
         view.fence.admit(fence, view.required)?;
+        is_recent?;
         Ok(view)
     }
 }

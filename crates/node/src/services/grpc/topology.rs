@@ -37,7 +37,7 @@ fn describe(view: &View, gossip: &GossipHandle) -> CachedTopology {
     let ring = view.read_ring();
     let topology = view.has_member(view.me).then(|| {
         let change = match &view.next {
-            Some(next) if next.fingerprint() == ring.fingerprint() => view.fence.seen,
+            Some(next) if next.fingerprint() == ring.fingerprint() => view.fence.change(),
             _ => view.fence.number,
         };
         let nodes = gossip.with(|gossip| {

@@ -18,9 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::{
-    ChangeProgress, Contact, Gossip, MembershipRequest, NodeState, PendingRequest, WaitReason,
-};
+use dynamokv_gossip::{Contact, Gossip, MembershipRequest, NodeState, PendingRequest, WaitReason};
 use dynamokv_ring::NodeId;
 use dynamokv_security::Guard;
 use dynamokv_storage::Error;
@@ -440,11 +438,7 @@ fn displaced(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
 
 /// Returns the nodes that block the open change: those that are down or report problems.
 fn blockers(gossip: &Gossip) -> Vec<(NodeId, String)> {
-    let Some(facts) = gossip.facts() else {
-        return Vec::new();
-    };
-    let progress = ChangeProgress::new(gossip.id(), gossip.local().stage_mark());
-    let blockers = progress.blocked_by(facts, &gossip.change_view());
+    let blockers = gossip.change_waits_for();
     let reason = |id| {
         if gossip.is_live(id) {
             let problems = gossip.kv(id, KEY_PROBLEMS)?;
@@ -467,7 +461,11 @@ fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
         | WaitReason::Others
         | WaitReason::Majority { .. }) => Some((
             wish.node,
-            format!("{}: {}", wish.wish, advice::on_wait(wait)),
+            format!("{}: {}", wish.wish, advice::on_wait(gossip, wait)),
+        )),
+        WaitReason::Proposal(_) => Some((
+            wish.node,
+            format!("{}: {}", wish.wish, advice::on_minority(gossip)?),
         )),
         _ => None,
     };

@@ -1,0 +1,77 @@
+//! The checks that a replica needs beyond [`Fence::admit`], since a membership change may leave
+//! nodes behind: the sender of a request, or this one.
+//!
+//! A replica serves senders at the stage before its own, until it *seals* its stage.
+//!
+//! Invariant: once a new owner has copied from this node, this node acknowledges no write or vote
+//! that goes to the old ring alone.
+
+use dynamokv_coordinator::{Fence, ReplicaError};
+use dynamokv_gossip::{Stage, StageMark};
+use dynamokv_storage::planted::{self, Bug};
+
+use super::ViewPublisher;
+
+const BEHIND: &str = "this node has not caught up with a membership change yet";
+
+impl ViewPublisher {
+    /// Lets requests tell their [lag](Stage::lag) from now on. All members must know lags.
+    pub(crate) fn tell_lag(&self) {
+        let mut inputs = self.inputs.lock();
+        if !inputs.tells_lag && !planted::is(Bug::LagNotTold) {
+            inputs.tells_lag = true;
+            self.republish(inputs);
+        }
+    }
+
+    /// Refuses senders that are behind this stage from now on. The stage must be durable.
+    pub(crate) fn seal(&self, mark: StageMark) {
+        let mut inputs = self.inputs.lock();
+        if inputs.sealed < Some(mark) {
+            inputs.sealed = Some(mark);
+            self.republish(inputs);
+        }
+    }
+
+    /// Makes this node a source for a sender that copies ordinary records to the next ring.
+    pub(crate) fn seal_as_source(&self, theirs: &Fence) -> Result<(), ReplicaError> {
+        let mark = self.check_double(theirs)?;
+        if mark.stage == Stage::Double {
+            self.seal(mark);
+        }
+        Ok(())
+    }
+
+    /// Checks that this node refuses the quorums of the old ring alone, if the sender catches up with
+    /// votes for the next ring. Otherwise a later vote could choose a value that the sender misses.
+    pub(crate) fn check_source_of_votes(&self, theirs: &Fence) -> Result<(), ReplicaError> {
+        if theirs.lag() == Stage::Double.lag() {
+            self.check_double(theirs)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the sender uses no ring beyond this node's next one. In between, this node may
+    /// have lost a partition and gained it again, so that its copy is incomplete.
+    #[inline]
+    pub(crate) fn check_not_behind(&self, theirs: &Fence) -> Result<(), ReplicaError> {
+        let is_behind = match theirs.change().saturating_sub(self.fence().number) {
+            0 | 1 => false,
+            // A node that has only announced that ring does not use it yet.
+            2 => theirs.lag() < Stage::Announced.lag() && self.inputs.lock().tells_lag,
+            _ => true,
+        };
+        if is_behind { Err(behind()) } else { Ok(()) }
+    }
+
+    /// Returns this node's durable stage, if that is at least `Double` of the sender's change.
+    fn check_double(&self, theirs: &Fence) -> Result<StageMark, ReplicaError> {
+        let mark = self.gossip.with(|gossip| gossip.local().stage_mark());
+        mark.filter(|mark| (mark.change.number, mark.stage) >= (theirs.change(), Stage::Double))
+            .ok_or_else(behind)
+    }
+}
+
+fn behind() -> ReplicaError {
+    ReplicaError::Failed(BEHIND.to_owned())
+}

@@ -1,0 +1,54 @@
+//! Decides which nodes are *absent*, so that membership changes go on without them.
+//!
+//! A member that is down and has not announced the open change is absent at once. Any other node
+//! gets a grace time: it may only restart, and would lose its transfer. So does a member that is
+//! live but avoided.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynamokv_coordinator::Membership;
+use dynamokv_ring::NodeId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::base::Base;
+
+/// The grace time, in gossip intervals.
+const GRACE_INTERVALS: u32 = 15;
+
+/// Since when each node has been down or avoided.
+#[derive(Default)]
+pub(super) struct Absences(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl Absences {
+    /// Tells gossip which nodes are absent now. O(members).
+    pub(super) fn review(&self, base: &Base) {
+        let grace = base.config.gossip_interval() * GRACE_INTERVALS;
+        let mut failing_since = self.0.lock();
+        let before = std::mem::take(&mut *failing_since);
+
+        base.cluster.gossip().with(|gossip| {
+            let Some(facts) = gossip.facts() else {
+                return;
+            };
+            let stage_of = |id| gossip.member(id)?.stage_mark()?.stage_of(facts.open_id()?);
+
+            let mut absent = BTreeSet::new();
+            for id in facts.needed().into_iter().filter(|id| *id != base.me) {
+                // A node that joins may be avoided for the load of its transfer.
+                let is_member = facts.current.contains(id);
+                let is_down = !gossip.is_live(id);
+                if !(is_down || is_member && base.cluster.is_avoided(id)) {
+                    continue;
+                }
+
+                let since = before.get(&id).copied().unwrap_or_else(Instant::now);
+                failing_since.insert(id, since);
+                if is_down && is_member && stage_of(id).is_none() || since.elapsed() >= grace {
+                    absent.insert(id);
+                }
+            }
+            gossip.set_absent(absent);
+        });
+    }
+}

@@ -1,0 +1,118 @@
+//! Brings a node up to date that membership changes have left behind, since it was absent or its
+//! disk is old. It skips their stages, and refills what it should have streamed.
+//!
+//! Invariant: such partitions are marked before any request sees this node as their owner.
+
+use std::collections::BTreeSet;
+
+use dynamokv_coordinator::Membership;
+use dynamokv_gossip::{ClusterFacts, Gossip, Stage, StageMark};
+use dynamokv_ring::PartitionId;
+use dynamokv_storage::planted::{self, Bug};
+
+use super::ChangeExecutor;
+use crate::Error;
+use crate::base::saved_state;
+use crate::membership::gains;
+use crate::registers;
+
+impl ChangeExecutor {
+    /// Marks the partitions that this node owns in `now` by changes that have finished without it.
+    pub(super) async fn mark_missed_gains(&self, now: &ClusterFacts) -> Result<(), Error> {
+        let is_older = |saved: &&ClusterFacts| saved.current.number < now.current.number;
+        let Some(saved) = self.saved.facts.as_ref().filter(is_older) else {
+            return Ok(());
+        };
+        if !now.current.contains(self.base.me) {
+            return Ok(());
+        }
+
+        // Find the last ring whose data this node has.
+        let mut complete = saved.clone();
+        if let Some(open) = saved.open_id()
+            && self.progress.stage(saved) >= Some(Stage::Streamed)
+        {
+            complete.finish(open)?;
+        }
+        let changes = now.current.number - complete.current.number;
+        if changes == 0 {
+            return Ok(());
+        }
+
+        // The catalog has the rings in between.
+        if changes > 1 {
+            self.metadata.fetch_catalog(&self.base).await;
+        }
+        let missed = gains::missed(&self.base, &self.metadata.catalog, &complete, now)?;
+        tracing::warn!(
+            changes,
+            partitions = missed.gained.len(),
+            "membership change finished without this node: gained partitions are refilled"
+        );
+
+        // An outdated register could bring back a value whose delete the others have forgotten.
+        let ring = &self.base.cluster.view().current;
+        for id in missed.regained {
+            let range = ring.range_of(id);
+            let span = self.base.store.has_registers(range)?.then(|| range.into());
+            self.registers.acceptor.demote(id, span)?;
+        }
+        if missed.gained.is_empty() {
+            return Ok(());
+        }
+        self.begin_refill(missed.gained)
+    }
+
+    /// Skips to the stage of the open change that the others take for granted, if this node is behind
+    /// it: see [`ChangeProgress::lost_stage`](dynamokv_gossip::ChangeProgress::lost_stage).
+    pub(super) async fn resume(&mut self) -> Result<bool, Error> {
+        let lost = self
+            .with_gossip(|gossip| Some((self.facts(gossip)?.clone(), self.lost_stage(gossip)?)));
+        let Some((facts, lost)) = lost else {
+            return Ok(false);
+        };
+        tracing::warn!(
+            change = %lost.change, stage = %lost.stage,
+            "lost stage of the membership change resumed"
+        );
+
+        // Make up for the work of the stages that are skipped.
+        let stage = self.progress.stage(&facts);
+        if stage.is_none() {
+            registers::local::release_unowned(&self.registers)?;
+        }
+        if stage < Some(Stage::Streamed) && lost.stage >= Stage::Streamed {
+            self.begin_refill(gains::partitions(&self.base, &facts)?)?;
+        }
+
+        // Enter the stage as usual: route by it, drain older requests, save it, gossip it.
+        self.progress.resume(lost);
+        let phase = self.base.cluster.act_on(Some(lost));
+        self.base.coordinator.drain().ended_before(phase).await;
+        self.save_changes().await?;
+        self.gossip_stage(lost)?;
+        self.base.cluster.gossip().gossip_now();
+        Ok(true)
+    }
+
+    pub(super) fn lost_stage(&self, gossip: &Gossip) -> Option<StageMark> {
+        self.progress
+            .lost_stage(gossip.facts()?, &gossip.change_view())
+    }
+
+    /// Excludes this node's copies of these partitions from reads until anti-entropy has refilled
+    /// them, and makes it a learner of their registers and of the catalog. The next save syncs
+    /// this.
+    fn begin_refill(&self, partitions: BTreeSet<PartitionId>) -> Result<(), Error> {
+        if planted::is(Bug::MissedGainsCounted) {
+            return Ok(());
+        }
+
+        for id in &partitions {
+            self.registers.acceptor.demote(*id, None)?;
+        }
+        self.metadata.catalog.demote();
+        self.base.cluster.begin_refill(&partitions);
+        saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
+    }
+}

@@ -1,0 +1,112 @@
+//! Proposes the next membership change, if this node is the present member with the lowest id.
+//!
+//! The catalog makes the [`choice`] between rivals. Before the switch `absent-members`, the change is
+//! opened at once, and the rules of [`ClusterFacts`] decide.
+
+use dynamokv_coordinator::Membership;
+use dynamokv_gossip::{Change, ClusterFacts, Gossip};
+
+use super::ChangeExecutor;
+use crate::Error;
+use crate::base::saved_state::SavedMembership;
+use crate::membership::{audit, choice};
+
+impl ChangeExecutor {
+    /// Proposes the change that is due. Returns whether it tried to.
+    pub(super) async fn propose(&mut self) -> Result<bool, Error> {
+        if self.request_replacements() {
+            // The next call of `advance` saves the removal requests before a change relies on them.
+            return Ok(true);
+        }
+
+        let proposal =
+            self.with_gossip(|gossip| Some((self.facts(gossip)?.clone(), gossip.proposal()?)));
+        let Some((mut facts, change)) = proposal else {
+            return Ok(false);
+        };
+        facts.open(change.clone())?;
+
+        let is_open = if self.metadata.allows_absent_members() {
+            self.vote(&facts).await
+        } else if self.may_have_forgotten_a_change() {
+            return Ok(false);
+        } else {
+            self.open_without_vote(&facts, &change).await?
+        };
+
+        if is_open {
+            let members = change.target.members.len();
+            tracing::info!(change = %change.id(), members, "membership change proposed");
+            self.with_gossip(|gossip| audit::record(gossip, &facts.current, &change.target));
+            self.base.cluster.refresh();
+            self.base.cluster.gossip().gossip_now();
+        }
+        Ok(true)
+    }
+
+    /// Puts the open change of `proposed` to the vote, and opens the one that is chosen. Returns
+    /// whether this vote has chosen it.
+    pub(super) async fn vote(&self, proposed: &ClusterFacts) -> bool {
+        let catalog = &self.metadata.catalog;
+        // No majority answers a node whose ring is outdated, and its requests wait for the new one.
+        let is_outdated = || {
+            self.with_gossip(|gossip| {
+                let facts = gossip.facts();
+                facts.is_none_or(|facts| facts.current != proposed.current)
+                    || self.lost_stage(gossip).is_some()
+            })
+        };
+        let voted = tokio::select! {
+            biased;
+            voted = choice::vote(&self.base, catalog, proposed) => voted,
+            () = self.until(is_outdated) => Ok(false),
+        };
+
+        choice::follow(&self.base, catalog);
+        voted.unwrap_or_else(|error| {
+            self.worker
+                .note(format_args!("membership change not chosen: {error}"));
+            false
+        })
+    }
+
+    /// Returns `false` if a competing proposal has arrived meanwhile, which this node then follows.
+    async fn open_without_vote(
+        &mut self,
+        facts: &ClusterFacts,
+        change: &Change,
+    ) -> Result<bool, Error> {
+        // Save the change before gossip has it. Otherwise this node could forget it in a crash, and
+        // propose another one with the same id.
+        self.save(SavedMembership {
+            facts: Some(facts.clone()),
+            ..self.saved.clone()
+        })
+        .await?;
+        Ok(self
+            .with_gossip(|gossip| gossip.open(change.clone()))
+            .is_ok())
+    }
+
+    /// Returns whether this node may have proposed a change that its disk has lost, so that a new
+    /// proposal would reuse its id. That is possible until the refill has ended: the other owners
+    /// refuse to refill a node that does not know their latest change.
+    fn may_have_forgotten_a_change(&self) -> bool {
+        let view = self.base.cluster.view();
+        // `forgotten` has the partitions whose refill has not ended.
+        let mut refilled = view.forgotten.iter();
+        refilled.any(|partition| view.current.owns(view.me, *partition))
+    }
+
+    /// Requests the removal of dead members that other nodes want to replace, if this node has to.
+    /// Returns whether it did.
+    pub(super) fn request_replacements(&self) -> bool {
+        let dead = self.with_gossip(Gossip::request_replacements);
+        if dead.is_empty() {
+            return false;
+        }
+        tracing::info!(?dead, "removal requested for replaced members");
+        self.base.cluster.refresh();
+        true
+    }
+}

@@ -1,0 +1,75 @@
+//! The work of the stage `Streamed`: this node copies the partitions that it gains, and then catches
+//! up with the catalog and the registers.
+
+use dynamokv_gossip::{ChangeId, ClusterFacts};
+
+use super::ChangeExecutor;
+use crate::Error;
+use crate::cluster::settings;
+use crate::membership::gains::{self, Unreadable};
+use crate::membership::rebalance::stream_in;
+use crate::registers;
+
+impl ChangeExecutor {
+    /// Returns `false` if the work was interrupted, and must be planned again.
+    pub(super) async fn stream(
+        &self,
+        facts: &ClusterFacts,
+        change: ChangeId,
+    ) -> Result<bool, Error> {
+        // Replacements are requested here too: if this node is the proposer, the transfer could
+        // otherwise wait for ever for a dead source.
+        let given_up = self.base.cluster.given_up();
+        let is_superseded = || {
+            self.review();
+            let has_moved_on = self.with_gossip(|gossip| {
+                gossip.facts().and_then(ClusterFacts::open_id) != Some(change)
+                    || self.lost_stage(gossip).is_some()
+            });
+            has_moved_on || self.base.cluster.given_up() != given_up || self.request_replacements()
+        };
+
+        let streamed = async {
+            self.copy_partitions(facts, change).await?;
+            self.catch_up_with_catalog().await;
+            registers::catch_up::with_next_ring(&self.registers).await;
+            Ok(true)
+        };
+
+        tokio::select! {
+            biased;
+            streamed = streamed => streamed,
+            () = self.until(is_superseded) => Ok(false),
+        }
+    }
+
+    /// Chooses the sources anew whenever a node goes or returns. What was copied is kept.
+    async fn copy_partitions(&self, facts: &ClusterFacts, change: ChangeId) -> Result<(), Error> {
+        let base = &self.base;
+        let config = base.config.transfer();
+        loop {
+            let unreadable = Unreadable::now(base);
+            let gains = gains::with_sources(base, facts, &unreadable)?;
+            tokio::select! {
+                biased;
+                copied = stream_in::run(base, &config, change, gains, &self.streaming) => return copied,
+                () = self.until(|| Unreadable::now(base) != unreadable) => {}
+            }
+        }
+    }
+
+    /// Every node catches up. Otherwise a majority of the next ring could lack an entry that a
+    /// majority of the current one has confirmed.
+    async fn catch_up_with_catalog(&self) {
+        loop {
+            // The fence changes if the catalog brings the switch `absent-members`. The members have
+            // then not checked that they are valid sources.
+            let fence = self.base.cluster.fence();
+            let caught_up = settings::catch_up(&self.base, &self.metadata).await;
+            if matches!(caught_up, Ok(true)) && self.base.cluster.fence() == fence {
+                return;
+            }
+            tokio::time::sleep(self.base.config.gossip_interval() / 4).await;
+        }
+    }
+}
