@@ -195,6 +195,8 @@ pub struct History {
     by_key: BTreeMap<Key, Vec<WriteId>>,
     reads: Vec<Read>,
     unstable: Vec<Unstable>,
+    /// When a membership change first went on without a node.
+    pub left_behind_since: Option<Moment>,
     /// How long a deleted key is remembered at least; `None` for longer than the run.
     grace: Option<Duration>,
     /// The dots that were seen, with the moment of the first sight.
@@ -323,6 +325,12 @@ impl History {
     /// a refill too.
     pub fn is_read(&self, from: Moment, to: Moment) -> bool {
         self.unstable_between(from, to).all(|time| time.refilled)
+    }
+
+    /// Returns whether a node that a change has left behind could have been this quorum by itself, or
+    /// with others that are a minority of the owners.
+    pub fn may_be_left_behind(&self, quorum: Quorum, copies: usize, at: Moment) -> bool {
+        quorum.size * 2 <= copies && self.left_behind_since.is_some_and(|since| since <= at)
     }
 
     fn unstable_between(&self, from: Moment, to: Moment) -> impl Iterator<Item = &Unstable> {

@@ -1,7 +1,7 @@
 //! The record of a run: what was decided, what happened, what clients were told, and what was
 //! counted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use crate::history::{History, Key, WriteId};
 use crate::invariants::acknowledged_copies_stay_durable::{Disks, at_acknowledgement, ever_after};
+use crate::invariants::laggards::LastViews;
 use crate::invariants::leases_last::Leaps;
-use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
 use crate::invariants::stages_stay_in_step::{GivenUp, Step};
 use crate::invariants::{Farewells, Ledger, Violation};
 use crate::network::Place;
@@ -30,6 +30,7 @@ pub struct Record {
     ledger: Mutex<Ledger>,
     farewells: Mutex<Farewells>,
     given_up: Mutex<GivenUp>,
+    pub(crate) last_views: Mutex<LastViews>,
     leaps: Mutex<Leaps>,
     broken: Mutex<Option<Violation>>,
     counts: Mutex<BTreeMap<String, u64>>,
@@ -56,6 +57,7 @@ impl Record {
             ledger: Mutex::default(),
             farewells: Mutex::default(),
             given_up: Mutex::default(),
+            last_views: Mutex::default(),
             leaps: Mutex::default(),
             broken: Mutex::default(),
             counts: Mutex::default(),
@@ -139,14 +141,6 @@ impl Record {
         let disks = look(&keys);
         let now = self.now();
         self.keep(self.history(|history| ever_after(history, now, &disks)));
-    }
-
-    /// Checks that W owners of each ring that is read have every acknowledged write.
-    pub fn see_owners(&self, disks: &NodeDisks, owners: impl Fn(Key) -> Vec<BTreeSet<NodeId>>) {
-        let now = self.now();
-        let held = self
-            .history(|history| owners_have_acknowledged_writes::check(history, now, disks, owners));
-        self.keep(held);
     }
 
     /// Notes a promise that was broken, if it was.

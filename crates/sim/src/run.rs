@@ -362,6 +362,7 @@ fn step<T: Transport>(parts: &Parts<T>) -> Option<(NodeId, Step)> {
             facts: gossip.facts()?.clone(),
             mark: gossip.local().stage_mark(),
             excused: gossip.change_view().excused,
+            is_chosen: gossip.is_chosen(),
         };
         Some((gossip.id(), step))
     })
@@ -424,7 +425,7 @@ const EVERYBODY: Place = Place::Everybody;
 const FORMING_MAX: Duration = Duration::from_secs(120);
 /// The bound of virtual time within which everything must be at rest after the last fault.
 pub const SETTLING_MAX: Duration = Duration::from_secs(120);
-const GAUGING: Duration = Duration::from_millis(250);
+pub(crate) const GAUGING: Duration = Duration::from_millis(250);
 /// Gaugings between two looks at all disks.
 const GAUGINGS: usize = 2;
 /// The longest deadline of background work, also of that which a crashed node has left.

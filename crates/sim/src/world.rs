@@ -17,11 +17,12 @@ use crate::disk::{self, Crash};
 use crate::history::{Key, Moment};
 use crate::host::{self, Host};
 use crate::invariants::acknowledged_copies_stay_durable::Disks;
-use crate::invariants::owners_have_acknowledged_writes::NodeDisks;
+use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
 use crate::network::{Fate, Network, Place};
 use crate::plan::{Fault, Plan};
 use crate::record::Record;
 use crate::registers::Machines;
+use crate::run::GAUGING;
 
 /// Everything that one run is made of. One thread works on it; the locks are never waited for.
 pub struct World {
@@ -296,8 +297,16 @@ impl World {
             .filter_map(|place| self.host(place, |host| Some(host.parts()?.view())))
             .collect();
 
+        let now = self.now();
+        let mut last_views = self.last_views.lock();
+        last_views.see(&views);
+        if last_views.has_laggard() {
+            let since = now.saturating_sub(GAUGING);
+            self.history(|history| *history.left_behind_since.get_or_insert(since));
+        }
+
         let mut rings: BTreeMap<u64, &dyn Placement> = BTreeMap::new();
-        for view in &views {
+        for view in views.iter().filter(|view| !last_views.is_left_behind(view)) {
             if !is_waited_for(view) {
                 let is_leaving = view.current.contains(view.me);
                 self.count("rings of leaving nodes not checked", is_leaving.into());
@@ -314,14 +323,21 @@ impl World {
             self.host(place, disk)
         };
         let disks: NodeDisks = (0..self.places()).filter_map(disk).collect();
-        self.see_owners(&disks, |key| {
+        let owners = |key: Key| {
             let Ok(object) = key.object_key() else {
                 return Vec::new();
             };
             let owners =
                 |ring: &&dyn Placement| ring.owners(object.token()).iter().copied().collect();
             rings.values().map(owners).collect()
-        });
+        };
+        let refuses = |owner, key: Key| {
+            key.object_key()
+                .is_ok_and(|object| last_views.refuses(owner, object.token()))
+        };
+        self.keep(self.history(|history| {
+            owners_have_acknowledged_writes::check(history, now, &disks, owners, refuses)
+        }));
     }
 
     /// Ends all nodes, whose references would keep the world from being dropped.

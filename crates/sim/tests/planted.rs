@@ -78,6 +78,14 @@ const CAUGHT_ELSEWHERE: [Bug; 7] = [
     Bug::UnseenValuesIgnored,
 ];
 
+/// `fast/scripted/left_behind.rs` catches these.
+const CAUGHT_BY_SCRIPTS: [Bug; 4] = [
+    Bug::MissedGainsCounted,
+    Bug::LagNotTold,
+    Bug::ChangeNotVotedOn,
+    Bug::AbsentOwnerForgotten,
+];
+
 /// `crates/storage/tests/log_disk.rs` catches these, which need no cluster.
 const CAUGHT_BY_THE_ENGINE: [Bug; 5] = [
     Bug::LogEndTrusted,
@@ -276,6 +284,7 @@ fn each_planted_bug_is_caught_and_only_with_the_bug() {
         Bug::ALL
             .iter()
             .filter(|bug| !CAUGHT_ELSEWHERE.contains(bug) && !CAUGHT_BY_THE_ENGINE.contains(bug))
+            .filter(|bug| !CAUGHT_BY_SCRIPTS.contains(bug))
             .all(|bug| CATCHING.iter().any(|(caught, _)| caught == bug)),
         "every bug is looked for"
     );

@@ -40,6 +40,7 @@ pub mod crashes_leave_what_was_synced;
 mod deleted_stays_deleted;
 mod dots_are_issued_once;
 pub(crate) mod in_order;
+pub(crate) mod laggards;
 pub(crate) mod leases_last;
 pub(crate) mod losses_are_reported;
 pub(crate) mod no_acknowledged_write_lost;

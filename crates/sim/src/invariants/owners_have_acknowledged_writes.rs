@@ -3,7 +3,8 @@
 //! or ends too early shows here, before a read misses the key.
 //!
 //! Sloppy writes may be at stand-ins, and are left to `acknowledged_copies_stay_durable`. Nothing
-//! is demanded while the data of a lost disk is restored.
+//! is demanded while the data of a lost disk is restored. Once a change has left a node behind, an
+//! owner may lack a write while it refuses reads, and W must be a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,7 @@ pub fn check(
     now: Moment,
     disks: &NodeDisks,
     owners: impl Fn(Key) -> Vec<BTreeSet<NodeId>>,
+    refuses_reads: impl Fn(NodeId, Key) -> bool,
 ) -> Result<(), Violation> {
     for key in history.keys() {
         let rings = owners(key);
@@ -39,9 +41,14 @@ pub fn check(
                 continue;
             }
             for owners in &rings {
+                if history.may_be_left_behind(write.quorum, owners.len(), now) {
+                    continue;
+                }
+
                 let has_it = |node: &&NodeId| {
                     let copy = disks.get(node).and_then(|disk| disk.get(&key));
                     copy.is_some_and(|state| state.context().covers(&dot))
+                        || history.left_behind_since.is_some() && refuses_reads(**node, key)
                 };
                 let copies = owners.iter().filter(has_it).count();
                 if copies < write.quorum.size.min(owners.len()) {
@@ -78,7 +85,14 @@ mod tests {
         let disks = having.iter().map(copy).collect();
         let rings = owners.map(|ids| ids.iter().copied().map(NodeId).collect());
         let now = scene.now() + Duration::from_secs(1);
-        check(&scene.history, now, &disks, |_| rings.to_vec()).is_ok()
+        check(
+            &scene.history,
+            now,
+            &disks,
+            |_| rings.to_vec(),
+            |_, _| false,
+        )
+        .is_ok()
     }
 
     #[test]

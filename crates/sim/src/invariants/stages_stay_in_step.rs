@@ -2,12 +2,13 @@
 //!
 //! While a node is at a stage of the open change, all needed nodes have reached at least the stage
 //! before. Otherwise one node could read from a ring that another does not write to. A node that
-//! all have given up is not needed.
+//! all have given up is not needed. A change that the catalog has chosen may leave nodes behind, but
+//! not most members of a ring, nor from `ReadNew` on half of a moving partition's owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv::gossip::{ChangeId, ClusterFacts, StageMark};
-use dynamokv::ring::NodeId;
+use dynamokv::gossip::{ChangeId, ClusterFacts, Stage, StageMark};
+use dynamokv::ring::{NodeId, Placement};
 
 use super::Violation;
 
@@ -22,12 +23,18 @@ pub struct Step {
     pub mark: Option<StageMark>,
     /// The nodes that it does not wait for.
     pub excused: BTreeSet<NodeId>,
+    /// Whether it knows that the catalog has chosen the open change.
+    pub is_chosen: bool,
 }
 
 /// The nodes that a node did not wait for, by change. They stay excused even if a crash loses the
 /// request to remove them.
 #[derive(Debug, Default)]
-pub struct GivenUp(BTreeMap<ChangeId, BTreeSet<NodeId>>);
+pub struct GivenUp {
+    nodes: BTreeMap<ChangeId, BTreeSet<NodeId>>,
+    /// The changes that a node has known as chosen.
+    chosen: BTreeSet<ChangeId>,
+}
 
 impl GivenUp {
     /// Looks at all nodes that run, at one moment.
@@ -37,17 +44,15 @@ impl GivenUp {
     pub fn see(&mut self, steps: &BTreeMap<NodeId, Step>) -> Result<(), Violation> {
         for step in steps.values() {
             if let Some(change) = step.facts.open_id() {
-                self.0.entry(change).or_default().extend(&step.excused);
+                self.nodes.entry(change).or_default().extend(&step.excused);
+                self.chosen.extend(step.is_chosen.then_some(change));
             }
         }
-        check(steps, &self.0)
+        check(steps, self)
     }
 }
 
-fn check(
-    steps: &BTreeMap<NodeId, Step>,
-    given_up: &BTreeMap<ChangeId, BTreeSet<NodeId>>,
-) -> Result<(), Violation> {
+fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Violation> {
     for (node, step) in steps {
         let Some(change) = step.facts.open_id() else {
             continue;
@@ -56,27 +61,48 @@ fn check(
         let Some(stage) = at(step.mark) else {
             continue;
         };
-        let given_up = given_up.get(&change).unwrap_or(&step.excused);
-        for needed in step.facts.needed().difference(given_up) {
-            let Some(other) = steps.get(needed) else {
-                continue;
-            };
-            // A node that has finished the change may be at a stage of the next one.
-            let has_finished = other.facts.current.number >= change.number;
-            if !has_finished && at(other.mark) < stage.before() {
-                let behind = at(other.mark).map_or("none".to_owned(), |stage| stage.to_string());
-                let story =
-                    format!("{node} is at {stage} of change {change}, and {needed} at {behind}");
-                return Err(Violation::of_cluster(NAME, story));
-            }
+
+        // A node that has finished the change may be at a stage of the next one.
+        let is_behind = |other: &Step| {
+            other.facts.current.number < change.number && at(other.mark) < stage.before()
+        };
+        let excused = given_up.nodes.get(&change).unwrap_or(&step.excused);
+        let mut behind = &step.facts.needed() - excused;
+        behind.retain(|needed| steps.get(needed).is_some_and(is_behind));
+
+        let is_allowed = behind.is_empty()
+            || given_up.chosen.contains(&change) && are_minority(&behind, &step.facts, stage);
+        if !is_allowed {
+            let story = format!("{node} is at {stage} of change {change}, without {behind:?}");
+            return Err(Violation::of_cluster(NAME, story));
         }
     }
     Ok(())
 }
 
+fn are_minority(nodes: &BTreeSet<NodeId>, facts: &ClusterFacts, stage: Stage) -> bool {
+    let (Some(open), Ok(current), Ok(Some(next))) =
+        (&facts.open, facts.current_ring(), facts.next_ring())
+    else {
+        return false;
+    };
+    let can_move = |id| {
+        let owners =
+            [&current, &next].map(|ring| BTreeSet::from_iter(ring.owners_of(id).iter().copied()));
+        owners[0] == owners[1]
+            || owners
+                .iter()
+                .all(|set| set.intersection(nodes).count() * 2 < set.len())
+    };
+
+    facts.current.keeps_majority_without(nodes)
+        && open.target.keeps_majority_without(nodes)
+        && (stage < Stage::ReadNew || current.partition_ids().all(can_move))
+}
+
 #[cfg(test)]
 mod tests {
-    use dynamokv::gossip::{Change, RingMembers, Stage};
+    use dynamokv::gossip::{Change, RingMembers};
     use dynamokv::ring::Member;
 
     use super::super::testing::story;
@@ -107,6 +133,7 @@ mod tests {
             facts: facts.clone(),
             mark: stage.map(|stage| StageMark { change, stage }),
             excused: BTreeSet::new(),
+            is_chosen: false,
         };
         [(NodeId(1), step(Some(one))), (NodeId(2), step(other))].into()
     }
@@ -138,6 +165,17 @@ mod tests {
             ahead.get_mut(&NodeId(1)).unwrap().excused.clear();
             assert_eq!(given_up.see(&ahead), Ok(()), "{stage}, forgotten");
         }
+    }
+
+    #[test]
+    fn a_chosen_change_may_leave_only_a_minority_behind() {
+        let chosen = |one, other| {
+            let mut steps = steps(one, Some(other));
+            steps.values_mut().for_each(|step| step.is_chosen = true);
+            see(&steps)
+        };
+        assert_eq!(chosen(Stage::ReadNew, Stage::Announced), Ok(()));
+        assert!(chosen(Stage::Announced, Stage::ReadNew).is_err());
     }
 
     #[test]

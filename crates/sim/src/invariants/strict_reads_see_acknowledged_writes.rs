@@ -3,7 +3,7 @@
 //! Holds for strict reads and strict writes, from the beginning of the write to the answer of the
 //! read, also while a node is refilled that has lost its disk, but not while another one takes its
 //! place. The context of such a read covers the write, and the read shows nothing that the write's
-//! client had seen.
+//! client had seen. Once a membership change has left a node behind, R and W must be majorities.
 
 use super::view::View;
 use super::{Violation, story};
@@ -41,9 +41,13 @@ pub(super) fn check(history: &History, end: &End) -> Result<(), Violation> {
 
 /// Whether quorums and times oblige `read` to know `write`, which is of the same key.
 pub(super) fn must_see(history: &History, end: &End, read: &Read, write: &Write) -> bool {
+    let copies = end.replicas.max(end.replicas_max);
+    let is_left_behind = |quorum| history.may_be_left_behind(quorum, copies, read.returned);
     read.quorum.strict
         && write.quorum.strict
-        && read.quorum.size + write.quorum.size > end.replicas.max(end.replicas_max)
+        && read.quorum.size + write.quorum.size > copies
+        && !is_left_behind(read.quorum)
+        && !is_left_behind(write.quorum)
         && write.acknowledged_before(read.invoked)
         && history.is_read(write.invoked, read.returned)
 }

@@ -2,6 +2,7 @@
 #![allow(deprecated)] // `KvService` replies with the coordinator and the state of a write.
 
 mod fifty_nodes;
+mod left_behind;
 mod one_member_away;
 
 use std::sync::Arc;
@@ -231,8 +232,8 @@ async fn a_proposer_that_streams_from_a_dead_node_lets_another_one_replace_it() 
 
 /// Its disk may have lost a proposal, whose id the next one would get too.
 #[tokio::test(start_paused = true)]
-async fn a_node_proposes_no_change_until_it_is_refilled() {
-    let cluster = Cluster::form(3, &[]).await;
+async fn without_the_catalog_a_node_proposes_no_change_until_it_is_refilled() {
+    let cluster = Cluster::form(3, &[Fault::Upgrade]).await;
     let [proposer, other, unreachable] = cluster.by_id();
     let before = cluster.node(other).view().fence;
 
@@ -324,14 +325,16 @@ async fn a_damaged_key_waits_for_no_owner_whose_transfer_may_need_it() {
     };
     cluster.put(0, &key).await;
 
-    // After a refill, a node refuses reads of a further partition until that is transferred.
-    cluster.plant_meta(3, "cluster/forgotten", b"all");
-    cluster.restart(3);
-    sleep(A_WHILE).await;
     cluster.world.network(hold_transfer);
     cluster.raise_weight(3).await;
     let has_begun = || source.view().stores(receiver, key.token());
     until("the change has begun", has_begun).await;
+
+    // A node that loses data during a transfer refuses all reads of those partitions.
+    sleep(A_WHILE / 10).await;
+    cluster.plant_meta(3, "cluster/forgotten", b"all");
+    cluster.restart(3);
+    sleep(A_WHILE / 2).await;
 
     cluster.cut(0, 2);
     cluster.plant_record(0, &key, b"damaged");

@@ -100,6 +100,26 @@ impl ChangeExecutor {
             .lost_stage(gossip.facts()?, &gossip.change_view())
     }
 
+    /// Ends the refill of partitions that this node is about to stream in whole. It is left from a
+    /// lost disk, and would wait for an absent owner.
+    pub(super) fn drop_refill_of_gains(&self) -> Result<(), Error> {
+        let view = self.base.cluster.view();
+        let is_gained = |id: &PartitionId| {
+            let is_owner = view
+                .next
+                .as_ref()
+                .is_some_and(|next| next.owns(view.me, *id));
+            is_owner && !view.current.owns(view.me, *id)
+        };
+        let gained: BTreeSet<_> = view.forgotten.iter().copied().filter(is_gained).collect();
+        if gained.is_empty() {
+            return Ok(());
+        }
+
+        self.base.cluster.end_refill(&gained);
+        saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
+    }
+
     /// Excludes this node's copies of these partitions from reads until anti-entropy has refilled
     /// them, and makes it a learner of their registers and of the catalog. The next save syncs
     /// this.

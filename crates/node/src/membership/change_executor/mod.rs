@@ -385,6 +385,8 @@ impl ChangeExecutor {
                     self.vote(facts).await;
                     return Ok(false);
                 }
+
+                self.drop_refill_of_gains()?;
                 Ok(true)
             }
             Stage::Finished => Ok(true),

@@ -1,0 +1,268 @@
+//! Membership changes that go on without a member, and what it may do afterwards.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv::coordinator::{Fence, ReplicaError, ReplicaRead};
+use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::rpc::{AdminService, PeerService};
+use dynamokv::storage::ObjectKey;
+use dynamokv_sim::SETTLING_MAX;
+use dynamokv_sim::network::Place;
+use tokio::time::{sleep, timeout};
+
+use super::{A_WHILE, Cluster, key_where, until};
+
+/// Checks that a scenario passes, and that it fails with a planted bug.
+macro_rules! check {
+    ($scenario:ident, $bug:ident) => {
+        assert!(run($scenario()));
+        #[cfg(feature = "planted-bugs")]
+        {
+            use dynamokv::storage::planted::{self, Bug};
+            assert!(!planted::with(Some(Bug::$bug), || run($scenario())));
+        }
+    };
+}
+
+fn run(scenario: impl Future<Output = bool>) -> bool {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true);
+    runtime.build().unwrap().block_on(scenario)
+}
+
+impl Cluster {
+    async fn put_keys(&self, place: usize, keyspace: &str) -> Vec<ObjectKey> {
+        let key = |number: u32| ObjectKey::new(keyspace, number.to_string()).unwrap();
+        let keys: Vec<ObjectKey> = (0..100).map(key).collect();
+        for key in &keys {
+            self.put(place, key).await;
+        }
+        sleep(A_WHILE).await;
+        keys
+    }
+
+    async fn leave(&self, place: usize) {
+        let node = self.node(place);
+        node.service().leave(Default::default()).await.unwrap();
+        timeout(SETTLING_MAX, node.ended()).await.unwrap();
+        self.world.crash(place, 0);
+        self.world.host(place, |host| host.vacate());
+    }
+
+    fn fence(&self, place: usize) -> Fence {
+        self.node(place).view().fence
+    }
+
+    async fn finish_weight(&self, place: usize) {
+        let before = self.fence(place).number;
+        self.raise_weight(place).await;
+        until("the change has finished", || {
+            self.fence(place).number > before
+        })
+        .await;
+    }
+
+    /// Reads the copy of one replica, as a coordinator with this fence does.
+    async fn read_copy(
+        &self,
+        place: usize,
+        key: &ObjectKey,
+        fence: Fence,
+    ) -> Result<(), ReplicaError> {
+        let read = ReplicaRead {
+            fence,
+            key: key.clone(),
+            as_fallback: false,
+            known: None,
+        };
+        self.node(place)
+            .service()
+            .internal_get(read)
+            .await
+            .map(drop)
+    }
+}
+
+#[test]
+fn a_member_that_returns_counts_only_in_the_partitions_that_it_has_owned_all_the_time() {
+    async fn scenario() -> bool {
+        let cluster = Cluster::form(5, &[]).await;
+        let keys = cluster.put_keys(0, "app").await;
+        let mut views = vec![cluster.node(0).view()];
+        let absent = cluster.node(1).id();
+
+        // The member loses partitions, and then gains them and others.
+        cluster.world.network(|network| network.isolate(&[1]));
+        cluster.finish_weight(2).await;
+        views.push(cluster.node(2).view());
+        cluster.leave(2).await;
+        views.push(cluster.node(0).view());
+
+        let owned = |key: &ObjectKey| [0, 1, 2].map(|at| views[at].stores(absent, key.token()));
+        let regained = key_where(|key| owned(key) == [true, false, true]);
+        let fence = cluster.fence(0);
+        assert!(cluster.read_copy(1, &regained, fence).await.is_err());
+
+        cluster.world.network(|network| network.isolate(&[]));
+        let has_returned = async {
+            while cluster.fence(1) != fence {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(SETTLING_MAX, has_returned).await.unwrap();
+
+        let mut is_right = true;
+        for key in &keys {
+            let counts = cluster.read_copy(1, key, fence).await.is_ok();
+            is_right &= counts == (owned(key) == [true; 3]);
+        }
+        cluster.rest().await;
+        is_right && cluster.read_copy(1, &regained, fence).await.is_ok()
+    }
+    check!(scenario, MissedGainsCounted);
+}
+
+#[test]
+fn a_member_that_still_reads_from_the_old_ring_is_refused() {
+    async fn scenario() -> bool {
+        let cluster = Cluster::form(5, &[]).await;
+        cluster.stall_transfer(0, 1).await;
+        cluster.world.network(|network| network.isolate(&[1]));
+        until("the change has finished", || {
+            cluster.node(0).view().next.is_none()
+        })
+        .await;
+
+        let view = cluster.node(0).view();
+        let key = key_where(|key| view.answers(key.token()));
+        cluster.read_copy(0, &key, cluster.fence(1)).await.is_err()
+    }
+    check!(scenario, LagNotTold);
+}
+
+#[test]
+fn the_two_sides_of_a_partition_do_not_open_two_changes() {
+    async fn scenario() -> bool {
+        let cluster = Cluster::form(5, &[]).await;
+        let [lowest, other, _, _, _] = cluster.by_id();
+        let before = cluster.fence(other).number;
+
+        cluster.world.network(|network| network.isolate(&[lowest]));
+        cluster.raise_weight(lowest).await;
+        cluster.finish_weight(other).await;
+        let has_rival = cluster.node(lowest).view().next.is_some();
+
+        cluster.world.network(|network| network.isolate(&[]));
+        until("both have finished", || {
+            cluster.fence(lowest).number == before + 2
+        })
+        .await;
+        !has_rival
+    }
+    check!(scenario, ChangeNotVotedOn);
+}
+
+#[test]
+fn a_node_that_leaves_gives_the_copies_for_an_absent_owner_to_stand_ins() {
+    async fn scenario() -> bool {
+        let cluster = Cluster::form(5, &[]).await;
+        let keys = cluster.put_keys(0, "app").await;
+        cluster.world.network(|network| network.isolate(&[1]));
+        cluster.leave(2).await;
+
+        let places = cluster.world.running();
+        keys.iter().all(|key| {
+            let copies = places
+                .iter()
+                .filter_map(|place| cluster.record(*place, key));
+            copies.count() >= 3
+        })
+    }
+    check!(scenario, AbsentOwnerForgotten);
+}
+
+#[tokio::test(start_paused = true)]
+async fn registers_move_although_all_others_have_restarted_since_a_member_died() {
+    let cluster = Cluster::form(5, &[]).await;
+    let name = KeyspaceSettings::name_of("locks");
+    cluster.set(&name, "create linearizable").await;
+    sleep(A_WHILE).await;
+    cluster.put_keys(0, "locks").await;
+
+    cluster.kill(1);
+    for place in [0, 2, 3, 4] {
+        cluster.restart(place);
+    }
+    sleep(A_WHILE).await;
+
+    cluster.leave(2).await;
+    cluster.put_keys(0, "locks").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_once_refilled_counts_in_the_partitions_that_it_streams() {
+    let cluster = Cluster::form(5, &[]).await;
+    cluster.plant_meta(0, "cluster/forgotten", b"all");
+    cluster.restart(0);
+    cluster.rest().await;
+
+    cluster.kill(1);
+    cluster.finish_weight(0).await;
+
+    let view = cluster.node(0).view();
+    assert!(
+        view.forgotten
+            .iter()
+            .all(|id| !view.current.owns(view.me, *id))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_only_gossips_stops_no_change_even_as_the_proposer() {
+    let cluster = Cluster::form(5, &[]).await;
+    let [sick, others @ ..] = cluster.by_id::<5>();
+    cluster.world.network(|network| {
+        for other in others.map(Place::Node) {
+            network.block_calls(Place::Node(sick), other);
+            network.block_calls(other, Place::Node(sick));
+        }
+    });
+    cluster.finish_weight(others[0]).await;
+
+    cluster.mend();
+    cluster.rest().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_two_owners_down_the_other_partitions_are_copied_and_the_two_are_named() {
+    let cluster = Cluster::form(5, &[]).await;
+    let keys = cluster.put_keys(0, "app").await;
+    let down = BTreeSet::from([1, 2].map(|place| cluster.node(place).id()));
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.raise_weight(0).await;
+    sleep(A_WHILE * 3).await;
+
+    let view = cluster.node(0).view();
+    let can_be_copied = |key: &&ObjectKey| {
+        let owners = view.current.owners(key.token());
+        let is_gained = view.stores(view.me, key.token()) && !owners.contains(&view.me);
+        is_gained && !down.iter().all(|id| owners.contains(id))
+    };
+    let gained: Vec<_> = keys.iter().filter(can_be_copied).collect();
+    assert!(!gained.is_empty() && gained.iter().all(|key| cluster.record(0, key).is_some()));
+    for place in [0, 3, 4] {
+        let awaited = cluster
+            .node(place)
+            .gossip()
+            .with(|gossip| gossip.change_waits_for());
+        assert!(awaited.is_superset(&down));
+    }
+
+    cluster.world.start(1).unwrap();
+    until("the change has finished", || {
+        cluster.node(0).view().next.is_none()
+    })
+    .await;
+}
