@@ -2,7 +2,8 @@
 //!
 //! An absent node is *excused* if the others are a majority of each ring's members. From `ReadNew`
 //! on, they must also be a majority of each moving partition's old and new owners. The stages before
-//! only add copies, so the partitions that have their owners are copied meanwhile.
+//! only add copies, so the partitions that have their owners are copied meanwhile, unless double
+//! writes would make keys fail that work now.
 //!
 //! An excused node may still run, and read from the old ring. So before writes leave that ring, the
 //! others *seal* `ReadNew`: they refuse such reads. Decision 0013 has the argument.
@@ -128,19 +129,19 @@ impl Barrier {
         }
 
         let can_store: Nodes = target.ids().filter(|id| present.contains(id)).collect();
+        let has_majority =
+            |owners: &Nodes| owners.intersection(&present).count() * 2 > owners.len();
         for Move { old, new } in &self.moves {
             if stage >= Stage::ReadNew {
-                let lacks_majority =
-                    |owners: &&Nodes| owners.intersection(&present).count() * 2 <= owners.len();
-                in_minority.extend([old, new].into_iter().filter(lacks_majority).flatten());
-                continue;
-            }
-
-            // Double writes must find enough new owners or stand-ins, or the change would make them
-            // fail. An old owner is no stand-in.
-            let outgoing = old.difference(new).filter(|id| can_store.contains(id));
-            if (can_store.len() - outgoing.count()) * 2 <= new.len() {
-                in_minority.extend(new);
+                let without_majority = [old, new].into_iter().filter(|set| !has_majority(set));
+                in_minority.extend(without_majority.flatten());
+            } else if stage <= Stage::Double && !has_majority(new) {
+                // Double writes must not fail where single ones succeed: neither strict ones, nor
+                // sloppy ones, for which an old owner is no stand-in.
+                let outgoing = old.difference(new).filter(|id| can_store.contains(id));
+                if has_majority(old) || (can_store.len() - outgoing.count()) * 2 <= new.len() {
+                    in_minority.extend(new);
+                }
             }
         }
         missing & &in_minority

@@ -300,7 +300,13 @@ impl World {
         let now = self.now();
         let mut last_views = self.last_views.lock();
         last_views.see(&views);
-        if last_views.has_laggard() {
+        let misses_node = |place: usize| {
+            let absent =
+                |host: &mut Host| Some(host.parts()?.gossip().with(|gossip| gossip.absent()));
+            self.host(place, absent)
+                .is_some_and(|absent| !absent.is_empty())
+        };
+        if last_views.has_laggard() || (0..self.places()).any(misses_node) {
             let since = now.saturating_sub(GAUGING);
             self.history(|history| *history.left_behind_since.get_or_insert(since));
         }

@@ -182,8 +182,12 @@ impl Gossip {
             return BTreeSet::new();
         };
 
-        // Find the removals that every remaining node repeats.
-        let needed = facts.needed();
+        // Find the removals that every remaining node repeats, apart from an absent minority.
+        let mut needed = facts.needed();
+        let absent = self.absent();
+        if facts.current.keeps_majority_without(&(&absent | &removals)) {
+            needed.retain(|id| !absent.contains(id));
+        }
         let fenced = needed
             .difference(&removals)
             .map(|id| Removals::of(self.kv(*id, KEY_REMOVE)).asked)

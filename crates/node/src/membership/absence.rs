@@ -7,11 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_coordinator::Membership;
+use dynamokv_gossip::{ClusterSettings, Gossip, KEY_SETTINGS};
 use dynamokv_ring::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::Base;
+use crate::cluster::settings::added::ABSENT_MEMBERS;
+use crate::cluster::settings::names::ON;
 
 /// The grace time, in gossip intervals.
 const GRACE_INTERVALS: u32 = 15;
@@ -51,4 +54,13 @@ impl Absences {
             gossip.set_absent(absent);
         });
     }
+}
+
+/// Returns whether a change is open, and some node has the switch `absent-members` on.
+pub(super) fn is_allowed_elsewhere(gossip: &Gossip) -> bool {
+    let mut records = gossip
+        .members()
+        .filter_map(|state| state.value(KEY_SETTINGS)?.parse().ok());
+    gossip.open_change().is_some()
+        && records.any(|record: ClusterSettings| record.get(ABSENT_MEMBERS) == Some(ON))
 }

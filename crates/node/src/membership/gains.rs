@@ -1,13 +1,14 @@
 //! The partitions that this node gains: by the open change, or by changes that it has missed.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 
 use dynamokv_gossip::ClusterFacts;
-use dynamokv_handoff::{GainedPartition, gained_partitions};
+use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
 
 use crate::Error;
-use crate::base::Base;
+use crate::base::{Base, saved_state};
 use crate::cluster::catalog::Catalog;
 use crate::membership::choice;
 
@@ -28,39 +29,55 @@ impl Unreadable {
     }
 }
 
-/// Returns the partitions that this node gains by the open change, with their sources. An absent
-/// owner is left out if the others are a majority.
+/// Returns the partitions that this node gains by the open change, with their sources. Any majority
+/// of the old owners takes the place of a source that is absent.
 pub(super) fn with_sources(
     base: &Base,
     facts: &ClusterFacts,
     unreadable: &Unreadable,
 ) -> Result<Vec<GainedPartition>, Error> {
     let current = facts.current_ring()?;
-    let Some(next) = facts.next_ring()? else {
+    let (Some(change), Some(next)) = (facts.open_id(), facts.next_ring()?) else {
         return Ok(Vec::new());
     };
 
+    let Unreadable { given_up, absent } = unreadable;
     let write_quorum = base
         .config
         .quorums()
         .acknowledged_of(facts.current.replicas);
-    let without =
-        |gone: &BTreeSet<NodeId>| gained_partitions(&current, &next, base.me, write_quorum, gone);
-    let away = &unreadable.given_up | &unreadable.absent;
+    let gains = gained_partitions(&current, &next, base.me, write_quorum, given_up)?;
+    if current.replicas_wanted() != next.replicas_wanted() {
+        return Ok(gains);
+    }
 
-    let choose = |(of_present, of_all): (GainedPartition, GainedPartition)| {
-        let owners = current.owners_of(of_all.partition());
-        let present = owners.iter().filter(|owner| !away.contains(owner));
-        if present.count() * 2 > owners.len() {
-            of_present
-        } else {
-            of_all
+    let avoid_absent = |gain: GainedPartition| {
+        let id = gain.partition();
+        let mut owners = current.owners_of(id).to_vec();
+        let majority = NonZeroUsize::MIN.saturating_add(owners.len() / 2);
+        let present = owners
+            .iter()
+            .filter(|id| !absent.contains(id) && !given_up.contains(id));
+        let should_switch = present.count() >= majority.get()
+            && gain.sources().iter().any(|id| absent.contains(id));
+
+        // A source that comes and goes must not make the transfer begin again each time.
+        let Positions(reached) = saved_state::load_transfer_progress(&base.store, change, id);
+        let has_switched = reached
+            .keys()
+            .any(|id| !gain.sources().contains(id) && !given_up.contains(id));
+        let read = gain
+            .sources()
+            .iter()
+            .filter(|id| reached.get(id) == Some(&Position::Complete));
+        if read.count() >= gain.needed() || !(should_switch || has_switched) {
+            return gain;
         }
+
+        owners.sort_by_key(|id| absent.contains(id));
+        GainedPartition::of_quorum(id, &owners, majority, given_up)
     };
-    let plans = without(&away)?
-        .into_iter()
-        .zip(without(&unreadable.given_up)?);
-    Ok(plans.map(choose).collect())
+    Ok(gains.into_iter().map(avoid_absent).collect())
 }
 
 /// Returns the partitions that this node gains by the open change.
@@ -77,12 +94,14 @@ pub(super) fn partitions(
 pub(super) struct Missed {
     /// The partitions whose data it may lack.
     pub(super) gained: BTreeSet<PartitionId>,
-    /// Those of them that it had given up in between. Its registers there are outdated.
-    pub(super) regained: BTreeSet<PartitionId>,
+    /// Those that it has gained by a change that it never announced. Any registers that it has of them are
+    /// from an earlier ownership.
+    pub(super) outdated: BTreeSet<PartitionId>,
+    /// Whether the catalog lacks one of the changes, so that every partition counts as gained.
+    pub(super) lacks_changes: bool,
 }
 
-/// Follows the changes from the last ring whose data this node has, to the present one. If the
-/// catalog lacks one of them, every partition counts as gained.
+/// Follows the changes from the last ring whose data this node has, to the present one.
 pub(super) fn missed(
     base: &Base,
     catalog: &Catalog,
@@ -90,9 +109,8 @@ pub(super) fn missed(
     now: &ClusterFacts,
 ) -> Result<Missed, Error> {
     let mut missed = Missed::default();
-    let first = complete.current_ring()?;
     let mut facts = complete.clone();
-    let mut ring = first.clone();
+    let mut ring = complete.current_ring()?;
 
     while facts.current.number < now.current.number {
         let target = if facts.current.number + 1 == now.current.number {
@@ -102,6 +120,7 @@ pub(super) fn missed(
         };
         let Some(target) = target else {
             missed.gained.extend(ring.partition_ids());
+            missed.lacks_changes = true;
             break;
         };
 
@@ -110,17 +129,18 @@ pub(super) fn missed(
         let gains = gained_partitions(&ring, &next, base.me, write_quorum, &BTreeSet::new())?;
         for id in gains.iter().map(GainedPartition::partition) {
             missed.gained.insert(id);
-            if first.owns(base.me, id) && !ring.owns(base.me, id) {
-                missed.regained.insert(id);
+            if facts.open.is_none() && !ring.owns(base.me, id) {
+                missed.outdated.insert(id);
             }
         }
 
         facts.current = target;
+        facts.open = None;
         ring = next;
     }
 
     let present = now.current_ring()?;
     missed.gained.retain(|id| present.owns(base.me, *id));
-    missed.regained.retain(|id| present.owns(base.me, *id));
+    missed.outdated.retain(|id| present.owns(base.me, *id));
     Ok(missed)
 }

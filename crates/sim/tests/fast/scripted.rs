@@ -137,7 +137,8 @@ impl Cluster {
         self.node(place).service().set_place(request).await.unwrap();
     }
 
-    /// Opens a change in which `gainer` cannot finish its transfer from `source`.
+    /// Opens a change in which `gainer` cannot finish its transfer from `source`. The cluster must
+    /// lack the switch `absent-members`, or other sources take over.
     async fn stall_transfer(&self, gainer: usize, source: usize) {
         self.cut(gainer, source);
         self.raise_weight(gainer).await;
@@ -201,7 +202,7 @@ async fn a_saved_peer_that_is_in_no_ring_does_not_count_as_live() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_owner_returns_no_values_before_its_transfer_has_ended() {
-    let cluster = Cluster::form(5, &[]).await;
+    let cluster = Cluster::form(5, &[Fault::Upgrade]).await;
     cluster.stall_transfer(0, 1).await;
 
     let view = cluster.node(0).view();
@@ -214,7 +215,7 @@ async fn a_new_owner_returns_no_values_before_its_transfer_has_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn a_proposer_that_streams_from_a_dead_node_lets_another_one_replace_it() {
-    let cluster = Cluster::form(5, &[]).await;
+    let cluster = Cluster::form(5, &[Fault::Upgrade]).await;
     let [proposer, source, seed, _, _] = cluster.by_id();
     cluster.stall_transfer(proposer, source).await;
 
@@ -313,7 +314,7 @@ async fn a_damaged_record_that_a_write_has_replaced_is_completed_after_a_restart
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_key_waits_for_no_owner_whose_transfer_may_need_it() {
-    let cluster = Cluster::form(4, &[Fault::DamagedRecord]).await;
+    let cluster = Cluster::form(4, &[Fault::DamagedRecord, Fault::Upgrade]).await;
     let receiver = cluster.node(3).id();
     let source = cluster.node(0);
     let key = key_where(|key| !source.view().stores(receiver, key.token()));

@@ -12,6 +12,7 @@ use dynamokv_storage::planted::{self, Bug};
 
 use super::ViewPublisher;
 
+const OVERTAKEN: &str = "a membership change has overtaken the write";
 const BEHIND: &str = "this node has not caught up with a membership change yet";
 
 impl ViewPublisher {
@@ -27,7 +28,7 @@ impl ViewPublisher {
     /// Refuses senders that are behind this stage from now on. The stage must be durable.
     pub(crate) fn seal(&self, mark: StageMark) {
         let mut inputs = self.inputs.lock();
-        if inputs.sealed < Some(mark) {
+        if inputs.sealed.map(position) < Some(position(mark)) {
             inputs.sealed = Some(mark);
             self.republish(inputs);
         }
@@ -40,6 +41,15 @@ impl ViewPublisher {
             self.seal(mark);
         }
         Ok(())
+    }
+
+    /// Checks a sender again after its write is stored. A transfer may have passed the key between
+    /// the first check and the write.
+    #[inline]
+    pub(crate) fn check_still_admitted(&self, theirs: &Fence) -> Result<(), ReplicaError> {
+        let view = self.view.load();
+        let admitted = view.fence.admit(theirs, view.required);
+        admitted.map_err(|_| ReplicaError::Failed(OVERTAKEN.to_owned()))
     }
 
     /// Checks that this node refuses the quorums of the old ring alone, if the sender catches up with
@@ -67,9 +77,14 @@ impl ViewPublisher {
     /// Returns this node's durable stage, if that is at least `Double` of the sender's change.
     fn check_double(&self, theirs: &Fence) -> Result<StageMark, ReplicaError> {
         let mark = self.gossip.with(|gossip| gossip.local().stage_mark());
-        mark.filter(|mark| (mark.change.number, mark.stage) >= (theirs.change(), Stage::Double))
+        mark.filter(|mark| position(*mark) >= (theirs.change(), Stage::Double))
             .ok_or_else(behind)
     }
+}
+
+/// Orders the marks of one node. The proposers of the changes do not matter.
+fn position(mark: StageMark) -> (u64, Stage) {
+    (mark.change.number, mark.stage)
 }
 
 fn behind() -> ReplicaError {

@@ -5,7 +5,7 @@ use dynamokv_redis::database_number;
 
 /// Name of the entry with which each catalog begins.
 pub(super) const ORIGIN: &str = "origin";
-pub(super) const ON: &str = "on";
+pub(crate) const ON: &str = "on";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
 const CHANGE: &str = "change/";

@@ -16,6 +16,9 @@ use crate::base::saved_state;
 use crate::membership::gains;
 use crate::registers;
 
+/// Number of attempts to fetch the missed changes. Requests through this node wait meanwhile.
+const FETCHES_MAX: usize = 3;
+
 impl ChangeExecutor {
     /// Marks the partitions that this node owns in `now` by changes that have finished without it.
     pub(super) async fn mark_missed_gains(&self, now: &ClusterFacts) -> Result<(), Error> {
@@ -29,21 +32,26 @@ impl ChangeExecutor {
 
         // Find the last ring whose data this node has.
         let mut complete = saved.clone();
-        if let Some(open) = saved.open_id()
-            && self.progress.stage(saved) >= Some(Stage::Streamed)
-        {
-            complete.finish(open)?;
+        match saved.open_id().zip(self.progress.stage(saved)) {
+            Some((open, stage)) if stage >= Stage::Streamed => complete.finish(open)?,
+            Some(_) => {}
+            None => complete.open = None,
         }
         let changes = now.current.number - complete.current.number;
         if changes == 0 {
             return Ok(());
         }
 
-        // The catalog has the rings in between.
-        if changes > 1 {
+        // The catalog has the rings in between, but this node's copy of it may be as old as its ring.
+        let follow = || gains::missed(&self.base, &self.metadata.catalog, &complete, now);
+        let mut missed = follow()?;
+        for _ in 0..FETCHES_MAX {
+            if !missed.lacks_changes {
+                break;
+            }
             self.metadata.fetch_catalog(&self.base).await;
+            missed = follow()?;
         }
-        let missed = gains::missed(&self.base, &self.metadata.catalog, &complete, now)?;
         tracing::warn!(
             changes,
             partitions = missed.gained.len(),
@@ -52,7 +60,7 @@ impl ChangeExecutor {
 
         // An outdated register could bring back a value whose delete the others have forgotten.
         let ring = &self.base.cluster.view().current;
-        for id in missed.regained {
+        for id in missed.outdated {
             let range = ring.range_of(id);
             let span = self.base.store.has_registers(range)?.then(|| range.into());
             self.registers.acceptor.demote(id, span)?;

@@ -36,7 +36,7 @@ use crate::base::Base;
 use crate::base::saved_state::{self, SavedMembership};
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::settings::{self, Metadata};
-use crate::membership::absence::Absences;
+use crate::membership::absence::{self, Absences};
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::rebalance::stream_in::StreamInStatus;
 use crate::membership::{choice, gains};
@@ -178,6 +178,9 @@ impl ChangeExecutor {
         if self.metadata.allows_absent_members() {
             choice::follow(&self.base, &self.metadata.catalog);
             self.absences.review(&self.base);
+        } else if self.with_gossip(|gossip| absence::is_allowed_elsewhere(gossip)) {
+            // The others may leave this node behind before it has their catalog.
+            self.base.cluster.tell_lag();
         }
     }
 

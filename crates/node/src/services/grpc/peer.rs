@@ -50,7 +50,10 @@ impl PeerService for Services {
         self.core.prefetch([&write.key]).await;
         self.admit_once_started().await?;
         self.check_ordinary(&write.key)?;
-        self.core.replica.write(write).await
+
+        let fence = write.fence;
+        self.core.replica.write(write).await?;
+        self.core.cluster.check_still_admitted(&fence)
     }
 
     async fn internal_put_all(&self, writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>> {
@@ -68,7 +71,20 @@ impl PeerService for Services {
         {
             return join_all(writes.into_iter().map(|write| self.internal_put(write))).await;
         }
-        self.core.replica.write_all(writes).await
+
+        let fences: Vec<Fence> = writes.iter().map(|write| write.fence).collect();
+        let before = self.core.cluster.view().required;
+        let mut results = self.core.replica.write_all(writes).await;
+        if self.core.cluster.view().required != before {
+            for (result, fence) in results
+                .iter_mut()
+                .zip(&fences)
+                .filter(|(result, _)| result.is_ok())
+            {
+                *result = self.core.cluster.check_still_admitted(fence);
+            }
+        }
+        results
     }
 
     async fn internal_get(&self, read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {

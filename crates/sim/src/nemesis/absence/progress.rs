@@ -66,15 +66,18 @@ impl<'a> Progress<'a> {
         let plan = self.world.plan();
         let lacks_majority = self.latest().is_some_and(|view| {
             let next = view.next.as_ref().unwrap_or(&view.current);
-            view.has_member(view.me) && !missing.allow(&*view.current, &**next)
+            view.fence.cluster != 0 && !missing.allow(&*view.current, &**next)
         });
 
-        // With `require-catch-up`, a node that has restarted needs the other owners.
+        // With `require-catch-up`, a node that has restarted needs the other owners, and for the
+        // catalog most of the other members.
         let is_learner = |node: &Admin| {
             let has_restarted = self
                 .world
                 .host(node.place, |host| host.start_number().1 > 1);
-            has_restarted && node.parts.partitions_without_vote() > 0
+            let lacks_votes =
+                node.parts.partitions_without_vote() > 0 || node.parts.settled_catalog().is_none();
+            has_restarted && lacks_votes
         };
         let catches_up = plan.has(Fault::OlderDisk) && self.nodes.iter().any(is_learner);
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dynamokv::coordinator::{Fence, ReplicaError, ReplicaRead};
 use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::ring::WriteRings;
 use dynamokv::rpc::{AdminService, PeerService};
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::SETTLING_MAX;
@@ -29,6 +30,16 @@ fn run(scenario: impl Future<Output = bool>) -> bool {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().start_paused(true);
     runtime.build().unwrap().block_on(scenario)
+}
+
+/// Completes within a millisecond after the condition begins to hold.
+async fn moment_when(holds: impl Fn() -> bool) {
+    let waiting = async {
+        while !holds() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(SETTLING_MAX, waiting).await.unwrap();
 }
 
 impl Cluster {
@@ -105,12 +116,7 @@ fn a_member_that_returns_counts_only_in_the_partitions_that_it_has_owned_all_the
         assert!(cluster.read_copy(1, &regained, fence).await.is_err());
 
         cluster.world.network(|network| network.isolate(&[]));
-        let has_returned = async {
-            while cluster.fence(1) != fence {
-                sleep(Duration::from_millis(1)).await;
-            }
-        };
-        timeout(SETTLING_MAX, has_returned).await.unwrap();
+        moment_when(|| cluster.fence(1) == fence).await;
 
         let mut is_right = true;
         for key in &keys {
@@ -127,7 +133,8 @@ fn a_member_that_returns_counts_only_in_the_partitions_that_it_has_owned_all_the
 fn a_member_that_still_reads_from_the_old_ring_is_refused() {
     async fn scenario() -> bool {
         let cluster = Cluster::form(5, &[]).await;
-        cluster.stall_transfer(0, 1).await;
+        cluster.raise_weight(0).await;
+        moment_when(|| cluster.node(1).view().writes == WriteRings::Both).await;
         cluster.world.network(|network| network.isolate(&[1]));
         until("the change has finished", || {
             cluster.node(0).view().next.is_none()
@@ -230,7 +237,7 @@ async fn a_member_that_only_gossips_stops_no_change_even_as_the_proposer() {
     });
     cluster.finish_weight(others[0]).await;
 
-    cluster.mend();
+    cluster.world.network(|network| network.unblock_calls());
     cluster.rest().await;
 }
 
