@@ -91,10 +91,19 @@ impl Node {
         let Some(facts) = self.gossip.facts().cloned() else {
             return false;
         };
+
+        // As a real node does, name the exact change again after a restart or a twin.
+        if let Some(mark) = self.progress.mark()
+            && Some(mark.change) == facts.open_id()
+            && self.gossip.set_stage(mark, facts.open.as_ref()).unwrap()
+        {
+            return true;
+        }
+
         let view = self.gossip.change_view();
         if let Some(lost) = self.progress.lost_stage(&facts, &view) {
             self.progress.resume(lost);
-            self.gossip.set_kv(KEY_CHANGE, lost.to_string()).unwrap();
+            self.gossip.set_stage(lost, facts.open.as_ref()).unwrap();
             return true;
         }
         let Some(step) = self.progress.next_step(&facts, &view) else {
@@ -104,7 +113,7 @@ impl Node {
             return false;
         }
         self.progress.entered(step, &facts, &view).unwrap();
-        self.gossip.set_kv(KEY_CHANGE, step.to_string()).unwrap();
+        self.gossip.set_stage(step, facts.open.as_ref()).unwrap();
         if step.stage == Stage::Finished {
             self.gossip.finish(step.change).unwrap();
         }
@@ -504,10 +513,12 @@ proptest! {
 
 #[test]
 fn a_restored_proposer_that_restarts_does_not_propose_its_change_anew() {
-    let mut world = World::new(9_608_192_916_715_302_129);
-    (0..600).for_each(|_| world.act(Operator::Restoring));
-    world.quiet();
-    world.assert_done();
+    for seed in [9_608_192_916_715_302_129, 18_349_878_329_208_173_123] {
+        let mut world = World::new(seed);
+        (0..600).for_each(|_| world.act(Operator::Restoring));
+        world.quiet();
+        world.assert_done();
+    }
 }
 
 #[test]
