@@ -7,8 +7,8 @@ cd "$(dirname "$0")/.."
 
 step() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
 
-step "unit tests without any feature"
-cargo test --workspace --no-default-features --no-fail-fast --lib --bins
+step "unit and Redis tests without any feature"
+cargo test --workspace --no-default-features --no-fail-fast --lib --bins --test oracle --test front_end
 
 step "benches, each once"
 scripts/cargo.sh full test --bench '*'

@@ -96,7 +96,12 @@ impl Fault {
             (ErrorKind::NotApplied | ErrorKind::Overloaded, _) => "NOTAPPLIED",
             _ => "ERR",
         };
-        let said = ["not applied: ", "unknown: "].into_iter();
+        let said = [
+            "not applied: ",
+            "unknown: ",
+            "an earlier attempt may be applied; ",
+        ]
+        .into_iter();
         let cause = said.fold(failure.message.as_str(), str::trim_start_matches);
         Reply::error(format!("{code} {cause}"))
     }

@@ -31,6 +31,7 @@
 //! once the node has passed the copy's limit.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
@@ -85,6 +86,8 @@ pub(crate) struct Quarantine {
     later_since: Mutex<Option<Instant>>,
     /// Evidence of a stale disk, kept until the clocks of other members confirm the disk's age.
     unjudged: Mutex<Option<StaleEvidence>>,
+    /// Whether the disk is marked for a refill because of such evidence.
+    is_doubt_saved: AtomicBool,
 }
 deref_to_base!(Quarantine);
 
@@ -160,6 +163,7 @@ impl Quarantine {
             conflict: Mutex::default(),
             later_since: Mutex::default(),
             unjudged: Mutex::default(),
+            is_doubt_saved: AtomicBool::default(),
             base,
             metadata,
             registers,
@@ -432,6 +436,12 @@ pub(crate) fn adopt_later_start(
         if !clock.agrees() || clock.heard < 2 {
             tracing::debug!(%why, ?clock, "waiting for the clocks of other members to tell the age of the data directory");
             *quarantine.unjudged.lock() = Some(StaleEvidence { seen, why });
+
+            // A restart loses the evidence. It must then treat the disk like a restored one.
+            if !quarantine.is_doubt_saved.swap(true, Ordering::Relaxed) {
+                saved_state::save_full_refill(&quarantine.store)?;
+                quarantine.store.void_positions()?;
+            }
             return Ok(());
         }
         if let Err(error) = saved_state::save_stale_mark(&quarantine.store, &why) {

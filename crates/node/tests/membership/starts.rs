@@ -278,9 +278,8 @@ async fn a_disk_older_than_the_grace_time_is_refused_permanently() {
     assert_eq!(again.to_string(), ended.to_string());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age() {
-    let (mut nodes, _) = three().await;
+/// Starts the last node on a disk that may be too old, with a clock that no other node confirms.
+async fn start_with_spent_ticket(nodes: &mut [TestNode]) {
     fill(&nodes[2].client(), "v").await;
     let id = nodes[2].running().id();
     nodes[2].stop().await;
@@ -295,6 +294,24 @@ async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age
     nodes[2].restart().await.unwrap();
     let read = nodes[2].client().read("key-0", 1, QuorumMode::Sloppy).await;
     assert!(read.is_err(), "the stale disk has answered");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_does_not_make_a_disk_with_a_spent_ticket_trusted() {
+    let (mut nodes, _) = three().await;
+    start_with_spent_ticket(&mut nodes).await;
+
+    nodes[2].kill().await;
+    assert!(matches!(
+        nodes[2].restart().await,
+        Err(Error::OlderDisk { .. })
+    ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_with_a_spent_ticket_serves_nothing_until_the_clocks_tell_its_age() {
+    let (mut nodes, _) = three().await;
+    start_with_spent_ticket(&mut nodes).await;
 
     for node in &nodes[..2] {
         node.adjust_clock(11 * DAY);
