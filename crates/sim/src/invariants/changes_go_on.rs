@@ -30,8 +30,9 @@ impl Missing<'_> {
             stays || self.leave_majority(&old) && self.leave_majority(&new)
         };
 
-        // Nothing is promised of a change of N.
+        // A change of N waits for all members, and each change for those that leave.
         current.replicas_wanted() == next.replicas_wanted()
+            && self.away.is_disjoint(&(&members(current) - &members(next)))
             && self.leave_majority(&members(current))
             && self.leave_majority(&members(next))
             && current.partition_ids().all(can_move)

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use dynamokv::ring::NodeId;
 use dynamokv::rpc::AdminService;
 use dynamokv::storage::ObjectKey;
+use tokio::time::timeout;
 
-use super::{Cluster, until};
+use super::{A_WHILE, Cluster, until};
 
 const NODES: usize = 50;
 const JOINS: usize = 10;
@@ -33,11 +33,12 @@ async fn ten_joins_and_ten_leaves_finish_each_while_another_node_is_down() {
     };
     for round in 0..JOINS {
         outages.move_on();
-        join(&cluster, NODES + round).await;
+        join(&mut outages, NODES + round).await;
         outages.move_on();
-        leave(&cluster, 1 + round).await;
+        leave(&mut outages, 1 + round).await;
     }
     outages.restart();
+    println!("{} outages", NODES - JOINS - 1 - outages.waiting.len());
 
     let world = &cluster.world;
     until("ten nodes have ended", || world.running().len() == NODES).await;
@@ -55,39 +56,38 @@ async fn ten_joins_and_ten_leaves_finish_each_while_another_node_is_down() {
 struct Outages<'a> {
     cluster: &'a Cluster,
     waiting: Vec<usize>,
-    down: Option<(usize, NodeId)>,
+    down: Option<usize>,
 }
 
 impl Outages<'_> {
-    /// Kills the next node, and starts the last one. They share no partition: a node that returns
-    /// does not count before it has its data, so two owners would be missing.
+    /// Kills the next node, and starts the last one.
     fn move_on(&mut self) {
-        let ring = &self.cluster.node(WITNESS).view().current;
-        let is_apart = |place: &usize| {
-            let next = self.cluster.node(*place).id();
-            self.down.is_none_or(|(_, last)| {
-                let is_shared =
-                    |partition| ring.owns(last, partition) && ring.owns(next, partition);
-                !ring.partition_ids().any(is_shared)
-            })
-        };
-        let index = self.waiting.iter().position(is_apart).unwrap();
-        let place = self.waiting.remove(index);
-
-        let id = self.cluster.node(place).id();
+        let place = self.waiting.pop().unwrap();
         self.cluster.kill(place);
         self.restart();
-        self.down = Some((place, id));
+        self.down = Some(place);
+    }
+
+    /// Lets the outage move on until a change has finished. That takes a second one if a partition
+    /// lacks two owners: the node that is down, and the last one, which has yet to refill it.
+    async fn last_until(&mut self, is_finished: impl Fn() -> bool) {
+        while timeout(A_WHILE, until("it has finished", &is_finished))
+            .await
+            .is_err()
+        {
+            self.move_on();
+        }
     }
 
     fn restart(&mut self) {
-        if let Some((place, _)) = self.down.take() {
+        if let Some(place) = self.down.take() {
             self.cluster.world.start(place).unwrap();
         }
     }
 }
 
-async fn join(cluster: &Cluster, place: usize) {
+async fn join(outages: &mut Outages<'_>, place: usize) {
+    let cluster = outages.cluster;
     let world = &cluster.world;
     let seeds = vec![world.host(WITNESS, |host| host.address().to_owned())];
     world.host(place, |host| host.replace_disk(seeds, None));
@@ -95,15 +95,16 @@ async fn join(cluster: &Cluster, place: usize) {
 
     let id = cluster.node(place).id();
     let has_joined = || cluster.node(WITNESS).view().current.contains(id);
-    until(&format!("n{place} has joined"), has_joined).await;
+    outages.last_until(has_joined).await;
 }
 
-async fn leave(cluster: &Cluster, place: usize) {
+async fn leave(outages: &mut Outages<'_>, place: usize) {
+    let cluster = outages.cluster;
     let node = cluster.node(place);
     node.service().leave(Default::default()).await.unwrap();
 
     let has_left = || !cluster.node(WITNESS).view().has_member(node.id());
-    until(&format!("n{place} has left"), has_left).await;
+    outages.last_until(has_left).await;
 
     // The node ends once it has handed its data over.
     let world = Arc::clone(&cluster.world);

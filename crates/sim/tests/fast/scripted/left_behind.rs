@@ -273,3 +273,26 @@ async fn with_two_owners_down_the_other_partitions_are_copied_and_the_two_are_na
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_dies_while_it_leaves_is_waited_for_until_it_is_removed() {
+    let cluster = Cluster::form(5, &[]).await;
+    let leaver = cluster.node(1);
+    let id = leaver.id();
+    leaver.service().leave(Default::default()).await.unwrap();
+    moment_when(|| leaver.view().writes == WriteRings::Both).await;
+    drop(leaver);
+    cluster.kill(1);
+    sleep(A_WHILE).await;
+
+    let node = cluster.node(0);
+    assert!(
+        node.gossip()
+            .with(|gossip| gossip.change_waits_for())
+            .contains(&id)
+    );
+    node.gossip()
+        .with(|gossip| gossip.request_removal(id))
+        .unwrap();
+    until("it is in no ring", || !node.view().has_member(id)).await;
+}
