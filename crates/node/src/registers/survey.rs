@@ -138,7 +138,12 @@ impl<'a> Survey<'a> {
         // This node comes last. Once it has the others' floors, no forgotten value can arrive.
         responses.push(self.ask(me, &after).await?);
         if !(0..self.standings.len()).all(|index| self.is_quorum(&responses, index)) {
-            return Err(ReplicaError::Failed("too few owners answer".to_owned()));
+            let mut silent = self.electorate.owners.nodes();
+            silent.retain(|owner| responses.iter().all(|(node, _)| node != owner));
+            let silent = self.electorate.registers.cluster.names(silent);
+            return Err(ReplicaError::Failed(format!(
+                "too few owners answer: it waits for {silent}"
+            )));
         }
 
         Ok(self.merge(responses))
