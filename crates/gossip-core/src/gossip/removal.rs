@@ -234,6 +234,13 @@ impl Gossip {
             // A list that is too long is refused where it was requested.
             let _ = self.local.set(KEY_REMOVE.to_owned(), removals.to_string());
         }
+
+        // A node that was removed while it left is in the `removing` of no change.
+        for id in &own.asked - &removals.asked {
+            if id != self.local.id {
+                self.mark_left(id, self.config.left_lifetime);
+            }
+        }
     }
 
     /// Records that a node left for good, to be remembered for `remember` from now. If two times
