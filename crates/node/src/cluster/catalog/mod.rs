@@ -42,6 +42,10 @@ use self::table::{Changed, Table};
 use crate::base::Base;
 use crate::base::saved_state::CATALOG_VOTER;
 
+/// Prefix of the entries that hold membership changes. They do not count in [`Catalog::version`],
+/// which operators see as the version of the settings.
+pub(super) const CHANGE: &str = "change/";
+
 /// Prefix of the saved records.
 const RECORDS: &str = "catalog/records/";
 const HAS_COPY: &str = "catalog/has-copy";

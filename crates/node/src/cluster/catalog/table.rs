@@ -24,7 +24,7 @@ pub(super) struct Table {
     buckets: BTreeMap<u32, Bucket>,
     /// The names with a ballot above that of their entry. Some member may have a proposal for them.
     pub(super) open: BTreeSet<String>,
-    /// The sum of the versions.
+    /// The sum of the versions, without those of membership changes.
     pub(super) version: u64,
     pub(super) latest: LatestCommand,
     /// The highest number of any ballot.
@@ -93,9 +93,12 @@ impl Table {
         let difference = known.map_or(0, hash) ^ hash(&merged);
 
         // Update the summaries of the table.
-        self.version = self.version - before.entry.version + merged.entry.version;
+        let is_command = !merged.name.starts_with(super::CHANGE);
+        if is_command {
+            self.version = self.version - before.entry.version + merged.entry.version;
+        }
         self.highest = self.highest.max(merged.promised.number);
-        if merged.entry.version > 0 {
+        if is_command && merged.entry.version > 0 {
             self.latest = self.latest.max(LatestCommand {
                 ballot: merged.entry.ballot,
                 writer: merged.entry.writer,

@@ -3,12 +3,13 @@
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_redis::database_number;
 
+use crate::cluster::catalog::CHANGE;
+
 /// Name of the entry with which each catalog begins.
 pub(super) const ORIGIN: &str = "origin";
 pub(crate) const ON: &str = "on";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
-const CHANGE: &str = "change/";
 const BACKUP: &str = "backup/";
 /// Earlier releases keep the entries below `backup/`, and take no notice of them.
 const DATABASE: &str = "backup/database/";
