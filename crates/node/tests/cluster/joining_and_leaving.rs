@@ -197,12 +197,14 @@ async fn new_owners_have_all_data_of_a_removed_member() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_continues_after_the_removal_of_a_dead_source() {
-    let mut nodes = cluster(4).await;
+    let mut nodes = cluster(5).await;
     let client = nodes[0].client();
     client.fill(200).await;
     let dead = nodes[1].id();
     nodes[1].kill().await;
-    let mut joiner = config("n5");
+    // One dead owner alone would not hold the join up.
+    nodes[2].kill().await;
+    let mut joiner = config("n6");
     joiner.seeds = vec![nodes[0].address().to_owned()];
     nodes.push(TestNode::start(joiner).await);
     eventually("the join waits for the dead member", async || {
@@ -211,6 +213,7 @@ async fn a_join_continues_after_the_removal_of_a_dead_source() {
     })
     .await;
     client.remove(&dead).await;
-    settle(&nodes, 4).await;
+    nodes[2].restart().await.unwrap();
+    settle(&nodes, 5).await;
     on_all_replicas(&client, 200).await;
 }

@@ -399,11 +399,13 @@ async fn a_preview_warns_and_names_invalid_fields() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_during_a_change_wait_and_show_the_reason() {
-    let mut servers = cluster(4).await;
+    let mut servers = cluster(5).await;
     let client = servers[0].client();
     let dead = servers[1].id();
     servers[1].kill().await;
-    servers.push(TestNode::start(joiner("n5", &servers)).await);
+    // One dead owner alone would not hold the join up.
+    servers[3].kill().await;
+    servers.push(TestNode::start(joiner("n6", &servers)).await);
     let open = async || client.ring(None).await.open;
     eventually("the join is blocked", async || {
         open()
@@ -431,7 +433,8 @@ async fn requests_during_a_change_wait_and_show_the_reason() {
     );
 
     client.remove(&dead).await;
-    settle(&servers, 4).await;
+    servers[3].restart().await.unwrap();
+    settle(&servers, 5).await;
     eventually("nothing waits any more", async || {
         let ring = client.ring(None).await;
         ring.pending.is_empty() && ring.open.is_none()

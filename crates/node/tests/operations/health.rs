@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dynamokv::rpc::pb::{MembersRequest, Problem, StatusResponse};
+use dynamokv::rpc::pb::{
+    ChangeSettingsRequest, MembersRequest, Problem, SettingChange, StatusResponse,
+};
 use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 
 use crate::support::{PATIENCE, TestNode, config, eventually, holds_within, http, settle};
@@ -181,7 +183,16 @@ impl World {
             }
             Accident::BlockedChange => {
                 self.nodes[1].kill().await;
-                self.guest = Some(TestNode::start(self.newcomer("n5")).await);
+                // Another number of copies needs all members.
+                let request = ChangeSettingsRequest {
+                    changes: vec![SettingChange {
+                        name: "replicas".to_owned(),
+                        value: Some("2".to_owned()),
+                    }],
+                    ..Default::default()
+                };
+                let mut admin = self.nodes[0].client().admin();
+                admin.change_settings(request).await.unwrap();
             }
         }
     }
