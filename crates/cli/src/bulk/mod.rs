@@ -12,6 +12,7 @@ pub(crate) use nodes::{Nodes, Services};
 pub(crate) use pace::Pace;
 pub(crate) use pages::Pages;
 pub(crate) use progress::Progress;
+pub(crate) use waits::QUIET;
 
 use dynamokv_rpc::pb::Record;
 

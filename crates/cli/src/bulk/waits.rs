@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use crate::output::{Format, Screen, note};
 
 /// A shorter wait is not told.
-pub(super) const QUIET: Duration = Duration::from_secs(2);
+pub(crate) const QUIET: Duration = Duration::from_secs(2);
 /// Least time between two lines, since many requests wait for the same nodes.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 

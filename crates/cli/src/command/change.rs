@@ -1,9 +1,12 @@
 //! Commands that change the cluster: preview, confirm, apply, and follow if requested.
 
+use std::fmt::Display;
 use std::io::Write;
 
+use dynamokv::StopSignal;
 use dynamokv_rpc::pb::{
-    LeaveRequest, Member, PlannedNode, PreviewChangeRequest, RemoveRequest, SetPlaceRequest,
+    LeaveRequest, Member, NodeStatus, PlannedNode, PreviewChangeRequest, RemoveRequest,
+    SetPlaceRequest,
 };
 use tokio::io::AsyncBufReadExt;
 
@@ -41,7 +44,7 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
     };
     let call = async |mut client: Client, request| client.leave(request).await;
     admin.change(LeaveRequest {}, call, CHECK_RING).await?;
-    let gone = async |observer: &Admin| is_gone(observer, &plan.subject).await;
+    let gone = async |observer: &Admin| has_left(observer, &plan.subject).await;
     finish(ordered, &args.connect, observer.as_ref(), screen, gone).await
 }
 
@@ -122,14 +125,16 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
     admin.change(request, call, CHECK_RING).await?;
 
     let observer = args.confirm.wait.then_some(&admin);
-    finish(
-        ordered,
-        &args.connect,
-        observer,
-        screen,
-        watch::no_change_open,
-    )
-    .await
+    // The request of another node may wait for ever, if that node is down.
+    let is_placed = async |admin: &Admin| {
+        let ring = admin.ring(None).await?;
+        let waits = ring
+            .pending
+            .iter()
+            .any(|wish| wish.node == plan.subject.node);
+        Ok(ring.open.is_none() && !waits)
+    };
+    finish(ordered, &args.connect, observer, screen, is_placed).await
 }
 
 pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Result<()> {
@@ -171,8 +176,17 @@ async fn finish(
     is_done: impl AsyncFn(&Admin) -> Result<bool>,
 ) -> Result<()> {
     if let Some(observer) = observer {
-        let followed = watch::follow(connect, observer, screen, is_done).await;
-        followed.map_err(following_failed)?;
+        let mut stop = StopSignal::new().map_err(following_failed)?;
+        tokio::select! {
+            followed = watch::follow(connect, observer, screen, is_done) => {
+                followed.map_err(following_failed)?;
+            }
+            Ok(()) = stop.received() => {
+                let subject = ordered.subject();
+                let message = format!("{subject}: the wait was interrupted, but the order stands");
+                return Err(Error::Unknown(message).with_hint(FOLLOW));
+            }
+        }
         ordered.finished = true;
     }
     printed(screen.show(&ordered))
@@ -195,13 +209,14 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
 
 /// How to find out whether a change without a response was applied.
 const CHECK_RING: &str = "see with `dynamokv ring` and `dynamokv members` whether it was applied; the same command can be repeated";
+const FOLLOW: &str = "follow its progress with `dynamokv transfers --watch` and `dynamokv ring`";
 
 /// The change was accepted before this error.
-fn following_failed(error: Error) -> Error {
+fn following_failed(error: impl Display) -> Error {
     Error::Unknown(format!(
         "the change was accepted, but following it failed: {error}"
     ))
-    .with_hint("follow its progress with `dynamokv transfers --watch` and `dynamokv ring`")
+    .with_hint(FOLLOW)
 }
 
 /// A change before it is applied.
@@ -282,6 +297,14 @@ async fn observer(connect: &Connect, members: &[Member], going: &Member) -> Resu
     connect.admin_among(addresses).await.map_err(|_| {
         Error::NotDone("no other member answers, so the change cannot be followed".to_owned())
     })
+}
+
+/// Returns whether a node has left the ring, and has handed over what only it may have had.
+async fn has_left(admin: &Admin, subject: &Member) -> Result<bool> {
+    let members = admin.members().await?;
+    let remains =
+        |member: &Member| member.node == subject.node && member.status() != NodeStatus::Left;
+    Ok(!members.iter().any(remains) && is_gone(admin, subject).await?)
 }
 
 async fn is_gone(admin: &Admin, subject: &Member) -> Result<bool> {

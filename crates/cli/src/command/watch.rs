@@ -1,18 +1,20 @@
 //! Shows data transfers, once or until the change is finished.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::slice;
+use std::time::{Duration, Instant};
 
-use dynamokv_rpc::pb::{Member, TransfersRequest};
+use dynamokv_rpc::pb::{Member, NodeStatus, RingResponse, TransfersRequest};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::printed;
 use crate::args::TransfersArgs;
+use crate::bulk::QUIET;
 use crate::error::Result;
 use crate::escape;
 use crate::node::{Admin, Client, Connect, query_each};
-use crate::output::Screen;
-use crate::view::{Transfer, Transfers};
+use crate::output::{Format, Screen, note};
+use crate::view::{Transfer, Transfers, names_of};
 
 pub(super) async fn transfers(args: &TransfersArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;
@@ -23,7 +25,7 @@ pub(super) async fn transfers(args: &TransfersArgs, screen: &Screen) -> Result<(
     printed(screen.show(&query_transfers(&args.connect, &members).await))
 }
 
-pub(super) async fn no_change_open(admin: &Admin) -> Result<bool> {
+async fn no_change_open(admin: &Admin) -> Result<bool> {
     let ring = admin.ring(None).await?;
     Ok(ring.open.is_none() && ring.pending.is_empty())
 }
@@ -39,14 +41,51 @@ pub(super) async fn follow(
     let mut bars = Bars::new(screen);
     loop {
         let members = admin.members().await?;
-        let transfers = query_transfers(connect, &members).await;
+        let mut live = members.clone();
+        live.retain(|member| member.live);
+        let transfers = query_transfers(connect, &live).await;
         bars.show(&transfers);
         if !transfers.running() && is_done(admin).await? {
-            bars.clear();
             return Ok(());
         }
+
+        bars.tell(&cause(&admin.ring(None).await?, &members));
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Says what the cluster waits for: the open change, or else the handovers and requests.
+fn cause(ring: &RingResponse, members: &[Member]) -> String {
+    let mut causes = Vec::new();
+    if let Some(open) = &ring.open {
+        causes.push(format!("change {} is at stage {}", open.number, open.stage));
+        if !open.blocked_by.is_empty() {
+            causes.push(format!("it needs {}", names_of(members, &open.blocked_by)));
+        }
+    } else {
+        for member in members {
+            if member.status() == NodeStatus::Leaving && !member.in_ring {
+                causes.push(format!("{} has data to hand over", member.name));
+            }
+        }
+        for pending in &ring.pending {
+            let name = names_of(members, slice::from_ref(&pending.node));
+            causes.push(format!(
+                "{name} will {}: {}",
+                pending.wish, pending.waits_for
+            ));
+        }
+    }
+    if causes.is_empty() {
+        causes.push("no change is open yet".to_owned());
+    }
+
+    let down = members.iter().filter(|member| !member.live);
+    let down: Vec<&str> = down.map(|member| member.name.as_str()).collect();
+    if !down.is_empty() {
+        causes.push(format!("down: {}", down.join(", ")));
+    }
+    causes.join("; ")
 }
 
 async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
@@ -57,11 +96,15 @@ async fn query_transfers(connect: &Connect, members: &[Member]) -> Transfers {
     Transfers::new(members, query_each(connect, members, query).await)
 }
 
-/// A progress bar for each node that receives data.
+/// A progress bar for each node that receives data, and a line on the wait.
 struct Bars {
     all: MultiProgress,
     of: BTreeMap<String, ProgressBar>,
     waiting: ProgressBar,
+    /// Whether people read the output, but not on a terminal.
+    prints_lines: bool,
+    /// Since when the present cause has lasted, until it is printed.
+    untold_since: Option<Instant>,
 }
 
 impl Bars {
@@ -78,7 +121,24 @@ impl Bars {
         Self {
             all,
             of: BTreeMap::new(),
+            prints_lines: waiting.is_hidden() && screen.format == Format::Table,
             waiting,
+            untold_since: None,
+        }
+    }
+
+    /// Shows the cause of the wait. Without a terminal, each cause that lasts is printed once.
+    fn tell(&mut self, cause: &str) {
+        let line = format!("waiting: {cause}");
+        let message = escape::line(&line);
+        if self.waiting.message() != message {
+            self.waiting.set_message(message);
+            self.untold_since = Some(Instant::now());
+        }
+
+        let lasting = self.untold_since.take_if(|since| since.elapsed() >= QUIET);
+        if lasting.is_some() && self.prints_lines {
+            note(&line);
         }
     }
 
@@ -91,8 +151,10 @@ impl Bars {
             }
         }
     }
+}
 
-    fn clear(self) {
+impl Drop for Bars {
+    fn drop(&mut self) {
         self.waiting.finish_and_clear();
         // Errors are ignored: the terminal may be gone.
         let _ = self.all.clear();

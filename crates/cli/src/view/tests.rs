@@ -295,7 +295,9 @@ fn ordered() -> Ordered {
         excess: 1.0,
         partitions_short: 0,
         crowded: Vec::new(),
-        warnings: vec!["n3 is down: the change waits for it only where a majority needs it".to_owned()],
+        warnings: vec![
+            "n3 is down: the change waits for it only where a majority needs it".to_owned(),
+        ],
     };
     Ordered {
         order: "leave",

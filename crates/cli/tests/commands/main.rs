@@ -30,6 +30,7 @@ mod rows;
 mod scripts;
 mod security;
 mod users;
+mod waits;
 mod zones;
 
 use dynamokv_testkit as support;

@@ -73,6 +73,10 @@ kinds! {
     Joining "joining" NotReady after 3:
         "this node is waiting to join the cluster"
         => "`dynamokv ring`, sent to a member, shows what it waits for"
+    Leaving "leaving" NotReady after 3:
+        "this node has left the ring, and stops when it has handed over its data"
+        => "keep it running; start the members that are down, or `dynamokv remove` those that \
+         are gone for good"
     Start "start" NotReady after 3:
         "this node has started, and serves no requests until the other members accept that"
         => "check the network between the nodes"
@@ -173,7 +177,8 @@ kinds! {
         => "`dynamokv status --all` shows problems of the owners"
     Refill "refill" Degraded after 0:
         "partitions are not refilled: this node does not count in reads of them"
-        => "nothing, while their other owners are live: `dynamokv exchanges` shows the progress"
+        => "nothing, while their other owners are live: `dynamokv exchanges` shows the progress. \
+         Start an owner that is down, or `dynamokv remove` it if it is gone for good"
     Down "down" Observed after 3:
         "NODE is down"
         => "start it again, or `dynamokv remove NODE` if it is gone for good"

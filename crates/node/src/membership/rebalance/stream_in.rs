@@ -239,3 +239,14 @@ impl ProgressLog<'_> {
         }));
     }
 }
+
+impl Drop for ProgressLog<'_> {
+    /// Ends a cancelled transfer too, since `--wait` waits for all that are running.
+    fn drop(&mut self) {
+        self.shown.send_modify(|shown| {
+            if let Some(status) = shown {
+                status.ended.get_or_insert_with(Instant::now);
+            }
+        });
+    }
+}

@@ -17,7 +17,7 @@ use crate::local::problems::Problem;
 use crate::membership::advice;
 use crate::membership::rebalance::stream_in::StreamInStatus;
 use crate::services::activity::orders;
-use crate::services::health::KEY_PROBLEMS;
+use crate::services::health::{KEY_PROBLEMS, changes};
 
 /// Returns the open membership change as this node sees it.
 pub(super) fn open_change(
@@ -44,7 +44,7 @@ pub(super) fn open_change(
         joining: names(coming(facts, open)),
         leaving: names(leaving(facts, open)),
         removing: names(open.removing.iter().copied()),
-        blocked_by: names(gossip.change_waits_for()),
+        blocked_by: names(changes::awaited(gossip, view)),
         partitions_gained: count(progress.partitions),
         partitions_streamed: count(progress.complete),
         altered: names(altered(facts, open)),

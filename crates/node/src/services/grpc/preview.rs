@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::ops::ControlFlow;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, RingMembers};
+use dynamokv_gossip::{ClusterFacts, Gossip, RingMembers, Status};
 use dynamokv_ring::{Forecast, Member, NodeId, PartitionRing, Placement, Token, TokenRange, Zone};
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::ObjectStore;
@@ -47,9 +47,13 @@ pub(super) fn preview(
             .cluster
             .gossip()
             .with(|gossip| gossip.settings().replicas());
+        let going = core
+            .cluster
+            .gossip()
+            .with(|gossip| going(gossip, request))?;
         (
             before.clone(),
-            planned(before, request, ordered, &removals)?,
+            planned(before, request, ordered, &(&going | &removals))?,
         )
     };
 
@@ -91,12 +95,49 @@ fn goal(facts: &ClusterFacts) -> &RingMembers {
     open.map_or(&facts.current, |open| &open.target)
 }
 
-/// Returns the members after the requested change, and the `removals` that were requested earlier.
+/// Returns the nodes that a request takes out. They need not be members after the open change: a
+/// node can die while it leaves, or while it waits to join.
+fn going(
+    gossip: &Gossip,
+    request: &pb::PreviewChangeRequest,
+) -> Result<BTreeSet<NodeId>, AdminError> {
+    let mut going = BTreeSet::new();
+    let mut add = |field: &str, text: &str, may_be_outside: fn(Status) -> bool| {
+        let id = node_id(field, text)?;
+        let can_go = gossip.facts().is_some_and(|facts| facts.in_a_ring(id))
+            || gossip.status_of(id).is_some_and(may_be_outside);
+        if can_go && going.insert(id) {
+            return Ok(());
+        }
+
+        let reason = if can_go { "named twice" } else { "no member" };
+        Err(AdminError::InvalidArgument(format!(
+            "{field}: {text} is {reason}"
+        )))
+    };
+
+    for node in &request.leaving {
+        add("leaving", node, |status| status == Status::Leaving)?;
+    }
+    for node in &request.removing {
+        add("removing", node, |status| status != Status::Left)?;
+    }
+    for node in request
+        .joining
+        .iter()
+        .filter(|node| !node.replaces.is_empty())
+    {
+        add("joining.replaces", &node.replaces, |_| false)?;
+    }
+    Ok(going)
+}
+
+/// Returns the members after the requested change, without those that are `going`.
 fn planned(
     before: &RingMembers,
     request: &pb::PreviewChangeRequest,
     ordered: Option<usize>,
-    removals: &BTreeSet<NodeId>,
+    going: &BTreeSet<NodeId>,
 ) -> Result<RingMembers, AdminError> {
     let mut members: BTreeMap<NodeId, Member> = before
         .members
@@ -105,23 +146,7 @@ fn planned(
         .collect();
     let wrong = |reason: String| Err(AdminError::InvalidArgument(reason));
 
-    let replaced = request.joining.iter().map(|node| &node.replaces);
-    let replaced = replaced.filter(|id| !id.is_empty());
-    let going = [
-        ("leaving", request.leaving.iter().collect::<Vec<_>>()),
-        ("removing", request.removing.iter().collect()),
-        ("joining.replaces", replaced.collect()),
-    ];
-    for (field, ids) in going {
-        for text in ids {
-            let id = node_id(field, text)?;
-            if members.remove(&id).is_none() && !removals.contains(&id) {
-                return wrong(format!("{field}: {text} is no member, or is named twice"));
-            }
-        }
-    }
-
-    members.retain(|id, _| !removals.contains(id));
+    members.retain(|id, _| !going.contains(id));
 
     for node in &request.altered {
         let id = node_id("altered.node", &node.node)?;
@@ -346,7 +371,8 @@ fn answer(
     pb::PreviewChangeResponse {
         fingerprint: format!("{:016x}", next.fingerprint()),
         moves: count(forecast.moves.len()),
-        moves_least: count(forecast.least),
+        // The forecast's bound is for exact shares, which a ring with unequal weights may not reach.
+        moves_least: count(forecast.least.min(forecast.moves.len())),
         bytes: density.bytes(forecast.moves.len(), partitions),
         keys: density.keys(forecast.moves.len(), partitions),
         nodes: concerned.into_iter().map(node).collect(),

@@ -6,6 +6,7 @@
 //! there. Items that fail again and again are in [`retries`](crate::local::problems::retries).
 
 pub(crate) mod certificate;
+pub(crate) mod changes;
 pub(crate) mod file_descriptors;
 mod keyspaces;
 pub(crate) mod losses;
@@ -18,8 +19,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::{Contact, Gossip, MembershipRequest, NodeState, PendingRequest, WaitReason};
-use dynamokv_ring::NodeId;
+use dynamokv_gossip::{Contact, Gossip, NodeState, Status};
+use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_security::Guard;
 use dynamokv_storage::Error;
 use parking_lot::Mutex;
@@ -36,7 +37,6 @@ use crate::cluster::settings::tokens::TOKENS_MAX;
 use crate::cluster::settings::{Metadata, majority_loss};
 use crate::local::memory::MemoryLimit;
 use crate::local::problems::{Effect, Kind, Problem};
-use crate::membership::advice;
 use crate::membership::bootstrap::Bootstrap;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
@@ -157,7 +157,7 @@ fn membership(health: &HealthChecks, view: &View) {
             .with(|gossip| health.bootstrap.waits_for(gossip))
     };
     problems.replace(Kind::NoCluster, own((!knows_one).then(waits_for)));
-    problems.replace(Kind::Joining, own((knows_one && !member).then_some("")));
+    outside_the_rings(health, knows_one && !member);
     problems.replace(Kind::Start, own(starting.then_some("")));
     let has_no_copy = member && !health.keyspaces.is_known();
     problems.replace(Kind::Catalog, own(has_no_copy.then_some("")));
@@ -188,9 +188,8 @@ fn membership(health: &HealthChecks, view: &View) {
         view.current.replicas_wanted() == 1 && !health.has_counted.load(Ordering::Relaxed);
     let is_awaited = is_needed && !left.is_empty();
     problems.replace(Kind::OnlyCopy, own(is_awaited.then_some("")));
-    let left = Some(left.len()).filter(|left| *left > 0);
-    let left = left.map(|left| format!("{left} are left"));
-    problems.replace(Kind::Refill, own(left));
+    let refill = (!left.is_empty()).then(|| refill(health, view, &left));
+    problems.replace(Kind::Refill, own(refill));
 
     let members = view.current.members().len();
     let wanted = view.current.replicas_wanted();
@@ -205,6 +204,41 @@ fn membership(health: &HealthChecks, view: &View) {
         Vec::new()
     };
     problems.replace(Kind::Settings, unheeded);
+}
+
+/// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.
+fn outside_the_rings(health: &HealthChecks, is_outside: bool) {
+    let gossip = health.cluster.gossip();
+    let status = gossip.with(|gossip| gossip.local().profile.status);
+    let is_leaving = matches!(status, Status::Leaving | Status::Left);
+
+    let joining = (is_outside && !is_leaving).then_some("");
+    health.problems.replace(Kind::Joining, own(joining));
+
+    let leaving = (is_outside && is_leaving).then(|| {
+        let mut targets = health.hints.targets();
+        gossip.with(|gossip| targets.retain(|id| !gossip.is_live(*id)));
+        match health.cluster.names(targets).as_str() {
+            "" => String::new(),
+            names => format!("hints for {names} wait"),
+        }
+    });
+    health.problems.replace(Kind::Leaving, own(leaving));
+}
+
+/// Describes the partitions that are left to refill, and names their owners that are down.
+fn refill(health: &HealthChecks, view: &View, left: &BTreeSet<PartitionId>) -> String {
+    let owners = left.iter().flat_map(|id| view.current.owners_of(*id));
+    let down: BTreeSet<NodeId> = owners
+        .copied()
+        .filter(|id| *id != view.me && !view.live.contains(id))
+        .collect();
+
+    let count = left.len();
+    match health.cluster.names(down).as_str() {
+        "" => format!("{count} are left"),
+        names => format!("{count} are left; owners that are down: {names}"),
+    }
 }
 
 /// Returns settings that differ from the cluster's. One with the default value may not have been
@@ -341,8 +375,8 @@ fn others(health: &HealthChecks, view: &View) {
             unreached(gossip),
             down(gossip, view),
             id_conflicts(gossip),
-            blockers(gossip),
-            pending(gossip),
+            changes::blockers(gossip, view),
+            changes::pending(gossip),
         )
     });
 
@@ -434,47 +468,6 @@ fn displaced(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
         Some((id, format!("{} at {address}", at.get(address)?)))
     });
     displaced.collect()
-}
-
-/// Returns the nodes that block the open change: those that are down or report problems.
-fn blockers(gossip: &Gossip) -> Vec<(NodeId, String)> {
-    let blockers = gossip.change_waits_for();
-    let reason = |id| {
-        if gossip.is_live(id) {
-            let problems = gossip.kv(id, KEY_PROBLEMS)?;
-            Some((id, format!("there: {problems}")))
-        } else {
-            Some((id, "it is down".to_owned()))
-        }
-    };
-    blockers.into_iter().filter_map(reason).collect()
-}
-
-/// Returns the membership requests that wait for an operator. Nodes that are down only count if
-/// others want to remove them.
-fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
-    let is_wanted =
-        |wish: &PendingRequest| wish.wish == MembershipRequest::Remove || gossip.is_live(wish.node);
-    let waits_in_vain = |wish: PendingRequest| match wish.waits_for? {
-        wait @ (WaitReason::StillLive(_)
-        | WaitReason::Unknown(_)
-        | WaitReason::Others
-        | WaitReason::Majority { .. }) => Some((
-            wish.node,
-            format!("{}: {}", wish.wish, advice::on_wait(gossip, wait)),
-        )),
-        WaitReason::Proposal(_) => Some((
-            wish.node,
-            format!("{}: {}", wish.wish, advice::on_minority(gossip)?),
-        )),
-        _ => None,
-    };
-    gossip
-        .pending()
-        .into_iter()
-        .filter(is_wanted)
-        .filter_map(waits_in_vain)
-        .collect()
 }
 
 /// Counters that have grown recently.

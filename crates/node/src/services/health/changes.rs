@@ -1,0 +1,105 @@
+//! What membership changes and requests wait for. All of it comes from gossip, so every node tells
+//! the same.
+
+use std::collections::BTreeSet;
+
+use dynamokv_coordinator::View;
+use dynamokv_gossip::{Contact, Gossip, MembershipRequest, PendingRequest, WaitReason};
+use dynamokv_ring::NodeId;
+
+use super::KEY_PROBLEMS;
+use crate::local::problems::Kind;
+use crate::membership::advice;
+
+/// Returns the nodes that the open change waits for: to reach a stage, or to send data.
+/// O(nodes + partitions).
+pub(crate) fn awaited(gossip: &Gossip, view: &View) -> BTreeSet<NodeId> {
+    let mut awaited = gossip.change_waits_for();
+    let Some((facts, open)) = gossip.facts().zip(gossip.open_change()) else {
+        return awaited;
+    };
+
+    let needed = &facts.needed() - &gossip.change_view().excused;
+    let absent = gossip.absent();
+    let sources = lacking_sources(gossip, view, &needed);
+    let is_passed_over =
+        |id: &NodeId| absent.contains(id) && open.target.contains(*id) && !sources.contains(id);
+
+    let down = needed.into_iter().filter(|id| !gossip.is_live(*id));
+    awaited.extend(down.filter(|id| !is_passed_over(id)));
+    awaited
+}
+
+/// Returns the owners of the moving partitions that no majority can send, while a transfer fails.
+fn lacking_sources(gossip: &Gossip, view: &View, needed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let mut live = needed.clone();
+    live.retain(|id| gossip.is_live(*id));
+    let is_stalled = live.iter().any(|id| reports(gossip, *id, Kind::Transfers));
+    let Some(next) = view.next.as_ref().filter(|_| is_stalled) else {
+        return BTreeSet::new();
+    };
+
+    let can_send = |id: &&NodeId| live.contains(id) && !reports(gossip, **id, Kind::Refill);
+    let mut sources = BTreeSet::new();
+    for partition in view.current.partition_ids() {
+        let owners = view.current.owners_of(partition);
+        let moves = BTreeSet::from_iter(owners) != BTreeSet::from_iter(next.owners_of(partition));
+        if moves && owners.iter().filter(can_send).count() * 2 <= owners.len() {
+            sources.extend(owners);
+        }
+    }
+    sources
+}
+
+fn reports(gossip: &Gossip, id: NodeId, kind: Kind) -> bool {
+    let problems = gossip.kv(id, KEY_PROBLEMS).unwrap_or_default();
+    problems.split(',').any(|name| name == kind.name())
+}
+
+/// Returns the nodes that block the open change: those that are down or report problems.
+pub(super) fn blockers(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
+    let reason = |id| {
+        if gossip.is_live(id) {
+            let problems = gossip.kv(id, KEY_PROBLEMS)?;
+            Some((id, format!("there: {problems}")))
+        } else {
+            Some((id, "it is down".to_owned()))
+        }
+    };
+    awaited(gossip, view)
+        .into_iter()
+        .filter_map(reason)
+        .collect()
+}
+
+/// Returns the membership requests that wait for an operator. Nodes that are down only count if
+/// others want to remove them.
+pub(super) fn pending(gossip: &Gossip) -> Vec<(NodeId, String)> {
+    let is_wanted =
+        |wish: &PendingRequest| wish.wish == MembershipRequest::Remove || gossip.is_live(wish.node);
+
+    let waits_in_vain = |wish: PendingRequest| {
+        let reason = match wish.waits_for? {
+            // A dead node counts as live for some seconds, above all on a node that has just started.
+            WaitReason::StillLive(replaced) if !has_answered(gossip, replaced) => return None,
+            wait @ (WaitReason::StillLive(_)
+            | WaitReason::Unknown(_)
+            | WaitReason::Others
+            | WaitReason::Majority { .. }
+            | WaitReason::Owners { .. }) => advice::on_wait(gossip, wait),
+            WaitReason::Proposal(_) => advice::on_minority(gossip)?,
+            _ => return None,
+        };
+        Some((wish.node, format!("{}: {reason}", wish.wish)))
+    };
+
+    let wanted = gossip.pending().into_iter().filter(is_wanted);
+    wanted.filter_map(waits_in_vain).collect()
+}
+
+/// Returns whether a node has answered the last exchange that this one began with it.
+fn has_answered(gossip: &Gossip, id: NodeId) -> bool {
+    let address = gossip.address_of(id);
+    let contact = address.and_then(|address| gossip.contact_at(address));
+    matches!(contact, Some(Contact::Answered { .. }))
+}
