@@ -1,6 +1,7 @@
 //! The state machine of gossip and of membership changes, without a network or a clock.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod added_settings;
 mod change_planner;
 mod changes;
 mod clock;
