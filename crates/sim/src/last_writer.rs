@@ -117,6 +117,13 @@ impl LastWriter {
         let key = name(at);
         let mode = QuorumMode::Strict.into();
 
+        // A node that learns of a new ring may first forward a write, and then take it itself.
+        let fence = || {
+            self.world
+                .host(place, |host| Some(host.parts()?.view().fence))
+        };
+        let fence_before = fence();
+
         known.unknown.push(value.clone());
         let reply = if let Some(value) = value {
             let request = PutRequest {
@@ -152,6 +159,7 @@ impl LastWriter {
                 };
                 if node.is_some_and(|node| node.to_string() == coordinator)
                     && answers.iter().any(is_owner)
+                    && fence() == fence_before
                 {
                     known.unforwarded.extend(known.acknowledged.clone());
                 } else if !self.world.plan().has_right_clocks() {

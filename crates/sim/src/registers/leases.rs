@@ -148,6 +148,11 @@ impl Leases {
         let key = caller.dice.index(KEYS);
         // A node whose time is in doubt watches a lease of the last phase for its whole ttl.
         if cluster.machines.have_receipts() && self.await_lease(&mut caller, key, TTL_MAX).await {
+            // A call that a fault has held up opens a breaker when it times out. Another owner then
+            // proposes, and may end a lease a second late.
+            sleep(CALL_MAX).await;
+            self.await_lease(&mut caller, key, LAST_TTL).await;
+
             self.sway(cluster, true);
             self.await_lease(&mut caller, key, LAST_TTL).await;
             self.sway(cluster, false);
@@ -218,4 +223,6 @@ const THINK_MAX: Duration = Duration::from_millis(700);
 const SHORT: Duration = Duration::from_millis(50);
 /// How long after its end a lease may still be there, without faults.
 const SOON: Duration = Duration::from_millis(100);
+/// The longest timeout of a call about registers, and the time for a breaker to close again.
+const CALL_MAX: Duration = Duration::from_secs(6);
 const SWAY_MS: i64 = 800;

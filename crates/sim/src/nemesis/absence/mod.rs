@@ -127,6 +127,9 @@ impl<'a> Absence<'a> {
 
     /// Takes the members away. Their client works until the result is dropped.
     fn depart(&mut self) -> JoinSet<()> {
+        // The checkers need the last views of these members.
+        self.world.look_at_owners();
+
         let away = self.away;
         for &place in &self.places {
             let story = format_args!("stays away: {away:?}");
