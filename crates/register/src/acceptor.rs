@@ -7,7 +7,8 @@
 //! - A *learner*, whose votes do not count towards a majority: from the beginning, and after any
 //!   loss of data. It becomes a voter by catching up with the other owners ([`Acceptor::promote`]).
 //! - An *unproven voter*, from each opening until it has caught up again, since an old copy of a
-//!   disk looks like the disk itself.
+//!   disk looks like the disk itself. A learner that has forgotten no vote may become one without a
+//!   catch-up ([`Acceptor::enlist`]).
 //! - A *proven voter*.
 //!
 //! Invariant: a voter never goes back on a promise. The batch that deletes a record also makes the
@@ -36,6 +37,10 @@ use crate::{Listed, Outline, Response, Slot, Standing, Survey};
 /// The meta entry with the *era*, a random number. A promotion is valid only in the era in which it
 /// was saved, so deleting this one entry demotes the node in all partitions.
 const ERA: &str = "registers/era";
+/// The saved era of a partition that is new to this node, and in which it has lost nothing.
+const ERA_OF_NEWCOMER: u64 = 0;
+/// The saved era of a partition in which this node may have lost votes.
+const ERA_AFTER_LOSS: u64 = 1;
 /// Number of locks that the partitions share.
 const STRIPES: usize = 256;
 /// Limits of a page: its registers, their keys, and the bytes that are read for it.
@@ -65,7 +70,7 @@ struct Partition {
 /// The meta entry of a partition.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SavedStanding {
-    /// The [era](ERA) of the last promotion.
+    /// The [era](ERA) of the last promotion, [`ERA_OF_NEWCOMER`] or [`ERA_AFTER_LOSS`].
     #[prost(fixed64, tag = "1")]
     era: u64,
     #[prost(message, required, tag = "2")]
@@ -112,15 +117,13 @@ impl Acceptor {
 
     /// Makes the node a learner in a partition, and deletes the registers of `span`. Not synced.
     pub fn demote(&self, id: PartitionId, span: Option<RegisterSpan>) -> Result<()> {
-        self.locked(id, |partition| {
-            if !partition.saved.standing.is_voter && span.is_none() {
-                return Ok(());
-            }
-            self.lose(partition, |batch| match span {
-                Some(span) => self.store.purge_registers(span, batch),
-                None => self.store.write(batch),
-            })
-        })
+        self.demote_to(ERA_AFTER_LOSS, id, span)
+    }
+
+    /// As [`demote`](Self::demote), for a partition that other owners have taken over. `span` must
+    /// cover all its registers. If the partition returns, it is new to this node.
+    pub fn release(&self, id: PartitionId, span: Option<RegisterSpan>) -> Result<()> {
+        self.demote_to(ERA_OF_NEWCOMER, id, span)
     }
 
     /// Sets whether damaged records are kept, for a node that has the only copies. Reading one is
@@ -161,19 +164,29 @@ impl Acceptor {
     /// [`losses`](Self::losses) has changed meanwhile. Returns whether it did. Not synced.
     pub fn promote(&self, id: PartitionId, generation: u64, losses: u64) -> Result<bool> {
         self.locked(id, |partition| {
-            let mut saved = partition.saved.clone();
-            if saved.standing.generation(self.me()) != generation || self.losses() != losses {
+            let standing = &partition.saved.standing;
+            if standing.generation(self.me()) != generation || self.losses() != losses {
                 return Ok(false);
             }
 
-            saved.era = self.era.load(SeqCst);
-            saved.standing.is_voter = true;
-            saved.standing.unproven_floor = None;
-            let era = saved.era.to_be_bytes();
-            partition.save(saved, |mut batch| {
-                ObjectStore::stage_meta(&mut batch, ERA, era);
-                self.store.write(batch)
-            })?;
+            self.make_voter(partition, None)?;
+            Ok(true)
+        })
+    }
+
+    /// Makes the node an unproven voter in a partition that is new to it, unless it has lost a record
+    /// there or the number of [`losses`](Self::losses) has changed. Returns whether it did. Not synced.
+    ///
+    /// The node is then an acceptor that has missed messages, which Paxos allows. The caller must know
+    /// that a majority of the owners has every chosen value, and of no loss of the disk.
+    pub fn enlist(&self, id: PartitionId, losses: u64) -> Result<bool> {
+        self.locked(id, |partition| {
+            let saved = &partition.saved;
+            if saved.era != ERA_OF_NEWCOMER || saved.standing.is_voter || self.losses() != losses {
+                return Ok(false);
+            }
+
+            self.make_voter(partition, Some(0))?;
             Ok(true)
         })
     }
@@ -280,6 +293,9 @@ impl Acceptor {
             let id = PartitionId(theirs.partition);
             self.locked(id, |partition| {
                 let mut saved = partition.saved.clone();
+                if theirs.generation(self.me()) > saved.standing.generation(self.me()) {
+                    saved.era = ERA_AFTER_LOSS;
+                }
                 saved.standing.merge(self.me(), theirs);
                 before.push((saved.standing.is_voter, saved.standing.unproven_floor));
                 if saved == partition.saved {
@@ -477,7 +493,9 @@ impl Acceptor {
             }
             Err(Error::Damaged { reason, .. }) => {
                 tracing::warn!(%key, %reason, "damaged register");
-                self.lose(partition, |batch| self.store.delete_register(key, batch))?;
+                self.lose(ERA_AFTER_LOSS, partition, |batch| {
+                    self.store.delete_register(key, batch)
+                })?;
             }
             Err(error) => return Err(error),
         }
@@ -498,14 +516,42 @@ impl Acceptor {
         Ok((Slot::vacant(floor), false))
     }
 
+    fn make_voter(&self, partition: &mut Partition, unproven_floor: Option<u64>) -> Result<()> {
+        let mut saved = partition.saved.clone();
+        saved.era = self.era.load(SeqCst);
+        saved.standing.is_voter = true;
+        saved.standing.unproven_floor = unproven_floor;
+
+        let era = saved.era.to_be_bytes();
+        partition.save(saved, |mut batch| {
+            ObjectStore::stage_meta(&mut batch, ERA, era);
+            self.store.write(batch)
+        })
+    }
+
+    fn demote_to(&self, era: u64, id: PartitionId, span: Option<RegisterSpan>) -> Result<()> {
+        self.locked(id, |partition| {
+            let saved = &partition.saved;
+            if !saved.standing.is_voter && saved.era == era && span.is_none() {
+                return Ok(());
+            }
+            self.lose(era, partition, |batch| match span {
+                Some(span) => self.store.purge_registers(span, batch),
+                None => self.store.write(batch),
+            })
+        })
+    }
+
     /// Demotes the node, atomically with what `write` adds.
     fn lose(
         &self,
+        era: u64,
         partition: &mut Partition,
         write: impl FnOnce(Batch) -> Result<WriteSeq>,
     ) -> Result<()> {
         self.losses.fetch_add(1, SeqCst);
         let mut saved = partition.saved.clone();
+        saved.era = era;
         saved.standing.is_voter = false;
         partition.summary = None;
         partition.save(saved, write)
@@ -523,7 +569,10 @@ impl Acceptor {
             Entry::Vacant(vacant) => {
                 let mut saved: SavedStanding = match self.store.meta_get(&entry_name(id.0)) {
                     // The node is then a learner, and gets the rest from the other owners.
-                    Err(Error::DamagedMeta { .. }) => SavedStanding::default(),
+                    Err(Error::DamagedMeta { .. }) => SavedStanding {
+                        era: ERA_AFTER_LOSS,
+                        ..SavedStanding::default()
+                    },
                     saved => decode(saved?.unwrap_or_default())?,
                 };
 

@@ -439,6 +439,7 @@ pub(crate) fn adopt_later_start(
 
             // A restart loses the evidence. It must then treat the disk like a restored one.
             if !quarantine.is_doubt_saved.swap(true, Ordering::Relaxed) {
+                saved_state::save_disk_loss(&quarantine.store, true)?;
                 saved_state::save_full_refill(&quarantine.store)?;
                 quarantine.store.void_positions()?;
             }

@@ -22,7 +22,7 @@ use dynamokv_storage::planted::{self, Bug};
 
 use super::electorate::{epoch, sorted_owners};
 use super::survey::{Quorum, Survey, groups};
-use super::{Registers, has_registers, lost_votes};
+use super::{Registers, founding, has_registers, lost_votes};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
@@ -41,11 +41,33 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
         if has_registers(registers)
             && let Err(error) = catch_up(registers, &view, behind(registers, &view)).await
         {
-            worker.note(error);
+            worker.note(enlist(registers).err().unwrap_or(error));
         }
         gossip_standing(registers);
         worker.rest(registers.config.gossip_interval()).await;
     }
+}
+
+/// Makes this node an unproven voter in the partitions that it has gained while it was absent, or
+/// whose first keyspace it has missed. A majority of their owners has caught up without it. As a
+/// learner it would need all of those, so one lost disk would stop the keys for good.
+fn enlist(registers: &Registers) -> Result<(), ReplicaError> {
+    let losses = registers.acceptor.losses();
+    let may_be_newcomer = registers.metadata.allows_absent_members()
+        && registers.keyspaces.serves_linearizable()
+        && registers.lost_votes.is_over()
+        && !registers.cluster.is_quarantined();
+    if !may_be_newcomer {
+        return Ok(());
+    }
+
+    let view = registers.cluster.view();
+    for id in behind(registers, &view) {
+        if view.current.owns(registers.me, id) || view.read_ring().owns(registers.me, id) {
+            registers.acceptor.enlist(id, losses)?;
+        }
+    }
+    Ok(())
 }
 
 /// Gossips whether this node is a learner in any partition that it owns. An unproven voter, which
@@ -109,6 +131,9 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
 
         match catch_up(registers, &view, changed.collect()).await {
             Ok(()) => break,
+            // The first keyspace may wait for absent members. Until it opens, there are no voters
+            // and nothing to move.
+            Err(_) if founding::is_pending(registers).await == Ok(true) => break,
             Err(error) => registers.problems.set(Kind::Transfers, SUBJECT, error),
         }
         tokio::time::sleep(RETRY).await;

@@ -42,16 +42,8 @@ pub(crate) async fn run(
         ..View::clone(&registers.cluster.view())
     });
 
-    // Step 2. Proposals are read first, since one can become an entry at any time.
-    let metadata = &registers.metadata;
-    let is_keyspace = |name: &String| KeyspaceSettings::keyspace_of(name).is_some();
-    if !metadata.fetch_catalog(registers).await
-        || metadata.catalog.proposed().iter().any(is_keyspace)
-    {
-        let reason = "the catalog does not show yet whether a linearizable keyspace is open";
-        return Err(ReplicaError::Failed(reason.to_owned()));
-    }
-    if registers.keyspaces.serves_linearizable() {
+    // Step 2.
+    if !is_pending(registers).await? {
         return Ok(());
     }
 
@@ -68,4 +60,22 @@ pub(crate) async fn run(
         }
     }
     Ok(())
+}
+
+/// Returns whether no linearizable keyspace has opened on any node.
+pub(super) async fn is_pending(registers: &Registers) -> Result<bool, ReplicaError> {
+    let metadata = &registers.metadata;
+    if registers.keyspaces.serves_linearizable() || !metadata.catalog.is_on() {
+        return Ok(false);
+    }
+
+    // Proposals are read first, since one can become an entry at any time.
+    let is_keyspace = |name: &String| KeyspaceSettings::keyspace_of(name).is_some();
+    if !metadata.fetch_catalog(registers).await
+        || metadata.catalog.proposed().iter().any(is_keyspace)
+    {
+        let reason = "the catalog does not show yet whether a linearizable keyspace is open";
+        return Err(ReplicaError::Failed(reason.to_owned()));
+    }
+    Ok(!registers.keyspaces.serves_linearizable())
 }

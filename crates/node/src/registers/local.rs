@@ -80,9 +80,12 @@ pub(crate) fn release_unowned(registers: &Registers) -> Result<(), Error> {
             .owners_of(id)
             .iter()
             .any(|owner| !removals.contains(owner));
-        let span =
-            (has_any && has_heir && registers.store.has_registers(range)?).then(|| range.into());
-        registers.acceptor.demote(id, span)?;
+        if has_heir {
+            let span = (has_any && registers.store.has_registers(range)?).then(|| range.into());
+            registers.acceptor.release(id, span)?;
+        } else {
+            registers.acceptor.demote(id, None)?;
+        }
     }
     Ok(())
 }

@@ -63,7 +63,7 @@ impl LostVotes {
         Ok(Self(RwLock::new(is_lost.then(Loss::default))))
     }
 
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.0.read().is_none()
     }
 
@@ -129,7 +129,11 @@ pub(super) async fn review(registers: &Registers) -> Result<(), Error> {
         return Ok(());
     }
 
-    let is_over = has_nothing_to_regain(registers, &view).await;
+    // The disk may have had votes in partitions that this node is gaining. It must not pass for a
+    // newcomer there.
+    let may_gain = view.next.is_some() || !view.current.contains(registers.me);
+    let is_over = !(may_gain && saved_state::has_disk_loss(&registers.store)?)
+        && has_nothing_to_regain(registers, &view).await;
     let verdicts = match is_over {
         true => BTreeMap::new(),
         false => judge(registers, &view, &removed).await?,

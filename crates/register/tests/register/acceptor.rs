@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use dynamokv_register::{Acceptor, Register, Slot};
-use dynamokv_ring::{PartitionId, PartitionRing};
+use dynamokv_register::{Acceptor, Register, Slot, Survey};
+use dynamokv_ring::{PartitionId, PartitionRing, Placement};
 use dynamokv_storage::engine::EVERYTHING;
 use dynamokv_storage::{
     Batch, Engine, Error, Family, MemoryEngine, ObjectKey, ObjectStore, StoreOptions,
@@ -160,4 +160,37 @@ fn reported_damage_ends_the_outline_unless_the_cache_has_the_record() {
     assert_eq!(outline(), None);
     acceptor.report_damage(ALL, Some(&ObjectKey::decode(&first.key).unwrap()));
     assert_eq!(outline(), intact);
+}
+
+#[test]
+fn only_a_learner_that_has_forgotten_no_vote_is_enlisted() {
+    let enlist = |acceptor: &Acceptor| acceptor.enlist(ALL, acceptor.losses()).unwrap();
+    let (disk, acceptor, ring) = voter();
+    let everything = || Some(ring.range_of(ALL).into());
+
+    acceptor.demote(ALL, everything()).unwrap();
+    assert!(!enlist(&open(&disk, 200)));
+
+    acceptor.release(ALL, everything()).unwrap();
+    assert!(!acceptor.enlist(ALL, 0).unwrap(), "a loss came in between");
+    assert!(enlist(&acceptor));
+    assert!(votes(&acceptor) && !acceptor.counts(ALL).unwrap());
+
+    acceptor.demote_all();
+    assert!(!enlist(&acceptor));
+}
+
+#[test]
+fn a_learner_whose_later_generation_is_known_is_not_enlisted() {
+    let (_, original, ring) = voter();
+    original.raise_generation(ALL).unwrap();
+    let survey = Survey {
+        standings: vec![original.standing(ALL).unwrap()],
+        after: None,
+    };
+
+    let disk: Arc<dyn Engine> = Arc::new(MemoryEngine::new(Family::CLUSTER));
+    let emptied = open(&disk, 200);
+    emptied.survey(&ring, &survey).unwrap();
+    assert!(!emptied.enlist(ALL, 0).unwrap());
 }

@@ -321,12 +321,12 @@ pub(crate) fn save_full_refill(store: &ObjectStore) -> Result<(), Error> {
 }
 
 /// Saves that every partition needs a refill, of the latest writes only unless more is in doubt.
+/// Votes are always synced, so the node keeps them.
 pub(crate) fn save_refill_of_latest(store: &ObjectStore) -> Result<(), Error> {
     let in_doubt = store.meta_get(REFILL)?.unwrap_or_default();
-    if !in_doubt.is_empty() && !lacks_only_latest(store)? {
-        return save_full_refill(store);
+    if in_doubt.is_empty() {
+        store.meta_put(REFILL_LATEST_ONLY, "yes")?;
     }
-    store.meta_put(REFILL_LATEST_ONLY, "yes")?;
     Ok(store.meta_put(REFILL, ALL)?)
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, Gossip, Stage, StageMark};
+use dynamokv_gossip::{ClusterFacts, Gossip, RingMembers, Stage, StageMark};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted::{self, Bug};
 
@@ -63,12 +63,15 @@ impl ChangeExecutor {
         for id in missed.outdated {
             let range = ring.range_of(id);
             let span = self.base.store.has_registers(range)?.then(|| range.into());
-            self.registers.acceptor.demote(id, span)?;
+            self.registers.acceptor.release(id, span)?;
         }
         if missed.gained.is_empty() {
             return Ok(());
         }
-        self.begin_refill(missed.gained)
+        if missed.lacks_changes || self.has_old_disk(&complete.current, &now.current) {
+            self.give_up_votes(&missed.gained)?;
+        }
+        self.begin_refill(&missed.gained)
     }
 
     /// Skips to the stage of the open change that the others take for granted, if this node is behind
@@ -90,7 +93,12 @@ impl ChangeExecutor {
             registers::local::release_unowned(&self.registers)?;
         }
         if stage < Some(Stage::Streamed) && lost.stage >= Stage::Streamed {
-            self.begin_refill(gains::partitions(&self.base, &facts)?)?;
+            let gained = gains::partitions(&self.base, &facts)?;
+            let open = facts.open.as_ref();
+            if open.is_some_and(|open| self.has_old_disk(&facts.current, &open.target)) {
+                self.give_up_votes(&gained)?;
+            }
+            self.begin_refill(&gained)?;
         }
 
         // Enter the stage as usual: route by it, drain older requests, save it, gossip it.
@@ -128,19 +136,30 @@ impl ChangeExecutor {
         saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
 
+    /// Returns whether the way between these rings has waited for this node, so that it can have
+    /// missed it only by going back to an old disk.
+    fn has_old_disk(&self, from: &RingMembers, to: &RingMembers) -> bool {
+        !self.metadata.allows_absent_members() || from.replicas != to.replicas
+    }
+
+    /// Makes this node a learner of these partitions and of the catalog. A node that was only absent
+    /// has forgotten no vote, and keeps its standing.
+    fn give_up_votes(&self, partitions: &BTreeSet<PartitionId>) -> Result<(), Error> {
+        for id in partitions {
+            self.registers.acceptor.demote(*id, None)?;
+        }
+        self.metadata.catalog.demote();
+        Ok(())
+    }
+
     /// Excludes this node's copies of these partitions from reads until anti-entropy has refilled
-    /// them, and makes it a learner of their registers and of the catalog. The next save syncs
-    /// this.
-    fn begin_refill(&self, partitions: BTreeSet<PartitionId>) -> Result<(), Error> {
+    /// them. The next save syncs this.
+    fn begin_refill(&self, partitions: &BTreeSet<PartitionId>) -> Result<(), Error> {
         if planted::is(Bug::MissedGainsCounted) {
             return Ok(());
         }
 
-        for id in &partitions {
-            self.registers.acceptor.demote(*id, None)?;
-        }
-        self.metadata.catalog.demote();
-        self.base.cluster.begin_refill(&partitions);
+        self.base.cluster.begin_refill(partitions);
         saved_state::save_refill(&self.base.store, &self.base.cluster.view().forgotten)
     }
 }

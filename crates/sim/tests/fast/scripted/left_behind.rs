@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dynamokv::coordinator::{Fence, ReplicaError, ReplicaRead};
+use dynamokv::coordinator::{Fence, GetRequest, ReplicaError, ReplicaRead};
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::WriteRings;
-use dynamokv::rpc::{AdminService, PeerService};
+use dynamokv::rpc::{AdminService, KvService, PeerService};
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::SETTLING_MAX;
 use dynamokv_sim::network::Place;
@@ -51,6 +51,42 @@ impl Cluster {
         }
         sleep(A_WHILE).await;
         keys
+    }
+
+    async fn create_registers(&self) -> Vec<ObjectKey> {
+        let name = KeyspaceSettings::name_of("locks");
+        self.set(&name, "create linearizable").await;
+        sleep(A_WHILE).await;
+        self.put_keys(0, "locks").await
+    }
+
+    /// Brings the member at place 1 back after the one at 3 has died. Checks that the keys stay
+    /// readable, and that the dead one is removed without force.
+    async fn return_beside_a_lost_disk(&self, keys: &[ObjectKey]) {
+        let lost = self.node(3).id();
+        self.kill(3);
+        self.world.host(3, |host| host.vacate());
+        self.world.start(1).unwrap();
+        sleep(A_WHILE).await;
+        self.assert_values(1, keys).await;
+
+        let node = self.node(0);
+        node.gossip()
+            .with(|gossip| gossip.request_removal(lost))
+            .unwrap();
+        self.rest().await;
+        self.assert_values(1, keys).await;
+    }
+
+    async fn assert_values(&self, place: usize, keys: &[ObjectKey]) {
+        for key in keys {
+            let request = GetRequest {
+                key: key.clone(),
+                options: Default::default(),
+            };
+            let reply = self.node(place).service().get(request).await.unwrap();
+            assert_eq!(reply.state.values().count(), 1, "{key}");
+        }
     }
 
     async fn leave(&self, place: usize) {
@@ -192,10 +228,7 @@ fn a_node_that_leaves_gives_the_copies_for_an_absent_owner_to_stand_ins() {
 #[tokio::test(start_paused = true)]
 async fn registers_move_although_all_others_have_restarted_since_a_member_died() {
     let cluster = Cluster::form(5, &[]).await;
-    let name = KeyspaceSettings::name_of("locks");
-    cluster.set(&name, "create linearizable").await;
-    sleep(A_WHILE).await;
-    cluster.put_keys(0, "locks").await;
+    cluster.create_registers().await;
 
     cluster.kill(1);
     for place in [0, 2, 3, 4] {
@@ -295,4 +328,22 @@ async fn a_node_that_dies_while_it_leaves_is_waited_for_until_it_is_removed() {
         .with(|gossip| gossip.request_removal(id))
         .unwrap();
     until("it is in no ring", || !node.view().has_member(id)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn registers_outlive_a_lost_disk_beside_a_member_that_has_missed_a_change() {
+    let cluster = Cluster::form(5, &[]).await;
+    let keys = cluster.create_registers().await;
+    cluster.kill(1);
+    cluster.leave(2).await;
+    cluster.return_beside_a_lost_disk(&keys).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn registers_outlive_a_lost_disk_beside_a_member_that_has_missed_their_creation() {
+    let cluster = Cluster::form(5, &[]).await;
+    cluster.kill(1);
+    sleep(A_WHILE).await;
+    let keys = cluster.create_registers().await;
+    cluster.return_beside_a_lost_disk(&keys).await;
 }
