@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::time::Duration;
 
 use dynamokv_coordinator::{Membership, View};
@@ -107,7 +108,7 @@ async fn step(
         .extend(search(base, metadata, new, worker).await?);
     metadata.creations.lock().own = own.clone();
 
-    let mut members = ask_others(base).await;
+    let mut members = ask_others(base, &Attendance::now(base, metadata)).await;
     members.insert(base.me, own.clone());
 
     // The second search.
@@ -225,17 +226,26 @@ fn missing(
     })
 }
 
-/// Returns the reports of the other members that answer.
-async fn ask_others(base: &Base) -> BTreeMap<NodeId, Creations> {
-    let others = reachable(base).into_iter().filter(|node| *node != base.me);
+/// Returns the reports of the other members that answer. One that is skipped is not asked, since each
+/// step would wait for its timeout.
+async fn ask_others(base: &Base, attendance: &Attendance) -> BTreeMap<NodeId, Creations> {
+    let others = reachable(base)
+        .into_iter()
+        .filter(|node| *node != base.me && !attendance.skips(*node));
+    let slow = Duration::from_millis(base.config.slow_ms);
+
     let ask = |node| async move {
-        let answer = Question::Creations(())
-            .ask(base, node, COMMAND_WAIT / 2)
-            .await;
-        if answer.is_err() {
-            // Gossip does not notice a member that sends heartbeats but takes no calls.
+        let mut asked = pin!(Question::Creations(()).ask(base, node, COMMAND_WAIT / 2));
+        let prompt = tokio::time::timeout(slow, &mut asked).await;
+        if !matches!(prompt, Ok(Ok(_))) {
+            // Gossip needs seconds to notice a frozen member, and never notices one that only gossips.
             base.cluster.suspect(node);
         }
+
+        let answer = match prompt {
+            Ok(answer) => answer,
+            Err(_) => asked.await,
+        };
         Some((node, answer.ok()?))
     };
 

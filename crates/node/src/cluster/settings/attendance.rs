@@ -73,6 +73,13 @@ impl Attendance {
         !self.has_lost_holder && self.members.is_subset(&self.present)
     }
 
+    /// Returns whether every creation goes on without this node.
+    pub(crate) fn skips(&self, node: NodeId) -> bool {
+        self.allows_absence
+            && !self.present.contains(&node)
+            && self.members.difference(&self.present).count() < self.write_quorum
+    }
+
     /// Returns the members for which `is_done` does not hold.
     pub(crate) fn missing(&self, keyspace: &Keyspace, is_done: impl Fn(NodeId) -> bool) -> Missing {
         let members = self.members.iter().copied();
