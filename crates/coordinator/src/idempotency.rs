@@ -10,6 +10,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -128,16 +129,17 @@ impl IdempotencyCache {
     }
 }
 
-/// A ring buffer of writes with a hash index. The oldest write is overwritten.
+/// A ring buffer of writes with a hash index. It grows only while its oldest write is within the
+/// window, so a steady load takes steady memory.
 ///
 /// Each put looks up the cache on all of its nodes, among hundreds of thousands of writes, so
 /// misses of the CPU cache dominate. An index row fits into one cache line, and the ring buffer is
-/// written in sequence. Nothing is removed: an index entry is valid until its write is overwritten.
+/// written in sequence. No index entry is removed: it is valid until its write is overwritten.
 #[derive(Debug)]
 struct RecentWrites {
     window: Duration,
     records_max: usize,
-    records: Vec<CachedWrite>,
+    records: VecDeque<CachedWrite>,
     /// Number of records ever written.
     count: u64,
     /// Rows by a hash of the id. Usually four of sixteen entries of a row are in use. In a full
@@ -164,7 +166,7 @@ impl RecentWrites {
         Self {
             window: config.idempotency_window,
             records_max,
-            records: Vec::new(),
+            records: VecDeque::new(),
             count: 0,
             index: vec![[0; ROW]; records_max / 4 + 1],
         }
@@ -175,8 +177,7 @@ impl RecentWrites {
         let entries = self.index[self.row(id)].iter();
         let alike = entries.filter(|entry| **entry & !NUMBER_MASK == id.tag());
         let mut records = alike.filter_map(|entry| self.record_at(*entry));
-        let is_new = |since| now.saturating_duration_since(since) < self.window;
-        let found = records.find(|record| record.id == id && is_new(record.since));
+        let found = records.find(|record| record.id == id && self.is_recent(record, now));
         found.map(|record| record.first)
     }
 
@@ -186,24 +187,23 @@ impl RecentWrites {
             return;
         }
 
-        // Append to the ring buffer.
-        let record = CachedWrite {
+        // Make room in the ring buffer. It doubles as a `Vec` does, but not beyond the limit.
+        let len = self.records.len();
+        if len == self.records_max {
+            self.records.pop_front();
+        } else if len == self.records.capacity() {
+            match self.records.front() {
+                Some(oldest) if !self.is_recent(oldest, now) => drop(self.records.pop_front()),
+                _ => self
+                    .records
+                    .reserve_exact(len.max(4).min(self.records_max - len)),
+            }
+        }
+        self.records.push_back(CachedWrite {
             id,
             first,
             since: now,
-        };
-        let at = (self.count % self.records_max as u64) as usize;
-        match self.records.get_mut(at) {
-            Some(oldest) => *oldest = record,
-            None => {
-                if at == self.records.capacity() {
-                    // Doubles as `Vec` does, but not beyond the limit.
-                    let more = at.max(4).min(self.records_max - at);
-                    self.records.reserve_exact(more);
-                }
-                self.records.push(record);
-            }
-        }
+        });
 
         // Replace the oldest entry of its index row.
         let row = self.row(id);
@@ -223,12 +223,12 @@ impl RecentWrites {
 
     /// Returns `None` if the record was overwritten.
     fn record_at(&self, entry: IndexEntry) -> Option<&CachedWrite> {
-        let age = self.age(entry);
-        if age as usize >= self.records.len() {
-            return None;
-        }
-        let at = (self.count - 1 - u64::from(age)) % self.records_max as u64;
-        self.records.get(at as usize)
+        let newer = self.age(entry) as usize;
+        self.records.get(self.records.len().checked_sub(newer + 1)?)
+    }
+
+    fn is_recent(&self, record: &CachedWrite, now: Instant) -> bool {
+        now.saturating_duration_since(record.since) < self.window
     }
 }
 

@@ -71,3 +71,15 @@ fn writes_are_found_while_their_record_is_in_the_ring_buffer() {
         assert_eq!(writes.find(id(counter), now), known, "{counter}");
     }
 }
+
+#[test]
+fn a_steady_load_takes_the_memory_of_two_windows_at_most() {
+    let config = Config::default();
+    let mut writes = RecentWrites::new(&config);
+    let start = Instant::now();
+    for counter in 0..10_000_u32 {
+        let now = start + config.idempotency_window / 100 * counter;
+        writes.record_first(WriteId(counter.into()), first(counter.into()), now);
+    }
+    assert!(writes.records.capacity() <= 200);
+}
