@@ -22,9 +22,9 @@ const MONTHS: [&str; 12] = [
 ];
 
 /// Returns the cell, with the quotes that CSV needs. It is not empty even if the bytes are.
-pub(crate) fn escape(bytes: &[u8]) -> Cow<'_, str> {
+pub(crate) fn escape(bytes: &[u8], delimiter: char) -> Cow<'_, str> {
     let text = match str::from_utf8(bytes) {
-        Ok(text) if !needs_base64(text) => text,
+        Ok(text) if !needs_base64(text, delimiter) => text,
         _ => return format!("{BASE64}{}", BASE64_STANDARD.encode(bytes)).into(),
     };
     let cell = if stays_text(text) {
@@ -52,24 +52,30 @@ pub(crate) fn unescape(mut cell: String, column: &str) -> Result<Bytes, String> 
                 )
             });
     }
-    // Before other text, it is one of the value, as in `'tis`.
-    if cell
-        .strip_prefix('\'')
-        .is_some_and(|text| !stays_text(text))
-    {
+    if is_escaped(&cell) {
         cell.remove(0);
     }
     Ok(cell.into())
 }
 
-fn needs_base64(text: &str) -> bool {
+/// Returns whether a cell stands for other bytes than its own.
+pub(crate) fn is_escaped(cell: &str) -> bool {
+    // Before other text, an apostrophe is one of the value, as in `'tis`.
+    cell.starts_with(BASE64)
+        || cell
+            .strip_prefix('\'')
+            .is_some_and(|text| !stays_text(text))
+}
+
+fn needs_base64(text: &str, delimiter: char) -> bool {
     // A spreadsheet that splits at another delimiter ignores the quotes, and begins a cell there.
     let is_formula = |part: &str| {
         part.trim_start_matches([' ', '"', '\''])
             .starts_with(['=', '+', '-', '@'])
     };
+    let is_other_delimiter = |c| c != delimiter && [',', ';', '\t', '\n'].contains(&c);
     text.contains(|c: char| c.is_control() && c != '\t' && c != '\n')
-        || text.split([';', '\t', '\n']).skip(1).any(is_formula)
+        || text.split(is_other_delimiter).skip(1).any(is_formula)
 }
 
 fn stays_text(text: &str) -> bool {

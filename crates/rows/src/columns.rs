@@ -20,7 +20,9 @@ pub(crate) trait Field {
 pub(crate) struct Columns {
     key: usize,
     sort: Option<usize>,
-    pub(crate) value: Option<usize>,
+    value: Option<usize>,
+    /// The columns that an object has only where they have content.
+    pub(crate) unnamed: BTreeSet<usize>,
 }
 
 impl Columns {
@@ -39,17 +41,33 @@ impl Columns {
                 .as_deref()
                 .map(|name| place(name, "--value"))
                 .transpose()?,
+            unnamed: BTreeSet::new(),
         })
+    }
+
+    /// Returns the places of the key and the sort key.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = usize> {
+        [self.key].into_iter().chain(self.sort)
+    }
+
+    /// Returns whether the value is an object that has this column.
+    pub(crate) fn is_in_object(&self, column: usize) -> bool {
+        self.value.is_none() && self.keys().all(|key| key != column)
     }
 
     /// Returns the record of a row, given as the name and the field of each column.
     pub(crate) fn record(&self, names: &[String], fields: &[impl Field]) -> Result<Record, String> {
         let key_of = |column: usize, what| {
             let name = &names[column];
-            match fields[column].as_key().as_deref().map(str::trim) {
-                Some("") => Err(format!("the {what} {name:?} is empty; fill it in")),
-                Some(text) => Ok(Bytes::copy_from_slice(text.as_bytes())),
-                None => Err(format!("the {what} {name:?} must be a string or a number")),
+            match fields[column].as_key() {
+                Some(text) if text.trim().is_empty() => {
+                    Err(format!("the {what} {name:?} is empty; fill it in"))
+                }
+                Some(text) => Ok(Bytes::from(text)),
+                None => Err(format!(
+                    "the {what} {name:?} must be a string or a number; name a field inside an \
+                     object as OUTER.INNER"
+                )),
             }
         };
         let key = key_of(self.key, "key")?;
@@ -75,7 +93,9 @@ impl Columns {
         let mut out = Vec::with_capacity(128);
         out.push(b'{');
         for (column, (name, field)) in names.iter().zip(fields).enumerate() {
-            if column == self.key || Some(column) == self.sort {
+            let is_padding = self.unnamed.contains(&column)
+                && field.as_key().is_some_and(|text| text.is_empty());
+            if is_padding || !self.is_in_object(column) {
                 continue;
             }
             if out.len() > 1 {
@@ -88,6 +108,11 @@ impl Columns {
         out.push(b'}');
         Ok(out)
     }
+}
+
+/// Returns whether a text has white space around other characters.
+pub(crate) fn is_spaced(text: &str) -> bool {
+    (1..text.len()).contains(&text.trim().len())
 }
 
 pub(crate) fn text_value(text: String) -> Value {

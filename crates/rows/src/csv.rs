@@ -5,23 +5,28 @@ use std::io::Read;
 use bytes::Bytes;
 
 use crate::{
-    BOM, Error, Options, Row, Value,
+    BOM, Error, Options, Row, Value, cell,
     columns::{self, Columns, Field},
-    own_csv::OwnColumns,
+    header::{HEADER_REACH, Header},
+    own_csv::{self, OwnColumns},
     source::{MAX_ROW_BYTES, Source, too_long},
-    split::{Dialect, Split},
+    split::{Reach, Split},
+    warning,
 };
 
-const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
 const MAX_TITLE_LINES: u64 = 100;
-const MAX_HEADER_LINES: u64 = 64;
+/// What spreadsheets call a row of sums.
+const TOTALS: [&str; 5] = ["total", "totals", "subtotal", "grand total", "sum"];
 
 /// A CSV file whose header has been read.
 pub(crate) struct Table {
     header: Header,
     layout: Layout,
+    reach: Reach,
+    /// Whether the file has all columns of an export, whose quotes and escapes leave no doubt.
+    is_export: bool,
     /// The row that was read to see whether it is a further sibling.
-    ahead: Option<Cells>,
+    ahead: Option<Result<Cells, Error>>,
     /// What must precede rows for them to be read as they are here.
     pub(crate) preamble: Bytes,
     pub(crate) skipped_lines: u64,
@@ -32,15 +37,7 @@ enum Layout {
     Named(Columns),
 }
 
-struct Header {
-    dialect: Dialect,
-    /// The trimmed cells, with those that are empty.
-    cells: Vec<String>,
-    /// The cells that are not empty.
-    names: Vec<String>,
-}
-
-/// A row with one cell for each name of the header, unless it has a fault.
+/// A row with one cell for each column of the header, unless it has a fault.
 struct Cells {
     line: u64,
     text: Bytes,
@@ -53,6 +50,11 @@ impl Table {
         source: &mut Source<R>,
         options: &Options,
     ) -> Result<Option<Self>, Error> {
+        if let Some(limit) = options.quoted_bytes_max {
+            // A cell of quotes has twice its length, and its line has other cells.
+            source.line_bytes_max = 2 * limit.min(MAX_ROW_BYTES) + (1 << 20);
+        }
+
         let mut preamble = BOM.as_bytes().to_vec();
         let mut delimiter = options.delimiter.map(char::from);
         let mut skipped_lines = 0;
@@ -70,18 +72,25 @@ impl Table {
                 continue;
             }
 
-            let (header, split) = Header::peek(source, delimiter, options)?;
-            if header.has_key(options) {
+            if !options.columns.is_empty() {
+                let header = Header::given(source, delimiter, options)?;
+                let table = Self::new(header, preamble, skipped_lines, options);
+                return table.map(Some).map_err(Error::Options);
+            }
+
+            let (header, split) = Header::peek(source, 0, HEADER_REACH, delimiter, options)?;
+            if header.has_key(options) && !header.is_title(source, &split, delimiter, options)? {
                 let (line, text) = source.take(split.end, split.lines);
                 preamble.extend_from_slice(&text);
-                let layout = split.fault.map_or_else(|| header.layout(options), Err);
-                return Ok(Some(Self {
-                    layout: layout.map_err(|cause| Error::at(line, cause))?,
-                    header,
-                    ahead: None,
-                    preamble: preamble.into(),
-                    skipped_lines,
-                }));
+                if header.dialect.spaced {
+                    source.warnings.add(line, warning::SPACED);
+                }
+
+                let table = match split.fault {
+                    Some(fault) => Err(fault),
+                    None => Self::new(header, preamble, skipped_lines, options),
+                };
+                return table.map(Some).map_err(|cause| Error::at(line, cause));
             }
 
             let (line, _) = source.take(line.end, 1);
@@ -97,7 +106,7 @@ impl Table {
             return Ok(None);
         };
         let cause = match &options.key {
-            Some(key) => columns::missing(&header.names, key, "--key"),
+            Some(key) => columns::missing(&header.columns, key, "--key"),
             None => columns::not_an_export(&header.names),
         };
         Err(Error::at(
@@ -107,16 +116,46 @@ impl Table {
                 None if header.names.len() == 1 => {
                     format!("{cause}, and check --delimiter and --format")
                 }
-                None => cause,
+                None => format!("{cause}, or --columns if the file has no header"),
             },
         ))
     }
 
+    fn new(
+        header: Header,
+        preamble: Vec<u8>,
+        skipped_lines: u64,
+        options: &Options,
+    ) -> Result<Self, String> {
+        columns::check_distinct(&header.names)?;
+        let layout = match &options.key {
+            Some(key) => {
+                let mut columns = Columns::new(&header.columns, key, options)?;
+                columns.unnamed = header.unnamed().collect();
+                Layout::Named(columns)
+            }
+            None => OwnColumns::new(&header.cells)
+                .map(Layout::Own)
+                .ok_or_else(|| columns::not_an_export(&header.names))?,
+        };
+
+        Ok(Self {
+            is_export: options.key.is_none() && header.names.iter().eq(own_csv::HEADER),
+            header,
+            layout,
+            reach: options
+                .quoted_bytes_max
+                .map_or(Reach::Lines(u64::MAX), Reach::Bytes),
+            ahead: None,
+            preamble: preamble.into(),
+            skipped_lines,
+        })
+    }
+
     pub(crate) fn next<R: Read>(&mut self, source: &mut Source<R>) -> Result<Option<Row>, Error> {
-        let any_unnamed = matches!(&self.layout, Layout::Named(columns) if columns.value.is_some());
         let first = match self.ahead.take() {
-            None => self.header.next(source, any_unnamed)?,
-            ahead => ahead,
+            None => self.next_cells(source)?,
+            ahead => ahead.transpose()?,
         };
         let Some(Cells {
             line,
@@ -130,20 +169,25 @@ impl Table {
         let record = match &self.layout {
             Layout::Named(columns) => match split.fault {
                 Some(fault) => Err(fault),
-                None => columns.record(&self.header.names, &split.cells),
+                None => columns.record(&self.header.columns, &split.cells),
             },
             Layout::Own(columns) => {
                 let mut siblings = vec![split];
-                while let Some(next) = self.header.next(source, false)? {
-                    if !columns.is_sibling(&siblings[0], &next.split) {
-                        self.ahead = Some(next);
-                        break;
-                    }
+                while let Some(next) = self.next_cells(source).transpose() {
+                    let next = match next {
+                        Ok(next) if columns.is_sibling(&siblings[0], &next.split) => next,
+                        // The unread row may be a sibling, without which the record is incomplete.
+                        Err(error) if columns.has_siblings() => return Err(error),
+                        other => {
+                            self.ahead = Some(other);
+                            break;
+                        }
+                    };
                     let mut joined = Vec::from(text);
                     joined.extend_from_slice(&next.text);
                     text = joined.into();
                     if text.len() > MAX_ROW_BYTES {
-                        return Err(too_long(line));
+                        return Err(too_long(line, MAX_ROW_BYTES));
                     }
                     siblings.push(next.split);
                 }
@@ -152,138 +196,105 @@ impl Table {
         };
         Ok(Some(Row { line, text, record }))
     }
-}
 
-impl Header {
-    /// Splits the first row at the delimiter that yields the key column, and the most names.
-    fn peek<R: Read>(
-        source: &mut Source<R>,
-        delimiter: Option<char>,
-        options: &Options,
-    ) -> Result<(Self, Split), Error> {
-        let mut split_at = |delimiter| {
-            let dialect = Dialect {
-                delimiter,
-                spaced: false,
-            };
-            Split::peek(source, dialect, MAX_HEADER_LINES)
-                .map(|split| (Self::new(delimiter, &split.cells), split))
-        };
-        if let Some(delimiter) = delimiter {
-            return split_at(delimiter);
-        }
-
-        let rank = |(header, split): &(Self, Split)| {
-            (
-                header.has_key(options),
-                header.names.is_empty(),
-                split.fault.is_none(),
-                header.cells.len(),
-            )
-        };
-
-        let mut best = split_at(DELIMITERS[0])?;
-        for &delimiter in &DELIMITERS[1..] {
-            let other = split_at(delimiter)?;
-            if rank(&other) > rank(&best) {
-                best = other;
-            }
-        }
-        Ok(best)
-    }
-
-    fn new(delimiter: char, cells: &[String]) -> Self {
-        let spaced = cells.iter().skip(1).any(|cell| cell.starts_with(' '));
-        let cells: Vec<_> = cells.iter().map(|cell| cell.trim().to_owned()).collect();
-        Self {
-            dialect: Dialect { delimiter, spaced },
-            names: cells
-                .iter()
-                .filter(|cell| !cell.is_empty())
-                .cloned()
-                .collect(),
-            cells,
-        }
-    }
-
-    fn has_key(&self, options: &Options) -> bool {
-        columns::find(&self.names, options.key.as_deref().unwrap_or("key")).is_some()
-    }
-
-    fn layout(&self, options: &Options) -> Result<Layout, String> {
-        columns::check_distinct(&self.names)?;
-        match &options.key {
-            Some(key) => Columns::new(&self.names, key, options).map(Layout::Named),
-            None => OwnColumns::new(&self.names)
-                .map(Layout::Own)
-                .ok_or_else(|| columns::not_an_export(&self.names)),
-        }
-    }
-
-    /// Reads the next row that is neither empty nor this header again.
-    fn next<R: Read>(
-        &self,
-        source: &mut Source<R>,
-        any_unnamed: bool,
-    ) -> Result<Option<Cells>, Error> {
+    /// Reads the next row that is neither empty nor the header again.
+    fn next_cells<R: Read>(&self, source: &mut Source<R>) -> Result<Option<Cells>, Error> {
+        let header = &self.header;
         while source.peek_filled()?.is_some() {
-            let mut split = Split::peek(source, self.dialect, u64::MAX)?;
+            let mut split = Split::peek(source, 0, header.dialect, self.reach)?;
             let (line, text) = source.take(split.end, split.lines);
-            if split.is_blank() || split.cells.iter().map(|cell| cell.trim()).eq(&self.cells) {
+            if split.is_blank() {
+                if let Some(cause) = self.doubt_about_quotes(&split) {
+                    source.warnings.add(line, cause);
+                }
                 continue;
             }
-            split.fault = split
-                .fault
-                .or_else(|| self.misfit(&split.cells, any_unnamed));
-            if split.lines > 1
-                && let Some(fault) = &mut split.fault
-            {
-                *fault += &format!(" (quotes join lines {line} to {})", source.line - 1);
+            if split.cells.iter().map(|cell| cell.trim()).eq(&header.cells) {
+                source.warnings.add(line, warning::REPEATED_HEADER);
+                continue;
             }
-            let mut header = self.cells.iter();
-            split
-                .cells
-                .retain(|_| header.next().is_some_and(|name| !name.is_empty()));
+
+            split.fault = split.fault.or_else(|| header.misfit(&split.cells));
+            match &mut split.fault {
+                Some(fault) if split.lines > 1 => {
+                    *fault += &format!(" (quotes join lines {line} to {})", source.line - 1);
+                }
+                Some(_) => {}
+                None => self.check(&split, |cause| source.warnings.add(line, cause)),
+            }
+
+            // An export writes CR as base64, so an editor has converted these line ends.
+            if self.is_export
+                && split.cells.iter().any(|cell| cell.contains('\r'))
+                && split.fault.is_none()
+            {
+                source.warnings.add(line, warning::LINE_ENDS);
+                for cell in &mut split.cells {
+                    *cell = cell.replace("\r\n", "\n").replace('\r', "\n");
+                }
+            }
             return Ok(Some(Cells { line, text, split }));
         }
         Ok(None)
     }
 
-    /// Returns the cause if the cells do not fit the columns. `any_unnamed` allows content in
-    /// a column without a name, before the last named one.
-    fn misfit(&self, cells: &[String], any_unnamed: bool) -> Option<String> {
-        let width = self
-            .cells
-            .iter()
-            .rposition(|name| !name.is_empty())
-            .map_or(0, |last| last + 1);
-        let count = cells.len();
-        if count < width {
-            return Some(format!(
-                "too few cells: the row has {count}, the header {width}; add the rest"
-            ));
+    /// Warns of each way in which a row that fits the header may be misread.
+    fn check(&self, split: &Split, mut warn: impl FnMut(&'static str)) {
+        if let Some(cause) = self.doubt_about_quotes(split) {
+            warn(cause);
         }
 
-        // Even an empty surplus cell counts: an unquoted delimiter may have shifted the others.
-        if count > self.cells.len() || cells[width..].iter().any(|cell| !cell.trim().is_empty()) {
-            return Some(format!(
-                "too many cells: the row has {count}, the header {width}; \
-                 quote cells that contain {:?}",
-                self.dialect.delimiter
-            ));
+        let cells = &split.cells;
+        let mut unnamed = self
+            .header
+            .unnamed()
+            .filter(|&column| !cells[column].trim().is_empty());
+        match &self.layout {
+            Layout::Own(_) => {
+                if unnamed.next().is_some() {
+                    warn(warning::UNNAMED_LEFT_OUT);
+                }
+                if !self.is_export && cells.iter().any(|text| cell::is_escaped(text)) {
+                    warn(warning::UNESCAPED);
+                }
+            }
+            Layout::Named(columns) => {
+                if unnamed.any(|column| columns.is_in_object(column)) {
+                    warn(warning::UNNAMED_KEPT);
+                }
+                if columns
+                    .keys()
+                    .any(|column| columns::is_spaced(&cells[column]))
+                {
+                    warn(warning::KEY_TRIMMED);
+                }
+
+                let first = cells[0].trim().trim_end_matches(':');
+                if TOTALS.iter().any(|total| first.eq_ignore_ascii_case(total)) {
+                    warn(warning::TOTAL);
+                }
+            }
+        }
+    }
+
+    fn doubt_about_quotes(&self, split: &Split) -> Option<&'static str> {
+        if self.is_export || !split.has_quotes {
+            return None;
         }
 
-        let lost = |(name, cell): (&String, &String)| name.is_empty() && !cell.trim().is_empty();
-        let column = self
-            .cells
-            .iter()
-            .zip(cells)
-            .position(lost)
-            .filter(|_| !any_unnamed)?;
-        Some(format!(
-            "column {} has content but no name; name it in the header",
-            column + 1
-        ))
+        // Two stray quotes leave a row of the right width only if they enclose the delimiters of
+        // whole rows.
+        let delimiter = self.header.dialect.delimiter;
+        let could_be_rows = |cell: &String| {
+            cell.contains(['\n', '\r'])
+                && cell.split(delimiter).count() >= self.header.columns.len()
+        };
+        if split.lines > 1 && split.cells.iter().any(could_be_rows) {
+            return Some(warning::JOINED);
+        }
+
+        // Spreadsheets quote tab-separated text, and databases do not.
+        (delimiter == '\t' && !self.header.has_quotes).then_some(warning::UNQUOTED)
     }
 }
 
@@ -300,7 +311,7 @@ fn declared_delimiter(line: &str) -> Option<char> {
 
 impl Field for String {
     fn as_key(&self) -> Option<String> {
-        Some(self.clone())
+        Some(self.trim().to_owned())
     }
 
     fn as_value(&self) -> Result<Value, String> {

@@ -8,7 +8,7 @@ use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use crate::Error;
 
 const SAMPLE_BYTES: u64 = 1024;
-const CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The input, as chunks of UTF-8.
 pub(crate) struct Decoder<R> {

@@ -10,7 +10,20 @@ use crate::{
     columns::{self, Columns, Field},
     own_json,
     source::Source,
+    warning,
 };
+
+/// The fields in which the Extended JSON of MongoDB wraps a string or a number.
+const WRAPPERS: [&str; 8] = [
+    "$oid",
+    "$uuid",
+    "$date",
+    "$date.$numberLong",
+    "$numberInt",
+    "$numberLong",
+    "$numberDouble",
+    "$numberDecimal",
+];
 
 /// Returns whether a first line is JSON. A title such as `[Draft]` is not.
 pub(crate) fn resembles(line: &str) -> bool {
@@ -36,7 +49,7 @@ pub(crate) fn check_first(line: &str, options: &Options) -> Result<(), String> {
             "the file is not JSON Lines; write one object a line, or pass --format csv".into(),
         );
     }
-    match (serde_json::from_str::<Object>(line), &options.key) {
+    match (Object::parse(line, options), &options.key) {
         (Err(error), _) if error.is_eof() && line.ends_with(['{', '[', ',']) => Err(
             "the file is pretty-printed JSON, not JSON Lines; convert it with `jq -c .`, or an \
              array with `jq -c '.[]'`"
@@ -60,7 +73,16 @@ pub(crate) fn next<R: Read>(
     let (text, fault) = source.text(&line);
     let record = fault.map_or_else(|| record(&text, options), Err);
     let (line, text) = source.take(line.end, 1);
+
+    if options.key.is_some() && record.as_ref().is_ok_and(has_spaced_key) {
+        source.warnings.add(line, warning::KEY_SPACED);
+    }
     Ok(Some(Row { line, text, record }))
+}
+
+fn has_spaced_key(record: &Record) -> bool {
+    let mut keys = [&record.key].into_iter().chain(&record.sort);
+    keys.any(|key| str::from_utf8(key).is_ok_and(columns::is_spaced))
 }
 
 fn record(text: &str, options: &Options) -> Result<Record, String> {
@@ -70,7 +92,7 @@ fn record(text: &str, options: &Options) -> Result<Record, String> {
     let Some(key) = &options.key else {
         return own_json::record(text);
     };
-    let Object { names, fields } = serde_json::from_str(text).map_err(describe)?;
+    let Object { names, fields } = Object::parse(text, options).map_err(describe)?;
     columns::check_distinct(&names)?;
     Columns::new(&names, key, options)?.record(&names, &fields)
 }
@@ -92,6 +114,36 @@ pub(crate) fn describe(error: serde_json::Error) -> String {
 struct Object<'a> {
     names: Vec<String>,
     fields: Vec<&'a RawValue>,
+}
+
+impl<'a> Object<'a> {
+    /// Parses a row. Each nested field that the options name is added under its path.
+    fn parse(text: &'a str, options: &Options) -> serde_json::Result<Self> {
+        let mut object: Self = serde_json::from_str(text)?;
+        for path in [&options.key, &options.sort, &options.value]
+            .into_iter()
+            .flatten()
+        {
+            if columns::find(&object.names, path).is_none()
+                && let Some(field) = object.get(path)
+            {
+                object.names.push(path.clone());
+                object.fields.push(field);
+            }
+        }
+        Ok(object)
+    }
+
+    /// Returns the field at a path such as `user.id`. A name that has the dots comes first.
+    fn get(&self, path: &str) -> Option<&'a RawValue> {
+        let field = |name| columns::find(&self.names, name).map(|place| self.fields[place]);
+        field(path).or_else(|| {
+            let (outer, inner) = path.split_once('.')?;
+            let object: Self = serde_json::from_str(field(outer)?.get()).ok()?;
+            columns::check_distinct(&object.names).ok()?;
+            object.get(inner)
+        })
+    }
 }
 
 impl<'de> Deserialize<'de> for Object<'de> {
@@ -116,12 +168,21 @@ impl<'de> Visitor<'de> for Object<'de> {
     }
 }
 
+/// Returns the text of a string or a number.
+fn scalar(field: &RawValue) -> Option<String> {
+    match field.get().as_bytes() {
+        [b'-' | b'0'..=b'9', ..] => Some(field.get().to_owned()),
+        _ => serde_json::from_str(field.get()).ok(),
+    }
+}
+
 impl Field for &RawValue {
     fn as_key(&self) -> Option<String> {
-        match self.get().as_bytes() {
-            [b'-' | b'0'..=b'9', ..] => Some(self.get().to_owned()),
-            _ => serde_json::from_str(self.get()).ok(),
-        }
+        scalar(self).or_else(|| {
+            let object: Object = serde_json::from_str(self.get()).ok()?;
+            let wrapped = WRAPPERS.iter().find_map(|path| scalar(object.get(path)?));
+            wrapped.filter(|_| object.names.len() == 1)
+        })
     }
 
     fn as_value(&self) -> Result<Value, String> {

@@ -5,6 +5,7 @@ mod columns;
 mod csv;
 mod decoder;
 mod error;
+mod header;
 mod json;
 mod options;
 mod own_csv;
@@ -13,12 +14,14 @@ mod reader;
 mod record;
 mod source;
 mod split;
+mod warning;
 mod writer;
 
 pub use error::Error;
 pub use options::{Format, Options};
 pub use reader::Reader;
 pub use record::{Expiry, Record, Row, Value};
+pub use warning::Warning;
 pub use writer::Writer;
 
 /// The byte-order mark, by which a spreadsheet recognises UTF-8.

@@ -27,4 +27,12 @@ pub struct Options {
     pub encoding: Option<String>,
     /// The ASCII delimiter of CSV; detected from the header if `None`.
     pub delimiter: Option<u8>,
+    /// The names of the columns of CSV that has no header; empty if it has one.
+    pub columns: Vec<String>,
+    /// Whether quotes in CSV are plain text, so that each line is a row.
+    pub no_quotes: bool,
+    /// The most bytes that a quoted cell may have after its first line. A line of CSV may then have
+    /// twice as many and 1 MiB. More end reading, which bounds the memory that an unclosed quote
+    /// takes. If `None`, only the limit of a row applies.
+    pub quoted_bytes_max: Option<usize>,
 }

@@ -12,26 +12,33 @@ use crate::{
     split::Split,
 };
 
-pub(crate) const HEADER: &str = "key,sort,value,content_type,expires,sibling";
+pub(crate) const HEADER: [&str; 6] = ["key", "sort", "value", "content_type", "expires", "sibling"];
 /// The start of the year 10000, which RFC 3339 cannot spell.
 const END_OF_DATES_MS: u64 = 253_402_300_800_000;
 
-pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) -> io::Result<()> {
+pub(crate) fn write(
+    out: &mut impl Write,
+    record: &Record,
+    values: &[&Value],
+    delimiter: char,
+) -> io::Result<()> {
     let optional = |bytes: Option<&[u8]>| {
         bytes
-            .map(|bytes| escape(bytes).into_owned())
+            .map(|bytes| escape(bytes, delimiter).into_owned())
             .unwrap_or_default()
     };
-    let key = escape(&record.key);
+    let key = escape(&record.key, delimiter);
     let sort = optional(record.sort.as_deref());
     for (sibling, value) in (1u64..).zip(values) {
         let content = if value.bytes.is_empty() {
             "".into()
         } else {
-            escape(&value.bytes)
+            escape(&value.bytes, delimiter)
         };
         let content_type = optional(value.content_type.as_deref().map(str::as_bytes));
-        write!(out, "{key},{sort},{content},{content_type},")?;
+        for cell in [&*key, &sort, &content, &content_type] {
+            write!(out, "{cell}{delimiter}")?;
+        }
         match value.expiry {
             Expiry::At(ms @ ..END_OF_DATES_MS) => {
                 let time = UNIX_EPOCH + Duration::from_millis(ms);
@@ -40,7 +47,7 @@ pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) ->
             Expiry::At(ms) => write!(out, "'{ms}ms")?,
             Expiry::Never | Expiry::Unstated => {}
         }
-        write!(out, ",{sibling}\r\n")?;
+        write!(out, "{delimiter}{sibling}\r\n")?;
     }
     Ok(())
 }
@@ -58,11 +65,9 @@ pub(crate) struct OwnColumns {
 impl OwnColumns {
     /// Returns `None` if a required column is missing, or one is unknown.
     pub(crate) fn new(names: &[String]) -> Option<Self> {
-        let known = HEADER
-            .split(',')
-            .filter_map(|name| find(names, name))
-            .count();
-        (known == names.len()).then_some(Self {
+        let known = HEADER.iter().filter_map(|name| find(names, name)).count();
+        let named = names.iter().filter(|name| !name.is_empty()).count();
+        (known == named).then_some(Self {
             key: find(names, "key")?,
             sort: find(names, "sort"),
             value: find(names, "value")?,
@@ -70,6 +75,10 @@ impl OwnColumns {
             expires: find(names, "expires"),
             sibling: find(names, "sibling"),
         })
+    }
+
+    pub(crate) fn has_siblings(&self) -> bool {
+        self.sibling.is_some()
     }
 
     /// Returns whether a row belongs to the record that `first` begins.

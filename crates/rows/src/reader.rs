@@ -4,7 +4,9 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use crate::{Error, Format, Options, Row, csv::Table, decoder::Decoder, json, source::Source};
+use crate::{
+    Error, Format, Options, Row, Warning, csv::Table, decoder::Decoder, json, source::Source,
+};
 
 /// An iterator over the rows of a file or pipe. It buffers the input, and ends after an error.
 pub struct Reader<R> {
@@ -29,7 +31,7 @@ impl<R: Read> Reader<R> {
         let mut table = None;
         if let Some(line) = source.peek_filled()? {
             let (first, _) = source.text(&line);
-            if options.format.is_none() && !json::resembles(&first) {
+            if options.format.is_none() && (needs_csv(options) || !json::resembles(&first)) {
                 format = Format::Csv;
             }
             match format {
@@ -67,6 +69,11 @@ impl<R> Reader<R> {
     pub fn skipped_lines(&self) -> u64 {
         self.table.as_ref().map_or(0, |table| table.skipped_lines)
     }
+
+    /// Returns the warnings about the rows so far, one for each cause.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.source.warnings.0
+    }
 }
 
 impl<R: Read> Iterator for Reader<R> {
@@ -85,12 +92,19 @@ impl<R: Read> Iterator for Reader<R> {
     }
 }
 
+fn needs_csv(options: &Options) -> bool {
+    options.no_quotes || !options.columns.is_empty()
+}
+
 fn check(options: &Options) -> Result<(), &'static str> {
     if options.key.is_none() && (options.sort.is_some() || options.value.is_some()) {
         return Err("--sort and --value need the key's column too; pass --key COLUMN");
     }
     if matches!(options.delimiter, Some(b'"' | b'\r' | b'\n' | 0x80..)) {
         return Err("--delimiter must be an ASCII character other than a quote or a line end");
+    }
+    if options.format == Some(Format::JsonLines) && needs_csv(options) {
+        return Err("--columns and --no-quotes apply only to CSV; leave them out, or --format");
     }
     Ok(())
 }

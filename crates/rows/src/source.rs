@@ -5,7 +5,11 @@ use std::{borrow::Cow, io::Read, ops::Range};
 use bytes::{Bytes, BytesMut};
 use encoding_rs::UTF_8;
 
-use crate::{BOM, Error, decoder::Decoder};
+use crate::{
+    BOM, Error,
+    decoder::{CHUNK_BYTES, Decoder},
+    warning::Warnings,
+};
 
 pub(crate) const MAX_ROW_BYTES: usize = 256 << 20;
 const CTRL_Z: u8 = 0x1A;
@@ -17,6 +21,8 @@ pub(crate) struct Source<R> {
     more: bool,
     /// The number of the first line in the buffer.
     pub(crate) line: u64,
+    pub(crate) line_bytes_max: usize,
+    pub(crate) warnings: Warnings,
 }
 
 /// The place of a line in the buffer.
@@ -33,6 +39,8 @@ impl<R: Read> Source<R> {
             buffer: BytesMut::new(),
             more: true,
             line: 1,
+            line_bytes_max: MAX_ROW_BYTES,
+            warnings: Warnings::default(),
         }
     }
 
@@ -46,10 +54,14 @@ impl<R: Read> Source<R> {
                 .position(|b| matches!(b, b'\n' | b'\r'))
                 .unwrap_or(rest.len());
             if at > MAX_ROW_BYTES {
-                return Err(too_long(self.line));
+                return Err(too_long(self.line, MAX_ROW_BYTES));
             }
 
             let end = match self.buffer[at..] {
+                [] if self.more && at - start > CHUNK_BYTES => {
+                    at = self.find_long_line_end(start)?;
+                    continue;
+                }
                 [] | [b'\r'] if self.more => {
                     self.more = self.decoder.fill(&mut self.buffer)?;
                     continue;
@@ -73,6 +85,26 @@ impl<R: Read> Source<R> {
         }
     }
 
+    fn find_long_line_end(&mut self, start: usize) -> Result<usize, Error> {
+        let line = self.line;
+        let limit = self.line_bytes_max;
+        let mut room = 0..limit;
+        self.search(start, |byte| match byte {
+            b'\n' | b'\r' => Ok(true),
+            _ if room.next().is_some() => Ok(false),
+            _ => Err(too_long(line, limit)),
+        })
+    }
+
+    /// Returns whether a line begins at `start`, and ends before the offset `limit`.
+    pub(crate) fn has_line_within(&mut self, start: usize, limit: usize) -> Result<bool, Error> {
+        let mut room = start..limit;
+        let end = self.search(start, |byte| {
+            Ok(matches!(byte, b'\n' | b'\r') || room.next().is_none())
+        })?;
+        Ok(start < self.buffer.len() && end < limit)
+    }
+
     /// Returns the text of a line without its end, and the cause if it is not properly encoded.
     pub(crate) fn text(&self, line: &Line) -> (Cow<'_, str>, Option<String>) {
         let bytes = &self.buffer[line.content.clone()];
@@ -92,6 +124,55 @@ impl<R: Read> Source<R> {
         };
         let cause = format!("the row is not valid {}; {remedy}", encoding.name());
         (String::from_utf8_lossy(bytes), Some(cause))
+    }
+
+    /// Returns the characters that end a line.
+    pub(crate) fn line_end(&self, line: &Line) -> &'static str {
+        match self.buffer[line.content.end..line.end] {
+            [b'\r', b'\n'] => "\r\n",
+            [b'\r'] => "\r",
+            _ => "\n",
+        }
+    }
+
+    /// Returns the offset of the first byte from `start` on that `is_found` accepts, or that of the
+    /// end of the input. After an error, the source lacks what was searched.
+    pub(crate) fn search(
+        &mut self,
+        start: usize,
+        mut is_found: impl FnMut(u8) -> Result<bool, Error>,
+    ) -> Result<usize, Error> {
+        // A buffer that doubles would take up to three times the memory of these chunks.
+        let mut chunks = Vec::new();
+        let mut at = start;
+        'search: loop {
+            let bytes = chunks
+                .last()
+                .map_or(&self.buffer[start..], BytesMut::as_ref);
+            for &byte in bytes {
+                if is_found(byte)? {
+                    break 'search;
+                }
+                at += 1;
+            }
+            if !self.more {
+                break;
+            }
+
+            let mut chunk = BytesMut::new();
+            self.more = self.decoder.fill(&mut chunk)?;
+            chunks.push(chunk);
+        }
+
+        if !chunks.is_empty() {
+            // With room for the rest of the line.
+            let length: usize = chunks.iter().map(BytesMut::len).sum();
+            self.buffer.reserve(length + CHUNK_BYTES);
+        }
+        for chunk in chunks {
+            self.buffer.extend_from_slice(&chunk);
+        }
+        Ok(at)
     }
 
     /// Removes whole lines from the front. Returns the number of the first, and their text.
@@ -114,9 +195,8 @@ impl<R: Read> Source<R> {
     }
 }
 
-pub(crate) fn too_long(line: u64) -> Error {
-    Error::at(
-        line,
-        "the row is longer than 256 MiB; look for a quote that is not closed",
-    )
+pub(crate) fn too_long(line: u64, limit: usize) -> Error {
+    let mib = limit >> 20;
+    let cause = format!("the row is longer than {mib} MiB; look for a quote that is not closed");
+    Error::at(line, cause)
 }

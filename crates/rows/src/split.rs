@@ -4,7 +4,7 @@
 
 use std::{io::Read, mem};
 
-use crate::{Error, source::Source};
+use crate::{Error, Options, source::Source};
 
 const MAX_CELLS: usize = 65_536;
 
@@ -13,6 +13,27 @@ pub(crate) struct Dialect {
     pub(crate) delimiter: char,
     /// Whether the spaces after a delimiter are layout, not content.
     pub(crate) spaced: bool,
+    /// Whether a quote at the start of a cell encloses it.
+    quotes: bool,
+}
+
+impl Dialect {
+    pub(crate) fn new(delimiter: char, options: &Options) -> Self {
+        Self {
+            delimiter,
+            spaced: false,
+            quotes: !options.no_quotes,
+        }
+    }
+}
+
+/// How far a quote is followed beyond its line.
+#[derive(Clone, Copy)]
+pub(crate) enum Reach {
+    /// The row ends with a fault after so many lines.
+    Lines(u64),
+    /// Reading fails after so many bytes of one cell.
+    Bytes(usize),
 }
 
 /// The cells of one row.
@@ -24,32 +45,49 @@ pub(crate) struct Split {
     /// The offset after the row.
     pub(crate) end: usize,
     pub(crate) lines: u64,
+    pub(crate) has_quotes: bool,
     /// The beginning of a quoted cell that goes on in the next line.
     open: Option<String>,
 }
 
 impl Split {
-    /// Splits the first row of the source, and leaves it there. It has no cells at the end.
+    /// Splits the row at an offset of the source, and leaves it there. It has no cells at the end.
     pub(crate) fn peek<R: Read>(
         source: &mut Source<R>,
+        start: usize,
         dialect: Dialect,
-        max_lines: u64,
+        reach: Reach,
     ) -> Result<Self, Error> {
-        let mut split = Self::default();
-        while split.lines < max_lines
-            && let Some(line) = source.peek(split.end)?
-        {
+        let mut split = Self {
+            end: start,
+            ..Self::default()
+        };
+        let mut cell_end = start;
+        while let Some(line) = source.peek(split.end)? {
             let (text, fault) = source.text(&line);
             split.fault = split.fault.or(fault);
             split.end = line.end;
             split.lines += 1;
             split.push_line(&text, dialect);
-            if split.open.is_none() {
+
+            let Some(cell) = &mut split.open else {
                 return Ok(split);
+            };
+            cell.push_str(source.line_end(&line));
+            match reach {
+                Reach::Lines(limit) if split.lines >= limit => break,
+                Reach::Bytes(limit) if cell_end < line.end => {
+                    let opened_in = source.line + split.lines - 1;
+                    // The last line of the input may gain a line end.
+                    cell_end = find_cell_end(source, line.end, limit, opened_in)? + 1;
+                    cell.reserve(cell_end - line.end);
+                }
+                _ => {}
             }
         }
+
         if let Some(cell) = split.open.take() {
-            split.fail("opens a quote that is not closed; close or remove it");
+            split.fail("opens a quote that is not closed; close it, or pass --no-quotes");
             split.cells.push(cell);
         }
         Ok(split)
@@ -63,10 +101,12 @@ impl Split {
         let is_space = |c| c == ' ' && c != dialect.delimiter;
         loop {
             let unspaced = rest.trim_start_matches(is_space);
-            if self.open.is_none()
+            if dialect.quotes
+                && self.open.is_none()
                 && let Some(inner) = unspaced.strip_prefix('"')
             {
                 self.open = Some(String::new());
+                self.has_quotes = true;
                 rest = inner;
             }
 
@@ -84,7 +124,7 @@ impl Split {
             let next = rest.split_once(dialect.delimiter);
             let bare = next.map_or(rest, |(bare, _)| bare);
             if quoted.is_some() && !bare.is_empty() {
-                self.fail("has a stray quote; write a quote inside a quoted cell twice");
+                self.fail("has a stray quote; write it twice, or pass --no-quotes");
             }
             if self.cells.len() < MAX_CELLS {
                 self.cells.push(quoted.unwrap_or_else(|| bare.to_owned()));
@@ -114,6 +154,34 @@ impl Split {
     }
 }
 
+/// Returns the offset after the quote that closes a cell, or that of the end of the input.
+fn find_cell_end<R: Read>(
+    source: &mut Source<R>,
+    start: usize,
+    limit: usize,
+    opened_in: u64,
+) -> Result<usize, Error> {
+    let mut length = 0;
+    let mut is_after_quote = false;
+    source.search(start, |byte| {
+        if byte == b'"' {
+            is_after_quote = !is_after_quote;
+        } else if is_after_quote {
+            return Ok(true);
+        }
+
+        // A doubled quote is one byte of the cell.
+        length += usize::from(!is_after_quote);
+        if length > limit {
+            let cause = format!(
+                "a quote is not closed within {limit} bytes; close it, or pass --no-quotes"
+            );
+            return Err(Error::at(opened_in, cause));
+        }
+        Ok(false)
+    })
+}
+
 /// Appends quoted text to a cell. Returns what follows the closing quote, if the line has one.
 fn read_quoted<'a>(mut rest: &'a str, cell: &mut String) -> Option<&'a str> {
     while let Some((text, after)) = rest.split_once('"') {
@@ -125,6 +193,5 @@ fn read_quoted<'a>(mut rest: &'a str, cell: &mut String) -> Option<&'a str> {
         rest = after;
     }
     cell.push_str(rest);
-    cell.push('\n');
     None
 }

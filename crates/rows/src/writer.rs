@@ -8,17 +8,28 @@ use crate::{BOM, Format, Record, own_csv, own_json};
 #[derive(Debug)]
 pub struct Writer<W: Write> {
     out: BufWriter<W>,
-    format: Format,
+    /// `None` for JSON Lines.
+    delimiter: Option<char>,
 }
 
 impl<W: Write> Writer<W> {
     /// Begins a file: CSV with a byte-order mark and the header. Fails if the output does.
     pub fn new(out: W, format: Format) -> io::Result<Self> {
+        Self::begin(out, (format == Format::Csv).then_some(','))
+    }
+
+    /// Begins a file of CSV with tabs in place of commas. Fails if the output does.
+    pub fn tab_separated(out: W) -> io::Result<Self> {
+        Self::begin(out, Some('\t'))
+    }
+
+    fn begin(out: W, delimiter: Option<char>) -> io::Result<Self> {
         let mut out = BufWriter::with_capacity(64 << 10, out);
-        if format == Format::Csv {
-            write!(out, "{BOM}{}\r\n", own_csv::HEADER)?;
+        if let Some(delimiter) = delimiter {
+            let header = own_csv::HEADER.join(&delimiter.to_string());
+            write!(out, "{BOM}{header}\r\n")?;
         }
-        Ok(Self { out, format })
+        Ok(Self { out, delimiter })
     }
 
     /// Writes a record, or nothing if it has no values. Fails if the output does.
@@ -27,10 +38,10 @@ impl<W: Write> Writer<W> {
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
         let mut values: Vec<_> = record.values.iter().collect();
         values.sort_unstable();
-        match self.format {
+        match self.delimiter {
             _ if values.is_empty() => Ok(()),
-            Format::JsonLines => own_json::write(&mut self.out, record, &values),
-            Format::Csv => own_csv::write(&mut self.out, record, &values),
+            None => own_json::write(&mut self.out, record, &values),
+            Some(delimiter) => own_csv::write(&mut self.out, record, &values, delimiter),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The formats of an export.
 
-use dynamokv_rows::{Expiry, Format, Options, Record, Value};
+use dynamokv_rows::{Expiry, Format, Options, Record, Value, Writer};
 
 use crate::{assert_begin, records, shown, write};
 
@@ -68,4 +68,17 @@ fn reading_goes_on_after_a_bad_row() {
         "c=x",
     ];
     assert_begin(&shown(json, &Options::default()), &causes);
+}
+
+#[test]
+fn tab_separated_text_has_no_formula_after_a_comma() {
+    let all = records(br#"{"key":"k","value":"a,="}"#, &Options::default());
+    let mut writer = Writer::tab_separated(Vec::new()).unwrap();
+    writer.write(&all[0]).unwrap();
+    assert!(
+        writer
+            .finish()
+            .unwrap()
+            .ends_with(b"\nk\t\tbase64:YSw9\t\t\t1\r\n")
+    );
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod exports;
+mod programs;
 mod properties;
 mod saved;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use dynamokv_rows::{Expiry, Format, Options, Record, Value};
+use dynamokv_rows::{Expiry, Format, Options, Reader, Record, Value, Writer};
 use proptest::{collection::vec, option, prelude::*, sample::select, test_runner::RngSeed};
 
 use crate::{keyed, read, records, utf16, write};
@@ -87,10 +87,27 @@ proptest! {
     #[test]
     fn an_export_returns_every_byte(mut all in vec(record(), 0..4)) {
         let files = [Format::JsonLines, Format::Csv].map(|format| write(&all, format));
+        let mut tabs = Writer::tab_separated(Vec::new()).unwrap();
+        all.iter().for_each(|record| tabs.write(record).unwrap());
+
         all.iter_mut().for_each(|record| record.values.sort());
-        for file in files {
+        for file in files.into_iter().chain([tabs.finish().unwrap()]) {
             prop_assert_eq!(&records(&file, &Options::default()), &all);
         }
+    }
+
+    #[test]
+    fn no_line_is_joined_or_dropped_without_a_word(
+        rows in vec(vec(select(&["a", "a", "a", "\"a", "a\"", "\"", "id"][..]), 2), 1..6),
+        delimiter in select(&[",", "\t"][..]),
+    ) {
+        let lines: Vec<_> = rows.iter().map(|row| row.join(delimiter)).collect();
+        let file = format!("id{delimiter}a\n{}", lines.join("\n"));
+        let mut reader = Reader::new(file.as_bytes(), &keyed("id")).unwrap();
+
+        let read: Result<Vec<_>, _> = reader.by_ref().map(|row| row.unwrap().record).collect();
+        let is_short = read.is_ok_and(|records| records.len() < rows.len());
+        prop_assert!(!is_short || !reader.warnings().is_empty());
     }
 
     #[test]
@@ -107,6 +124,10 @@ proptest! {
             }
             for options in [Options::default(), keyed("key")] {
                 prop_assert_eq!(read(Trickle(&file), &options), read(&file[..], &options));
+
+                let mut bounded = options.clone();
+                bounded.quoted_bytes_max = Some(1 << 20);
+                prop_assert_eq!(read(Trickle(&file), &bounded), read(&file[..], &options));
             }
         }
     }
