@@ -34,6 +34,15 @@ impl Content {
         }
     }
 
+    /// Like [`on_one_line`](Self::on_one_line), but cut after so many characters.
+    pub(crate) fn abridged(&self, characters: usize) -> String {
+        let mut line = self.on_one_line();
+        if let Some((end, _)) = line.char_indices().nth(characters) {
+            line.replace_range(end.., "...");
+        }
+        line
+    }
+
     /// Returns one line from which `--encoded` restores the bytes.
     pub(crate) fn as_key(&self) -> String {
         match self {

@@ -45,7 +45,7 @@ pub(crate) struct ExportArgs {
     /// The file to write; it appears when it is complete [default: standard output]
     #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(text_file))]
     pub(crate) to: Option<PathBuf>,
-    /// Format of the file [default: csv if its name ends so, else jsonl]
+    /// Format of the file [default: csv for FILE.csv, the same with tabs for FILE.tsv, else jsonl]
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
     /// Greatest rate at which the nodes scan one copy of the data; 0 means no limit
@@ -57,12 +57,27 @@ pub(crate) struct ExportArgs {
 
 impl ExportArgs {
     pub(crate) fn format(&self) -> Format {
-        let ending = self.to.as_deref().and_then(Path::extension);
         match self.format {
             Some(format) => format.into(),
-            None if ending.is_some_and(|ending| ending.eq_ignore_ascii_case("csv")) => Format::Csv,
+            None if self.has_ending(&["csv"]) => Format::Csv,
             None => Format::JsonLines,
         }
+    }
+
+    /// Returns whether the file's name decides for tabs, in place of [`format`](Self::format).
+    pub(crate) fn is_tab_separated(&self) -> bool {
+        self.format.is_none() && self.has_ending(&["tsv", "tab"])
+    }
+
+    /// Returns whether the file's name promises a compression or a format that no export has.
+    pub(crate) fn has_misleading_name(&self) -> bool {
+        self.has_ending(&["gz", "tgz", "bz2", "xz", "zst", "lz4", "zip", "7z", "tar"])
+            || self.has_ending(&["parquet", "avro", "xml", "yaml", "yml", "sql", "rdb"])
+    }
+
+    fn has_ending(&self, endings: &[&str]) -> bool {
+        let ending = self.to.as_deref().and_then(Path::extension);
+        ending.is_some_and(|ending| endings.iter().any(|it| ending.eq_ignore_ascii_case(it)))
     }
 }
 
@@ -88,7 +103,8 @@ pub(crate) struct ImportArgs {
         value_parser = PathBufValueParser::new().try_map(source)
     )]
     pub(crate) source: ImportSource,
-    /// The column or field that has the key; the rest of a row becomes a JSON object
+    /// The column or field that has the key, such as `id` or `user.id`; the rest of a row becomes a
+    /// JSON object
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
     /// The column that has the sort key; each row is then an item
@@ -109,6 +125,15 @@ pub(crate) struct ImportArgs {
     /// The character between cells, or `tab` [default: found from the header]
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
     delimiter: Option<u8>,
+    /// The names of all columns, for CSV that has no header
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    columns: Vec<String>,
+    /// Read quotes as plain text, as databases write tab-separated files; each line is a row
+    #[arg(long)]
+    no_quotes: bool,
+    /// Read the whole file, show its first records and the counts, and write nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// The file for rows or keys that are not imported [default: FILE.rejected.csv or .jsonl]
     #[arg(long, value_name = "FILE")]
     pub(crate) rejects: Option<PathBuf>,
@@ -126,6 +151,8 @@ impl ImportArgs {
         options.sort = self.sort.clone();
         options.value = self.value.clone();
         options.encoding = self.encoding.clone();
+        options.columns = self.columns.clone();
+        options.no_quotes = self.no_quotes;
         options
     }
 
@@ -136,6 +163,9 @@ impl ImportArgs {
             ("format", self.format.is_some()),
             ("encoding", self.encoding.is_some()),
             ("delimiter", self.delimiter.is_some()),
+            ("columns", !self.columns.is_empty()),
+            ("no-quotes", self.no_quotes),
+            ("dry-run", self.dry_run),
         ];
         options
             .into_iter()

@@ -1,16 +1,17 @@
 //! Writes the keys of a keyspace to a file or a pipe.
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::ring::Token;
-use dynamokv_rows::{Expiry, Record, Value, Writer};
+use dynamokv_rows::{Expiry, Format, Record, Value, Writer};
 use dynamokv_rpc::pb;
 use tokio::sync::mpsc;
 
+use super::console::stop_signal;
 use super::{late_keys, printed};
 use crate::args::ExportArgs;
 use crate::bulk::{Nodes, Pace, Pages, Progress, check_empty_keyspace};
@@ -18,30 +19,59 @@ use crate::error::{Error, Result};
 use crate::output::{Destination, Screen, note};
 use crate::view::Exported;
 
-const BUFFER_BYTES: usize = 64 << 10;
-
 pub(super) async fn export(args: &ExportArgs, screen: &Screen) -> Result<()> {
+    let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
+    let Some(partial) = path.and_then(Partial::beside) else {
+        return export_to(path, None, args, screen).await;
+    };
+
+    // The default action of a signal would leave the partial file.
+    let mut stop = stop_signal()?;
+    tokio::select! {
+        result = export_to(path, Some(partial), args, screen) => result,
+        _ = stop.received() => {
+            let message = "the export was interrupted, and no file was written or replaced";
+            Err(Error::NotDone(message.to_owned()).with_hint("repeat the command"))
+        }
+    }
+}
+
+async fn export_to(
+    path: Option<&Path>,
+    partial: Option<Partial>,
+    args: &ExportArgs,
+    screen: &Screen,
+) -> Result<()> {
     let nodes = Nodes::connect(&args.connect, screen).await?;
 
-    let path = args.to.as_deref().filter(|path| *path != Path::new("-"));
     let name = path.map_or("standard output".to_owned(), |path| {
         path.display().to_string()
     });
-    let partial = path.and_then(Partial::beside);
+    if args.has_misleading_name() {
+        let format = match args.format() {
+            Format::Csv => "CSV",
+            _ => "JSON Lines",
+        };
+        note(&format!(
+            "warning: {name} gets uncompressed {format}, in spite of its name; compress or convert \
+             in a pipe, such as `dynamokv export --format csv | gzip > FILE.csv.gz`"
+        ));
+    }
+
     let out: Box<dyn Write + Send> = match partial.as_ref().map(|partial| &*partial.0).or(path) {
         Some(path) => Box::new(create_private(path).map_err(Error::io(&name))?),
         None => Box::new(io::stdout()),
     };
 
+    let writer = if args.is_tab_separated() {
+        Writer::tab_separated(out)
+    } else {
+        Writer::new(out, args.format())
+    };
+
     // The next page is read while this one is written.
     let (pages, received) = mpsc::channel(1);
-    let format = args.format();
-    let writing = tokio::task::spawn_blocking(move || {
-        write(
-            Writer::new(BufWriter::with_capacity(BUFFER_BYTES, out), format)?,
-            received,
-        )
-    });
+    let writing = tokio::task::spawn_blocking(move || write(writer?, received));
 
     let shows_progress = path.is_some() || Destination::of_output() != Destination::Terminal;
     let progress = shows_progress.then(|| Progress::new("exporting", screen));
@@ -179,6 +209,14 @@ impl Partial {
     fn complete(self, path: &Path) -> io::Result<()> {
         let file = File::open(&self.0)?;
         if let Ok(replaced) = fs::metadata(path) {
+            #[cfg(unix)]
+            {
+                use std::os::unix::fs::{MetadataExt, fchown};
+
+                // The mode refers to these two. Only root may set the owner, a member the group.
+                let _ = fchown(&file, None, Some(replaced.gid()));
+                let _ = fchown(&file, Some(replaced.uid()), None);
+            }
             // Some file systems have no modes, and refuse this.
             let _ = file.set_permissions(replaced.permissions());
         }

@@ -522,6 +522,8 @@ fn examples() -> Vec<(String, String)> {
     examples.extend(both("events", &super::ShownEvents::example()));
     examples.extend(both("backup restore", &super::Restoration::example()));
     examples.extend(both("import redis", &super::ImportedRedis::example()));
+    let [_, previewed] = both("import --dry-run", &super::ImportPreview::example());
+    examples.push(previewed);
     let [listed, _] = both("backup list", &super::BackupList::example());
     examples.push(listed);
     examples.push(("errors, json".to_owned(), json(&error.shape()).unwrap()));

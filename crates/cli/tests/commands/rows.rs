@@ -2,6 +2,10 @@
 
 use std::fs;
 
+use dynamokv_testkit::eventually;
+use serde_json::json;
+use tokio::process::Command;
+
 use crate::program::{Dynamokv, exit, single};
 use crate::support::{TestNode, cluster};
 
@@ -116,4 +120,111 @@ async fn rows_that_the_file_or_the_cluster_refuses_can_be_imported_later() {
         3
     );
     assert_eq!(shell.text(&["get", "2"]).await, "{\"name\":\"Bob\"}\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_warns_as_the_import_does_and_writes_nothing() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("songs.tsv");
+    fs::write(&file, "a\t\"Live\nb\t12\"\na \tx\n\ty\n").unwrap();
+    let import = [
+        "import",
+        file.to_str().unwrap(),
+        "--columns=id,title",
+        "--key=id",
+        "--no-quotes",
+        "-ojson",
+    ];
+
+    let dry = shell.run(&[&import[..], &["--dry-run"]].concat()).await;
+    let shown: serde_json::Value = serde_json::from_slice(&dry.stdout).unwrap();
+    assert_eq!(shown["first"][1]["key"]["text"], "b");
+    assert_eq!(
+        shown["records"],
+        json!({"valid": 3, "expired": 0, "rejected": 1, "duplicates": 1})
+    );
+    assert_eq!(shell.text(&["export"]).await, "");
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+
+    for output in [dry, shell.run(&import).await] {
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(exit(&output), 2);
+        for warning in [
+            "line 3: duplicate key \"a\"",
+            "line 3: the spaces",
+            "line 4: the key",
+        ] {
+            assert!(said.contains(warning), "{said}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unclosed_quote_is_named_in_little_memory() {
+    let node = single().await;
+    let script = r#"{ printf 'id,v\n1,"open\n'; yes '2,"",text' | head -c 300000000; } |
+        (ulimit -d 262144 && exec "$0" import --key id --node "$1")"#;
+    let output = Command::new("sh")
+        .args(["-c", script, env!("CARGO_BIN_EXE_dynamokv"), node.address()])
+        .output()
+        .await
+        .unwrap();
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("line 2: a quote is not closed"), "{said}");
+    assert_eq!(exit(&output), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_fits_the_name_of_its_file_or_warns() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    shell.text(&["put", "cart", "tea"]).await;
+
+    shell.text(&["export", "--to", &path("all.tsv")]).await;
+    assert!(
+        fs::read_to_string(path("all.tsv"))
+            .unwrap()
+            .contains("cart\t\ttea\t")
+    );
+
+    let output = shell.run(&["export", "--to", &path("all.csv.gz")]).await;
+    assert!(String::from_utf8_lossy(&output.stderr).contains("uncompressed JSON Lines"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_export_leaves_only_the_earlier_file() {
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let value = "x".repeat(100_000);
+    let rows: String = (0..50).map(|key| format!("{key},{value}\n")).collect();
+    let imported = shell
+        .run_with_input(&["import", "--columns=key,value"], rows.as_bytes())
+        .await;
+    assert!(imported.status.success(), "{imported:?}");
+
+    let folder = tempfile::tempdir().unwrap();
+    let files = || fs::read_dir(&folder).unwrap().count();
+    let file = folder.path().join("all.csv");
+    fs::write(&file, "earlier").unwrap();
+
+    for signal in ["-INT", "-TERM"] {
+        let export = ["export", "--rate=0.01", "--to", file.to_str().unwrap()];
+        let child = shell.command(&export).spawn().unwrap();
+        eventually("the export has begun", async || files() == 2).await;
+        let pid = child.id().unwrap().to_string();
+        Command::new("kill")
+            .args([signal, &pid])
+            .status()
+            .await
+            .unwrap();
+
+        assert_eq!(exit(&child.wait_with_output().await.unwrap()), 4);
+        assert_eq!(files(), 1);
+        assert_eq!(fs::read_to_string(&file).unwrap(), "earlier");
+    }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dynamokv_redis::database_keyspace;
 use serde_json::json;
 
+use super::KEY_CHARACTERS_SHOWN;
 use super::rejects::Rejects;
 use super::target::{Target, is_database};
 use crate::args::ImportArgs;
@@ -17,9 +18,6 @@ use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::redis::{Connection, Info, Outcome, Reader, Url};
 use crate::view::{ImportedDatabase, ImportedRedis, Tally, counted};
-
-/// A warning has so much of a key, the file of rejects all of it.
-const KEY_CHARACTERS_SHOWN: usize = 200;
 
 pub(super) async fn import(url: &Url, args: &ImportArgs, screen: &Screen) -> Result<()> {
     if let Some(option) = args.option_of_files() {
@@ -235,11 +233,7 @@ fn reject_refused(rejects: &mut Rejects, database: u32, loader: &mut Loader<()>)
 
 fn reject(rejects: &mut Rejects, database: u32, key: &[u8], cause: &str) -> Result<()> {
     let key = Content::of(key);
-    let mut shown = key.on_one_line();
-    if let Some((end, _)) = shown.char_indices().nth(KEY_CHARACTERS_SHOWN) {
-        shown.replace_range(end.., "...");
-    }
-
+    let shown = key.abridged(KEY_CHARACTERS_SHOWN);
     let place = format!("database {database}, key \"{shown}\"");
     let line = json!({"database": database, "key": key, "cause": cause});
     rejects.add(&place, line.to_string().as_bytes(), cause)

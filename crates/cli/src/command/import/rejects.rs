@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+use super::NAMED_MAX;
 use crate::args::ImportArgs;
 use crate::command::export::create_private;
 use crate::error::{Error, Result};
 use crate::output::note;
-
-const CAUSES_SHOWN: u64 = 100;
 
 pub(super) struct Rejects {
     path: PathBuf,
@@ -55,7 +54,7 @@ impl Rejects {
     /// Appends `text` to the file. `place` says in a warning where it comes from.
     pub(super) fn add(&mut self, place: &str, text: &[u8], cause: &str) -> Result<()> {
         self.count += 1;
-        if self.count <= CAUSES_SHOWN {
+        if self.count <= NAMED_MAX {
             note(&format!("warning: {place}: {cause}"));
         }
 
@@ -69,7 +68,9 @@ impl Rejects {
             } else {
                 b"\n"
             };
-            file.write_all(&[&std::mem::take(&mut self.header), text, end].concat())
+            file.write_all(&std::mem::take(&mut self.header))?;
+            file.write_all(text)?;
+            file.write_all(end)
         };
         write().map_err(|error| {
             Error::io(self.path.display())(error).with_hint("name another file with --rejects")

@@ -1,0 +1,51 @@
+//! Shows what an import would make of a file. It needs no cluster, and writes no file.
+
+use std::path::Path;
+
+use dynamokv_rpc::pb::RecordValue;
+
+use super::NAMED_MAX;
+use super::input::Input;
+use crate::args::ImportArgs;
+use crate::bulk::Progress;
+use crate::command::{now_ms, printed};
+use crate::error::{Error, Result};
+use crate::output::{Screen, note};
+use crate::view::ImportPreview;
+
+pub(super) async fn show(path: &Path, args: &ImportArgs, screen: &Screen) -> Result<()> {
+    let mut input = Input::open(path, args).await?;
+    let name = input.name.clone();
+    let past = 1..=now_ms()?;
+    let has_expired = |value: &RecordValue| value.expires_ms.is_some_and(|ms| past.contains(&ms));
+
+    let mut preview = ImportPreview::new(&input.keyspace);
+    let progress = Progress::new("reading", screen);
+    while let Some(rows) = input.next().await {
+        progress.advance(rows.len(), None);
+        for row in rows {
+            match row.record {
+                Ok(record) if record.values.iter().all(has_expired) => preview.records.expired += 1,
+                Ok(record) => preview.add(row.line, &record),
+                Err(cause) => {
+                    preview.records.rejected += 1;
+                    if preview.records.rejected <= NAMED_MAX {
+                        note(&format!("warning: {name}, line {}: {cause}", row.line));
+                    }
+                }
+            }
+        }
+    }
+    drop(progress);
+
+    preview.records.duplicates = input.duplicates.count;
+    printed(screen.show(&preview))?;
+    match (input.failure, preview.records.rejected) {
+        (Some(failure), _) => Err(failure),
+        (None, 0) => Ok(()),
+        (None, rejected) => {
+            let message = format!("{name}: rows that would not be imported: {rejected}");
+            Err(Error::Usage(message).with_hint("correct the lines that the warnings name"))
+        }
+    }
+}

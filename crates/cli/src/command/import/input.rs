@@ -1,0 +1,186 @@
+//! Reads a file or a pipe as records, and warns of what may be misread.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+
+use bytes::Bytes;
+use dynamokv_rows::{Expiry, Format, Reader, Warning};
+use dynamokv_rpc::pb;
+use tokio::sync::mpsc;
+
+use super::ROW_BYTES_MAX;
+use super::duplicates::Duplicates;
+use crate::args::ImportArgs;
+use crate::error::{Error, Result};
+use crate::output::note;
+
+/// Rows that pass from the thread that reads them at once.
+const CHUNK_ROWS: usize = 256;
+const CHUNK_BYTES: usize = 1 << 20;
+
+pub(super) struct Input {
+    /// The name in messages.
+    pub(super) name: String,
+    pub(super) keyspace: String,
+    pub(super) format: Format,
+    /// What must precede the texts of rows to make a file of them.
+    pub(super) header: Bytes,
+    pub(super) duplicates: Duplicates,
+    /// The cause for which the rows have ended before the input has.
+    pub(super) failure: Option<Error>,
+    messages: mpsc::Receiver<Message>,
+}
+
+pub(super) struct Row {
+    pub(super) line: u64,
+    pub(super) text: Bytes,
+    pub(super) record: Result<pb::Record, String>,
+}
+
+enum Message {
+    Rows(Vec<dynamokv_rows::Row>),
+    End {
+        warnings: Vec<Warning>,
+        failure: Option<dynamokv_rows::Error>,
+    },
+}
+
+impl Input {
+    /// Reads up to the first row.
+    pub(super) async fn open(path: &Path, args: &ImportArgs) -> Result<Self> {
+        let (name, stream) = open(path)?;
+        let mut options = args.options();
+        options.quoted_bytes_max = Some(ROW_BYTES_MAX);
+
+        let reader = tokio::task::spawn_blocking(move || Reader::new(stream, &options)).await;
+        let reader = reader.map_err(|error| Error::Failed(error.to_string()))?;
+        let reader = reader.map_err(|error| unreadable(&name, error))?;
+        if reader.skipped_lines() > 0 {
+            note(&format!(
+                "warning: {name}: lines above the header are left out: {}",
+                reader.skipped_lines()
+            ));
+        }
+
+        let (sender, messages) = mpsc::channel(2);
+        let input = Self {
+            name,
+            keyspace: args.keyspace.as_deref().unwrap_or("default").to_owned(),
+            format: reader.format(),
+            header: reader.header(),
+            duplicates: Duplicates::default(),
+            failure: None,
+            messages,
+        };
+        // No blocking task: the program must be able to end while a pipe is silent.
+        std::thread::spawn(move || read(reader, &sender));
+        Ok(input)
+    }
+
+    /// Returns the next rows. After the last, it prints the warnings about the whole input.
+    pub(super) async fn next(&mut self) -> Option<Vec<Row>> {
+        match self.messages.recv().await {
+            Some(Message::Rows(rows)) => {
+                return Some(rows.into_iter().map(|row| self.convert(row)).collect());
+            }
+            Some(Message::End { warnings, failure }) => {
+                for warning in warnings {
+                    note(&format!("warning: {}, {warning}", self.name));
+                }
+                self.duplicates.summarize(&self.name);
+
+                let hint = "the rest of the input is not read; correct it, and repeat the command";
+                self.failure = failure.map(|error| unreadable(&self.name, error).with_hint(hint));
+            }
+            None => self.failure = Some(Error::Failed(format!("{}: reading failed", self.name))),
+        }
+        None
+    }
+
+    fn convert(&mut self, row: dynamokv_rows::Row) -> Row {
+        let record = record_of(&self.keyspace, row.record);
+        if let Ok(record) = &record {
+            self.duplicates.check(&self.name, row.line, record);
+        }
+        Row {
+            line: row.line,
+            text: row.text,
+            record,
+        }
+    }
+}
+
+/// Returns the name of the input in messages, and the input.
+fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>)> {
+    if path != Path::new("-") {
+        let file = File::open(path).map_err(Error::io(path.display()))?;
+        return Ok((path.display().to_string(), Box::new(file)));
+    } else if io::stdin().is_terminal() {
+        return Err(Error::Usage(
+            "name a file, or pipe one into the command".to_owned(),
+        ));
+    }
+    Ok(("standard input".to_owned(), Box::new(io::stdin())))
+}
+
+/// Passes on the rows up to the first error, for as long as they are taken.
+fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()> {
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
+    let failure = loop {
+        let row = match reader.next() {
+            Some(Ok(row)) => row,
+            end => break end.and_then(Result::err),
+        };
+        bytes += row.text.len();
+        chunk.push(row);
+
+        if chunk.len() >= CHUNK_ROWS || bytes >= CHUNK_BYTES {
+            bytes = 0;
+            to.blocking_send(Message::Rows(std::mem::take(&mut chunk)))
+                .ok()?;
+        }
+    };
+
+    let warnings = reader.warnings().to_vec();
+    to.blocking_send(Message::Rows(chunk)).ok()?;
+    to.blocking_send(Message::End { warnings, failure }).ok()
+}
+
+fn record_of(
+    keyspace: &str,
+    row: Result<dynamokv_rows::Record, String>,
+) -> Result<pb::Record, String> {
+    let row = row?;
+    let bytes: usize = row.values.iter().map(|value| value.bytes.len()).sum();
+    if bytes + row.key.len() > ROW_BYTES_MAX {
+        return Err(format!(
+            "key and values have more than {ROW_BYTES_MAX} bytes"
+        ));
+    }
+    let values = row.values.into_iter().map(|value| pb::RecordValue {
+        value: value.bytes,
+        content_type: value.content_type,
+        expires_ms: match value.expiry {
+            Expiry::Never => Some(0),
+            Expiry::At(ms) => Some(ms.max(1)),
+            _ => None,
+        },
+        time_ms: 0,
+    });
+    Ok(pb::Record {
+        keyspace: keyspace.to_owned(),
+        key: row.key,
+        sort: row.sort.unwrap_or_default(),
+        values: values.collect(),
+        ..pb::Record::default()
+    })
+}
+
+fn unreadable(name: &str, error: dynamokv_rows::Error) -> Error {
+    match error {
+        dynamokv_rows::Error::Io(error) => Error::io(name)(error),
+        error => Error::Usage(format!("{name}: {error}")),
+    }
+}
