@@ -16,7 +16,7 @@ const CLIENTS: [&str; 4] = [
     "dynamokv/v1/store.proto",
 ];
 /// What only nodes and their command line use, in `dynamokv-rpc`.
-const NODES: [&str; 8] = [
+const NODES: [&str; 9] = [
     "dynamokv/v1/backups.proto",
     "dynamokv/v1/gossip.proto",
     "dynamokv/v1/keyspaces.proto",
@@ -24,10 +24,15 @@ const NODES: [&str; 8] = [
     "dynamokv/v1/peer.proto",
     "dynamokv/v1/peer_call.proto",
     "dynamokv/v1/raw.proto",
+    "dynamokv/v1/recovery.proto",
     "dynamokv/v1/workers.proto",
 ];
 /// Files whose messages and oneofs may grow after their release.
-const EXTENSIBLE: [&str; 2] = ["dynamokv/v1/peer_call.proto", "dynamokv/v1/store.proto"];
+const EXTENSIBLE: [&str; 3] = [
+    "dynamokv/v1/peer_call.proto",
+    "dynamokv/v1/recovery.proto",
+    "dynamokv/v1/store.proto",
+];
 
 #[test]
 fn the_generated_code_is_current() {

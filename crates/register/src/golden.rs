@@ -6,7 +6,7 @@ use super::Verdict;
 use super::acceptor::SavedStanding;
 use super::command::{Command, Outcome};
 use super::content::Packed;
-use super::functions::{Call, IfVersion, Increment, Put, Restore, Touch};
+use super::functions::{Call, IfVersion, Increment, Put, Recover, Restore, Touch};
 use super::functions::{Function, Read, Settle};
 use super::lease::Lease;
 use super::message::{Forget, Listed, Proposal, Request, Response, Survey};
@@ -81,6 +81,12 @@ fn the_fields_in_functions_are_stable() {
     check_fields::<Restore>(
         "0a 020801 = old: { version: 1
          10 01     = keeps_present: true",
+    );
+
+    check_fields::<Recover>(
+        "0a 040a020801 = restore: { old: { version: 1
+         10 01         = keeps_deletes: true
+         18 01         = keeps_leases: true",
     );
 
     check_fields::<Touch>("08 8080808010 = ttl_ms: 4294967296");
@@ -214,6 +220,7 @@ fn names_of_functions() {
     assert_eq!(Increment::NAME, "increment");
     assert_eq!(Put::NAME, "put");
     assert_eq!(Read::NAME, "read");
+    assert_eq!(Recover::NAME, "recover");
     assert_eq!(Restore::NAME, "restore");
     assert_eq!(Settle::NAME, "settle");
     assert_eq!(Touch::NAME, "touch");

@@ -88,9 +88,10 @@ pub enum RestoreMode {
     /// As `MERGE`, without records that are deleted or have expired. For a keyspace without records.
     Fill = 1,
     /// As replicas merge their copies: later writes and deletes stay, and concurrent values become
-    /// siblings. A linearizable key that has a value keeps it.
+    /// siblings. A linearizable key keeps its value, or a later delete.
     Merge = 2,
-    /// As `WriteRecords` does: the values are new writes, which replace the present ones.
+    /// As `WriteRecords` does: the values are new writes, which replace the present ones. A
+    /// linearizable key keeps its expiry if that is later.
     Overwrite = 3,
 }
 impl RestoreMode {
@@ -5076,6 +5077,443 @@ pub mod raw_kv_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "dynamokv.v1.RawKV";
     impl<T> tonic::server::NamedService for RawKvServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Requests the state of the cluster.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadClusterStateRequest {}
+/// What the members know that the node reaches.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClusterState {
+    /// The time of the cluster, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    /// The incarnation of each name that is beyond its first, also if it has no keyspace now.
+    #[prost(map = "string, uint64", tag = "2")]
+    pub incarnations: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// The keyspaces with an unfinished restore.
+    #[prost(string, repeated, tag = "3")]
+    pub restoring: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The ids of the revoked tokens.
+    #[prost(string, repeated, tag = "4")]
+    pub revoked_tokens: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of valid tokens.
+    #[prost(uint64, tag = "5")]
+    pub tokens: u64,
+}
+/// Records to restore.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreBatchRequest {
+    /// At most 1,024, as `ReadRecords` has returned them with `states`.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<::dynamokv_proto::pb::Record>,
+    /// How they are written.
+    #[prost(enumeration = "RestoreMode", tag = "2")]
+    pub mode: i32,
+    /// For `OVERWRITE`: whether a linearizable key keeps a value that has an expiry.
+    #[prost(bool, tag = "3")]
+    pub keeps_leases: bool,
+    /// For `FILL`: whether the keyspace may have records already. Each key is then read first, so
+    /// that the counts are right.
+    #[prost(bool, tag = "4")]
+    pub is_continued: bool,
+}
+/// What has become of the records. All others are written.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreBatchResponse {
+    /// Number of written records that have replaced other values.
+    #[prost(uint32, tag = "1")]
+    pub replaced: u32,
+    /// Number of records that were not written, since their key has these values or keeps its own.
+    #[prost(uint32, tag = "2")]
+    pub unchanged: u32,
+    /// Number of records that have no value that has not expired.
+    #[prost(uint32, tag = "3")]
+    pub expired: u32,
+    /// The records that have failed.
+    #[prost(message, repeated, tag = "4")]
+    pub failures: ::prost::alloc::vec::Vec<::dynamokv_proto::pb::RecordFailure>,
+    /// Number of the unchanged records whose key keeps a later write or delete.
+    #[prost(uint32, tag = "5")]
+    pub kept: u32,
+}
+/// Generated client implementations.
+pub mod recovery_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Completes the service `Backups`. Each call can be repeated.
+    #[derive(Debug, Clone)]
+    pub struct RecoveryClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl RecoveryClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> RecoveryClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RecoveryClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RecoveryClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns what a backup records beside keys and settings. Any caller with an identity may ask.
+        pub async fn read_cluster_state(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadClusterStateRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterState>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/dynamokv.v1.Recovery/ReadClusterState",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("dynamokv.v1.Recovery", "ReadClusterState"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As `Backups.RestoreRecords`, with the same roles, but with options and a finer count.
+        pub async fn restore_batch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreBatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreBatchResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/dynamokv.v1.Recovery/RestoreBatch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("dynamokv.v1.Recovery", "RestoreBatch"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod recovery_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with RecoveryServer.
+    #[async_trait]
+    pub trait Recovery: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns what a backup records beside keys and settings. Any caller with an identity may ask.
+        async fn read_cluster_state(
+            &self,
+            request: tonic::Request<super::ReadClusterStateRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterState>, tonic::Status>;
+        /// As `Backups.RestoreRecords`, with the same roles, but with options and a finer count.
+        async fn restore_batch(
+            &self,
+            request: tonic::Request<super::RestoreBatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreBatchResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Completes the service `Backups`. Each call can be repeated.
+    #[derive(Debug)]
+    pub struct RecoveryServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> RecoveryServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for RecoveryServer<T>
+    where
+        T: Recovery,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/dynamokv.v1.Recovery/ReadClusterState" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadClusterStateSvc<T: Recovery>(pub Arc<T>);
+                    impl<
+                        T: Recovery,
+                    > tonic::server::UnaryService<super::ReadClusterStateRequest>
+                    for ReadClusterStateSvc<T> {
+                        type Response = super::ClusterState;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadClusterStateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Recovery>::read_cluster_state(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadClusterStateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/dynamokv.v1.Recovery/RestoreBatch" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreBatchSvc<T: Recovery>(pub Arc<T>);
+                    impl<
+                        T: Recovery,
+                    > tonic::server::UnaryService<super::RestoreBatchRequest>
+                    for RestoreBatchSvc<T> {
+                        type Response = super::RestoreBatchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreBatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Recovery>::restore_batch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreBatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for RecoveryServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "dynamokv.v1.Recovery";
+    impl<T> tonic::server::NamedService for RecoveryServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -1,11 +1,11 @@
-//! The trait behind the services `Records` and `Backups`.
+//! The trait behind the services `Records`, `Backups` and `Recovery`.
 
 use dynamokv_api::{Caller, Failure};
 
 use crate::{AdminError, pb};
 
-/// Reads and writes records in bulk, and keeps what backups need beside them. `records.proto` and
-/// `backups.proto` describe each call.
+/// Reads and writes records in bulk, and keeps what backups need beside them. The `.proto` files
+/// of the services describe each call.
 ///
 /// The server checks the role `operate`. A method that gets a caller checks its roles for keys.
 pub trait RecordService: Send + Sync + 'static {
@@ -60,8 +60,23 @@ pub trait RecordService: Send + Sync + 'static {
         &self,
         request: pb::CheckpointRequest,
     ) -> impl Future<Output = Result<pb::CheckpointResponse, AdminError>> + Send;
+
+    /// Returns what a backup records beside keys and settings; by default `None`, for "unimplemented".
+    fn read_cluster_state(&self) -> impl Future<Output = Option<pb::ClusterState>> + Send {
+        async { None }
+    }
+
+    /// Writes records of a backup. By default it is refused.
+    fn restore_batch(
+        &self,
+        _caller: &dyn Caller,
+        _request: pb::RestoreBatchRequest,
+    ) -> impl Future<Output = Result<pb::RestoreBatchResponse, Failure>> + Send {
+        async { Err(Failure::malformed("this server has only `RestoreRecords`")) }
+    }
 }
 
 /// The gRPC metadata key of the checkpoint by which a restore starts or resumes. Its value says what
-/// is restored, for the events and the audit log. A checkpoint with an empty text ends the restore.
+/// is restored, for the events and the audit log. A checkpoint with an empty text ends the restore,
+/// and the value then says how; by default `finished`.
 pub const RESTORE_HEADER: &str = "x-dynamokv-restore";

@@ -301,12 +301,15 @@ async fn finish(
             } => {
                 let mut settings = defined.settings.unwrap_or_default();
                 settings.pending = false;
+
+                // A keyspace that has replaced another is in an incarnation without writes already.
+                let in_next_incarnation = in_next_incarnation && !defined.keeps_late_keys;
                 let incarnation = entry.rank + u64::from(in_next_incarnation);
 
                 // A member that skips others in a first incarnation has the switch, even if this
                 // node has not learned of it yet.
                 let is_switched = metadata.allows_absent_members() || entry.rank == 0;
-                let keeps_late_keys = in_next_incarnation && is_switched;
+                let keeps_late_keys = defined.keeps_late_keys || in_next_incarnation && is_switched;
                 Next {
                     rank: incarnation,
                     value: Some(late_keys::marked_if(keeps_late_keys, settings.to_string())),

@@ -152,6 +152,12 @@ impl<T: Transport> RecordService for Service<T> {
         fn raise_versions(request: pb::RaiseVersionsRequest)
             -> Result<pb::RaiseVersionsResponse, AdminError>;
         fn checkpoint(request: pb::CheckpointRequest) -> Result<pb::CheckpointResponse, AdminError>;
+        fn restore_batch(&caller, request: pb::RestoreBatchRequest)
+            -> Result<pb::RestoreBatchResponse, Failure>;
+    }
+
+    async fn read_cluster_state(&self) -> Option<pb::ClusterState> {
+        self.services.read_cluster_state().await
     }
 }
 

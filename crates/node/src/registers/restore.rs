@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_register::functions::{Function, Restore};
+use dynamokv_register::functions::Call;
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::{Error as StorageError, ObjectKey};
 
@@ -16,16 +16,16 @@ use super::{Registers, ballots};
 /// Greatest version of a backup. It leaves room below 2^53 for the writes that follow.
 pub(crate) const VERSION_MAX: u64 = ballots::FIRST_MAX + ballots::FIRST_MAX / 2;
 
-/// Writes one register of a backup by a round, and returns the answer of [`Restore`].
+/// Writes one register of a backup by a round, and returns the answer of the function.
 pub(crate) async fn restore(
     registers: &Arc<Registers>,
     key: &ObjectKey,
-    function: Restore,
+    function: Call,
     timeout: Duration,
 ) -> Result<Bytes, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(Some(timeout))?;
     check_copies(registers)?;
-    let command = command(function.call(), false, None, &registers.now());
+    let command = command(function, false, None, &registers.now());
     let id = |_: &Bytes| registers.ballots.random();
     let decided = decide(registers, key, command, None, id, deadline).await?;
     Ok(applied(decided.outcome, None)?.answer)

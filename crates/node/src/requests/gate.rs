@@ -40,7 +40,18 @@ impl Gate {
     ///
     /// # Errors
     /// That of the first rule that the request breaks; nothing was done.
-    pub(super) fn admit(&self, view: &View, mut call: Call) -> Result<Admitted<'_>, Error> {
+    pub(super) fn admit(&self, view: &View, call: Call) -> Result<Admitted<'_>, Error> {
+        self.admit_with(view, call, |_| ())
+    }
+
+    /// As [`admit`](Self::admit), under the settings that `adjust` makes of those of the keyspace.
+    #[inline]
+    pub(super) fn admit_with(
+        &self,
+        view: &View,
+        mut call: Call,
+        adjust: impl FnOnce(&mut KeyspaceSettings),
+    ) -> Result<Admitted<'_>, Error> {
         let core = self.core.as_ref();
         let asked_quorum = call.options().quorum;
         if !view.has_member(core.me) {
@@ -48,7 +59,8 @@ impl Gate {
         }
 
         let doubted = |refusal| self.unless_outdated(refusal);
-        let (keyspace, later) = core.keyspaces.admit(call.keyspace()).map_err(doubted)?;
+        let (mut keyspace, later) = core.keyspaces.admit(call.keyspace()).map_err(doubted)?;
+        adjust(&mut keyspace);
         if let Some(incarnation) = later {
             call.move_to(incarnation);
         }

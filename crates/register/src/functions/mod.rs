@@ -7,6 +7,7 @@ mod condition;
 mod increment;
 mod put;
 mod read;
+mod recover;
 mod restore;
 mod settle;
 mod touch;
@@ -18,6 +19,7 @@ pub use self::condition::IfVersion;
 pub use self::increment::Increment;
 pub use self::put::Put;
 pub use self::read::Read;
+pub use self::recover::Recover;
 pub use self::restore::Restore;
 pub use self::settle::Settle;
 pub use self::touch::Touch;
@@ -36,6 +38,7 @@ const KNOWN: &[(&str, Run)] = &[
     known::<Read>(),
     known::<Settle>(),
     known::<Restore>(),
+    known::<Recover>(),
 ];
 
 const fn known<F: Function>() -> (&'static str, Run) {

@@ -1,7 +1,7 @@
 //! A restored value goes on above its old version, and keeps its times.
 
 use bytes::Bytes;
-use dynamokv_register::functions::{Function, Restore};
+use dynamokv_register::functions::{Effect, Function, Recover, Restore};
 use dynamokv_register::{Command, Now, Register, Round, Watch};
 
 const BALLOT: u64 = 100;
@@ -53,4 +53,56 @@ fn a_present_value_is_replaced_unless_it_is_to_stay() {
         (answer, register.value()),
         (Restore::REPLACED, Some("ada".into()))
     );
+}
+
+#[test]
+fn a_recovery_never_shortens_an_expiry_and_can_leave_leases_alone() {
+    let ends = [Some(5_000), Some(9_000), None];
+    for (old_at, old_end) in ends.into_iter().enumerate() {
+        for (found_at, expires_ms) in ends.into_iter().enumerate() {
+            let found = Register {
+                expires_ms,
+                ..value("bob", 8)
+            };
+            let mut function = Recover::default();
+            function.restore.old = Register {
+                expires_ms: old_end,
+                ..value("ada", 5)
+            };
+
+            let Effect::Restore(written, _) = function.apply(&found) else {
+                panic!("{found:?} is not replaced");
+            };
+            assert_eq!(written.expires_ms, ends[old_at.max(found_at)]);
+            assert_eq!(function.apply(&written), Effect::Answer(Restore::UNCHANGED));
+
+            function.keeps_leases = true;
+            let is_kept = function.apply(&found) == Effect::Answer(Recover::KEPT);
+            assert_eq!(is_kept, expires_ms.is_some());
+        }
+    }
+}
+
+#[test]
+fn a_recovery_keeps_only_later_deletes_and_only_if_asked() {
+    for (version, keeps_deletes, is_kept) in [
+        (8, true, true),
+        (4, true, false),
+        (0, true, false),
+        (8, false, false),
+    ] {
+        let mut function = Recover::default();
+        function.restore.old = value("ada", 5);
+        function.keeps_deletes = keeps_deletes;
+
+        let effect = function.apply(&Register {
+            version,
+            ..Register::default()
+        });
+        assert_eq!(
+            effect == Effect::Answer(Recover::KEPT),
+            is_kept,
+            "{version}"
+        );
+    }
 }

@@ -21,6 +21,7 @@ use crate::pb::backups_server::SERVICE_NAME as BACKUPS;
 use crate::pb::keyspaces_server::SERVICE_NAME as KEYSPACES;
 use crate::pb::monitor_server::SERVICE_NAME as MONITOR;
 use crate::pb::raw_kv_server::SERVICE_NAME as RAW;
+use crate::pb::recovery_server::SERVICE_NAME as RECOVERY;
 use crate::pb::workers_server::SERVICE_NAME as WORKERS;
 use crate::{RequestId, status_of};
 
@@ -58,9 +59,9 @@ fn need(path: &str) -> Need {
         Need::Identity
     } else if serves(path, KEYSPACES) {
         Need::Role(Role::Maintain)
-    } else if serves(path, BACKUPS) {
+    } else if serves(path, BACKUPS) || serves(path, RECOVERY) {
         match method() {
-            "FinishBackup" => Need::Identity,
+            "FinishBackup" | "ReadClusterState" => Need::Identity,
             _ => Need::Role(Role::Operate),
         }
     } else if serves(path, RAW) {
@@ -208,6 +209,7 @@ mod tests {
             ("Admin/CreateToken", Role::Operate),
             ("Backups/ReadTokens", Role::Operate),
             ("Backups/RestoreRecords", Role::Operate),
+            ("Recovery/RestoreBatch", Role::Operate),
             ("RawKV/RawGet", Role::Read),
             ("RawKV/RawScan", Role::Read),
             ("RawKV/RawPut", Role::Write),

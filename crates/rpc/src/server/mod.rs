@@ -220,7 +220,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves `Records` and `Backups`.
+    /// Serves `Records`, `Backups` and `Recovery`.
     #[must_use]
     pub fn records(mut self, service: Arc<impl RecordService>) -> Self {
         // Each replica accepts siblings up to the limit, so their join may have several times as much.
@@ -228,13 +228,16 @@ impl ServerBuilder {
         let orders = order::Orders::new(&self.witness);
         let handler = Arc::new(records::Handler { service, orders });
         let records = pb::records_server::RecordsServer::from_arc(Arc::clone(&handler));
+        let recovery = pb::recovery_server::RecoveryServer::from_arc(Arc::clone(&handler));
         let backups = pb::backups_server::BackupsServer::from_arc(handler);
         self.routes
             .add_service(records.max_decoding_message_size(limit))
+            .add_service(recovery.max_decoding_message_size(limit))
             .add_service(backups.max_decoding_message_size(limit));
         self.services.extend([
             pb::records_server::SERVICE_NAME,
             pb::backups_server::SERVICE_NAME,
+            pb::recovery_server::SERVICE_NAME,
         ]);
         self
     }

@@ -256,6 +256,9 @@ impl Order for pb::ChangeSettingsRequest {
                 ("keyspace", Some("drop")) => Some("dropping a keyspace"),
                 ("keyspace", Some("clear")) => Some("clearing a keyspace"),
                 ("keyspace", Some("discard")) => Some("discarding late keys"),
+                ("keyspace", Some(value)) if value.starts_with("replace") => {
+                    Some("replacing a keyspace")
+                }
                 ("certificate", Some("denied")) => None,
                 // Like a new token, that gives access.
                 ("certificate", _) => Some("allowing a certificate again"),

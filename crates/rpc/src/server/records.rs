@@ -1,4 +1,4 @@
-//! Serves `Records` and `Backups` from a [`RecordService`].
+//! Serves `Records`, `Backups` and `Recovery` from a [`RecordService`].
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 use super::order::{Order, Orders, one};
 use crate::pb::backups_server::{Backups, SERVICE_NAME};
 use crate::pb::records_server::Records;
+use crate::pb::recovery_server::Recovery;
 use crate::{RESTORE_HEADER, RecordService, pb, status, status_of};
 
 pub(super) struct Handler<S> {
@@ -113,6 +114,28 @@ impl<S: RecordService> Backups for Handler<S> {
     }
 }
 
+#[tonic::async_trait]
+impl<S: RecordService> Recovery for Handler<S> {
+    async fn read_cluster_state(
+        &self,
+        _: Request<pb::ReadClusterStateRequest>,
+    ) -> Answer<pb::ClusterState> {
+        let state = self.service.read_cluster_state().await;
+        state
+            .map(Response::new)
+            .ok_or_else(|| Status::unimplemented("ReadClusterState"))
+    }
+
+    async fn restore_batch(
+        &self,
+        request: Request<pb::RestoreBatchRequest>,
+    ) -> Answer<pb::RestoreBatchResponse> {
+        let restore =
+            |caller, batch| async move { self.service.restore_batch(&caller, batch).await };
+        for_caller(request, restore).await
+    }
+}
+
 impl Order for pb::ReadTokensRequest {
     type Response = pb::ReadTokensResponse;
     const SERVICE: &str = SERVICE_NAME;
@@ -161,10 +184,11 @@ struct RestoreStep {
 }
 
 impl RestoreStep {
-    /// Says that the restore has started or is finished; `None` for the steps between.
+    /// Says that the restore has started or ended; `None` for the steps between.
     fn milestone(&self) -> Option<String> {
         if self.checkpoint.text.as_ref()?.is_empty() {
-            return Some("restore finished".to_owned());
+            let end = self.description.as_deref().unwrap_or("finished");
+            return Some(format!("restore {end}"));
         }
         Some(format!("restore started ({})", self.description.as_ref()?))
     }

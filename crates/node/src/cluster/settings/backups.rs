@@ -1,7 +1,9 @@
-//! What the catalog keeps for backups: the last complete one, and how far each restore has come.
+//! What the catalog keeps for backups: the last complete one, and the unfinished restores.
 //! These entries need no vote: their rank is a time, and the later one holds.
 
 use dynamokv_rpc::AdminError;
+use dynamokv_storage::Keyspace;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::names::Name;
 use super::{COMMAND_WAIT, Metadata};
@@ -46,29 +48,50 @@ pub(crate) async fn finish(
     publish(base, metadata, &LAST.to_string(), entry).await
 }
 
-/// Stores the text of a restore if there is one, and returns the stored text.
+/// Stores the text of a restore if there is one, and returns the stored text. It holds for the
+/// present incarnations of the keyspaces, which are [marked](super::restores) until it is empty.
 pub(crate) async fn checkpoint(
     base: &Base,
     metadata: &Metadata,
     restore: u64,
+    keyspaces: &[Keyspace],
     text: Option<String>,
 ) -> Result<String, AdminError> {
-    let name = Name::Backup(&format!("restore-{restore:016x}")).to_string();
-    let Some(text) = text else {
+    if text.is_none() {
         metadata.gossiped(base).require_catalog()?;
         fetch::catch_up(base, &metadata.catalog).await;
+    }
+
+    let present: Vec<Keyspace> = keyspaces
+        .iter()
+        .map(|named| base.keyspaces.present(named))
+        .collect();
+    let restore = present.iter().fold(restore, |hash, keyspace| {
+        xxh3_64_with_seed(keyspace.stored_name().as_bytes(), hash)
+    });
+    let name = Name::Backup(&format!("restore-{restore:016x}")).to_string();
+    let Some(text) = text else {
         return Ok(metadata.catalog.entry(&name).value.unwrap_or_default());
     };
-
     check_length("text", &text, CHECKPOINT_BYTES_MAX)?;
+
     let now_ms = base.clock.now_ms();
-    let entry = Entry {
-        rank: now_ms.max(metadata.catalog.entry(&name).rank + 1),
-        value: Some(text.clone()),
+    let successor = |name: &str, value| Entry {
+        rank: now_ms.max(metadata.catalog.entry(name).rank + 1),
+        value,
         kept_until_s: Some(now_ms / 1_000 + CHECKPOINT_KEPT_S),
         ..Entry::default()
     };
-    publish(base, metadata, &name, entry).await.map(|()| text)
+
+    for keyspace in present {
+        let mark = Name::Restore(keyspace.as_str()).to_string();
+        let value = (!text.is_empty()).then(|| keyspace.incarnation().to_string());
+        if value.is_none() || metadata.catalog.entry(&mark).value != value {
+            publish(base, metadata, &mark, successor(&mark, value)).await?;
+        }
+    }
+    publish(base, metadata, &name, successor(&name, Some(text.clone()))).await?;
+    Ok(text)
 }
 
 async fn publish(

@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use super::added::ABSENT_MEMBERS;
 use super::late_keys;
 use super::names::{Name, ON};
+use super::restores::Restores;
 use super::tokens::ClusterTokens;
 use crate::base::keyspaces::{Defined, Keyspaces};
 use crate::base::view::ViewPublisher;
@@ -37,6 +38,7 @@ pub(crate) struct InForce {
     /// The meters of the quotas of the keyspaces.
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) tokens: ClusterTokens,
+    pub(crate) restores: Restores,
     /// Wakes the worker that creates keyspaces.
     pub(crate) create_now: Notify,
     /// Wakes the worker that deletes the data of dropped keyspaces.
@@ -82,6 +84,7 @@ impl InForce {
             keyspaces,
             quotas,
             tokens: ClusterTokens::default(),
+            restores: Restores::default(),
             create_now: Notify::new(),
             purge_now: Notify::new(),
             cluster,
@@ -117,6 +120,7 @@ impl InForce {
             match (Name::of(name), entry.value.clone()) {
                 (Name::Keyspace(name), _) => defined.extend(defined_by(name, entry)),
                 (Name::Token(id), value) => tokens.push((id, value)),
+                (Name::Restore(name), value) => self.restores.apply(name, value.as_deref()),
                 (Name::Backup(_) | Name::Change(_) | Name::Database(_) | Name::Loss, _) => {}
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()

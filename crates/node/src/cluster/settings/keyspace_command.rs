@@ -11,6 +11,8 @@ pub(super) enum KeyspaceCommand<'a> {
     /// Replaces the settings; `None` takes them away.
     Set(Option<&'a str>),
     Create(&'a str),
+    /// As `Create`, but the keys that the name has become late keys.
+    Replace(&'a str),
     Update(&'a str),
     Drop,
     Clear,
@@ -22,6 +24,7 @@ impl<'a> KeyspaceCommand<'a> {
     pub(super) fn of(value: Option<&'a str>) -> Self {
         match value.map(|value| value.split_once(' ').unwrap_or((value, ""))) {
             Some(("create", settings)) => Self::Create(settings),
+            Some(("replace", settings)) => Self::Replace(settings),
             Some(("update", settings)) => Self::Update(settings),
             // Any other spelling of these would pass the check of roles as a lesser command.
             _ if value == Some(KeyspaceSettings::DROP) => Self::Drop,
@@ -52,17 +55,17 @@ impl<'a> KeyspaceCommand<'a> {
         };
 
         match (self, before) {
-            (Self::Create(_), Some(before)) if before.pending => refused(
+            (Self::Create(_) | Self::Replace(_), Some(before)) if before.pending => refused(
                 "is being created; `dynamokv keyspace list` shows what that waits for, and a drop cancels it",
             ),
-            (Self::Create(_), Some(before)) if before.dropped.is_none() => {
+            (Self::Create(_) | Self::Replace(_), Some(before)) if before.dropped.is_none() => {
                 refused("exists already; change it with `dynamokv keyspace update`")
             }
             (Self::Update(_), None) => {
                 refused("was not created; do that with `dynamokv keyspace create`")
             }
             (Self::Update(changes), Some(before)) => updated(before, changes).map(Some),
-            (Self::Create(settings), _) => Ok(Some(settings.to_owned())),
+            (Self::Create(settings) | Self::Replace(settings), _) => Ok(Some(settings.to_owned())),
             (Self::Set(settings), _) => Ok(settings.map(str::to_owned)),
             (Self::Drop, _) => Ok(Some(KeyspaceSettings::DROP.to_owned())),
             (Self::Discard, _) => refused("keeps no late keys"),

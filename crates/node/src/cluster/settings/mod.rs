@@ -25,6 +25,7 @@ pub(crate) mod late_keys;
 pub(crate) mod majority_loss;
 pub(crate) mod names;
 mod origin;
+mod restores;
 pub(crate) mod rules;
 pub(crate) mod token_commands;
 pub(crate) mod tokens;

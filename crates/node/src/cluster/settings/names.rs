@@ -13,6 +13,7 @@ const CERTIFICATE: &str = "certificate/";
 const BACKUP: &str = "backup/";
 /// Earlier releases keep the entries below `backup/`, and take no notice of them.
 const DATABASE: &str = "backup/database/";
+const RESTORE: &str = "backup/restoring/";
 /// The value of a certificate.
 pub(crate) const DENIED: &str = "denied";
 /// The value that revokes a token.
@@ -39,6 +40,8 @@ pub(crate) enum Name<'a> {
     Backup(&'a str),
     /// The mark of a keyspace that was created as a database of Redis.
     Database(&'a str),
+    /// The mark of a keyspace with an unfinished [restore](super::restores).
+    Restore(&'a str),
 }
 
 impl<'a> Name<'a> {
@@ -55,6 +58,7 @@ impl<'a> Name<'a> {
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
             .or_else(|| name.strip_prefix(DATABASE).map(Self::Database))
+            .or_else(|| name.strip_prefix(RESTORE).map(Self::Restore))
             .or_else(|| name.strip_prefix(BACKUP).map(Self::Backup))
             .or_else(|| name.strip_prefix(CHANGE)?.parse().ok().map(Self::Change))
             .or_else(|| token().map(Self::Token))
@@ -73,6 +77,7 @@ impl std::fmt::Display for Name<'_> {
             Self::Change(slot) => write!(f, "{CHANGE}{slot}"),
             Self::Backup(fact) => write!(f, "{BACKUP}{fact}"),
             Self::Database(keyspace) => write!(f, "{DATABASE}{keyspace}"),
+            Self::Restore(keyspace) => write!(f, "{RESTORE}{keyspace}"),
             Self::Token(id) => write!(f, "{TOKEN}{id:016x}"),
         }
     }

@@ -9,10 +9,11 @@ use dynamokv_gossip::{ClusterSettings, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::AdminError;
 use dynamokv_storage::Keyspace;
 
+use super::added::ABSENT_MEMBERS;
 use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::late_keys;
-use super::names::{ACCEPTED, DENIED, Name, REVOKED};
+use super::names::{ACCEPTED, DENIED, Name, ON, REVOKED};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Next};
 
@@ -53,7 +54,12 @@ pub(super) fn next(
         (Name::Loss, _) => Err(invalid(format!("{name}: must be `{ACCEPTED}`"))),
 
         (
-            Name::Origin | Name::Backup(_) | Name::Change(_) | Name::Database(_) | Name::Setting(_),
+            Name::Origin
+            | Name::Backup(_)
+            | Name::Change(_)
+            | Name::Database(_)
+            | Name::Restore(_)
+            | Name::Setting(_),
             _,
         ) => {
             let value = next_setting(base, assumed, change)?;
@@ -161,9 +167,18 @@ fn next_keyspace(
             "the cluster has {KEYSPACES_MAX} keyspaces, which is the limit; drop one first"
         )));
     }
+
+    let replaces = matches!(command, KeyspaceCommand::Replace(_));
+    let knows_late_keys = |gossip: &mut Gossip| gossip.settings().get(ABSENT_MEMBERS) == Some(ON);
+    if replaces && !base.cluster.gossip().with(knows_late_keys) {
+        return Err(AdminError::Precondition(format!(
+            "the keys of keyspace {keyspace:?} cannot be set aside before `dynamokv settings {ABSENT_MEMBERS}=on`"
+        )));
+    }
+
     Ok(Some(Next {
-        rank: entry.rank,
-        value: value.map(|settings| late_keys::marked_if(keeps_late_keys, settings)),
+        rank: entry.rank + u64::from(replaces),
+        value: value.map(|settings| late_keys::marked_if(keeps_late_keys || replaces, settings)),
     }))
 }
 

@@ -220,9 +220,13 @@ kinds! {
         "a keyspace is being created, and refuses requests until more members are up"
         => "start them, or cancel the creation with `dynamokv keyspace drop`"
     LateKeys "late-keys" Observed after 0:
-        "a member that was away has brought keys from before their keyspace was created"
+        "keys were written before their keyspace was created or restored"
         => "clients do not see them: save them with `dynamokv export --late-keys -k NAME`, then \
          run `dynamokv keyspace discard NAME`"
+    Restore "restore" Observed after 0:
+        "the restore of a keyspace is unfinished"
+        => "wait for `dynamokv backup restore`, or repeat it if it has stopped; with `--abandon` \
+         it leaves the keyspace as it is"
     CatalogRoom "catalog-room" Observed after 0:
         "the catalog is nearly full"
         => "drop keyspaces or revoke tokens that are not needed"

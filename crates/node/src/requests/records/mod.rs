@@ -1,11 +1,12 @@
 //! Reads and writes of records in bulk, for export, import, backup and restore.
 //!
 //! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members.
-//! - [`write`] merges stored states, or [`overwrite`]s keys by ordinary writes.
+//! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
 
 mod gather;
 #[cfg(test)]
 mod golden;
+mod join;
 mod overwrite;
 mod read;
 pub(crate) mod scan;

@@ -24,12 +24,7 @@ impl Gate {
         let core = self.core.as_ref();
         core.prefetch(records.iter().map(|record| &record.key))
             .await;
-        let reads = records.iter().map(|record| GetRequest {
-            key: record.key.clone(),
-            options: options(&record.settings, record.settings.read_quorum),
-        });
-        let reads: Vec<GetRequest> = reads.collect();
-        let found: Vec<_> = core.coordinator.get_all(reads.into_iter()).collect().await;
+        let found = self.read_present(&records).await;
 
         let mut outcomes = Outcomes::new();
         let mut writes = Vec::new();
@@ -51,6 +46,23 @@ impl Gate {
             }
         }
         outcomes
+    }
+
+    /// Reads the keys of records. Each reply comes with the place of its record.
+    pub(super) async fn read_present(
+        &self,
+        records: &[Checked],
+    ) -> Vec<(usize, Result<GetReply, Error>)> {
+        let reads = records.iter().map(|record| GetRequest {
+            key: record.key.clone(),
+            options: options(&record.settings, record.settings.read_quorum),
+        });
+        let reads: Vec<GetRequest> = reads.collect();
+        self.core
+            .coordinator
+            .get_all(reads.into_iter())
+            .collect()
+            .await
     }
 
     /// Returns the writes that leave the values of a record. All have the context of the read, so
@@ -134,7 +146,15 @@ impl Gate {
         request.sort = key.sort().cloned();
         request.timeout = Some(TIMEOUT);
         let (call, _) = parse(request, core.config.value_bytes_max)?;
-        let admitted = self.admit(&core.cluster.view(), call)?;
+        let admitted = self.admit_with(&core.cluster.view(), call, |settings| {
+            // The limits may have been lowered after the values of a backup were written.
+            if record.is_of_backup {
+                settings.value_bytes_max = None;
+                settings.keys_max = None;
+                settings.bytes_max = None;
+                settings.requests_per_second = None;
+            }
+        })?;
         let (put, mut terms) = admitted.into_write(context).await?;
 
         core.store.check_value(&Value {

@@ -7,7 +7,7 @@ use dynamokv_api::{Caller, Failure, Reason, Request, Write};
 use dynamokv_coordinator::{Error, Membership, Options, PutRequest, QuorumMode};
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_register::Register;
-use dynamokv_register::functions::Restore;
+use dynamokv_register::functions::{Function, Recover, Restore};
 use dynamokv_rpc::pb;
 use dynamokv_storage::{Delta, ObjectKey, State, lives_until};
 use futures_util::stream::{self, StreamExt};
@@ -28,11 +28,11 @@ pub(crate) enum Mode {
     /// New writes of values, with this ttl for those that name no expiry.
     Import(Option<Duration>),
     /// New writes of the values of a backup.
-    Overwrite,
+    Overwrite { keeps_leases: bool },
     /// A join of the states of a backup.
     Merge,
     /// Likewise, without the states that have no live value.
-    Fill,
+    Fill { is_continued: bool },
 }
 
 /// What has become of a record.
@@ -41,6 +41,8 @@ pub(super) enum Done {
     Written,
     Replaced,
     Unchanged,
+    /// The key keeps a later write or delete.
+    Kept,
     Expired,
 }
 
@@ -56,7 +58,8 @@ pub(super) struct Checked {
     /// Those that have not expired; none for a join.
     pub(super) values: Vec<pb::RecordValue>,
     /// The state to join.
-    state: Option<Delta>,
+    pub(super) state: Option<Delta>,
+    pub(super) is_of_backup: bool,
     version: u64,
 }
 
@@ -70,7 +73,7 @@ impl Gate {
         caller: &dyn Caller,
         records: Vec<pb::Record>,
         mode: Mode,
-    ) -> Result<pb::WriteRecordsResponse, Failure> {
+    ) -> Result<pb::RestoreBatchResponse, Failure> {
         if records.len() > RECORDS_MAX {
             let message = format!("records: {}; the limit is {RECORDS_MAX}", records.len());
             return Err(Failure::beyond(Reason::Count, RECORDS_MAX as u64, message));
@@ -108,7 +111,7 @@ impl Gate {
             Mode::Import(ttl) => ttl,
             _ => None,
         };
-        outcomes.extend(self.join(joins).await);
+        outcomes.extend(self.join(joins, mode).await);
         outcomes.extend(self.overwrite(overwrites, ttl).await);
 
         let registers = stream::iter(registers).map(|record| async move {
@@ -155,7 +158,7 @@ impl Gate {
         }
 
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
-        let joins = matches!(mode, Mode::Merge | Mode::Fill);
+        let joins = matches!(mode, Mode::Merge | Mode::Fill { .. });
         if settings.linearizable && !core.metadata.is_on(Feature::Receipts) {
             return Err(Error::ReceiptsOff { field: "records" }.into());
         } else if joins && has_state == settings.linearizable {
@@ -173,6 +176,7 @@ impl Gate {
             settings,
             values: record.values,
             state: None,
+            is_of_backup: !matches!(mode, Mode::Import(_)),
             version,
         };
         match state {
@@ -227,26 +231,6 @@ impl Gate {
         }
     }
 
-    async fn join(&self, records: Vec<Checked>) -> Outcomes {
-        let core = &self.core;
-        let mut indexes = Vec::new();
-        let mut joins = Vec::new();
-        for record in records {
-            let options = options(&record.settings, record.settings.write_quorum);
-            indexes.push(record.index);
-            joins.extend(record.state.map(|state| (record.key, state, options)));
-        }
-        core.prefetch(joins.iter().map(|(key, ..)| key)).await;
-        let outcome = |(at, joined): (usize, Result<(), Error>)| {
-            (
-                indexes[at],
-                joined.map(|()| Done::Written).map_err(Into::into),
-            )
-        };
-        let joined = core.coordinator.join_all(joins.into_iter());
-        joined.map(outcome).collect().await
-    }
-
     async fn write_register(
         &self,
         record: Checked,
@@ -264,7 +248,7 @@ impl Gate {
         let of_ttl = options.ttl.filter(|ttl| !ttl.is_zero()).map(of_ttl);
 
         let mut function = Restore::default();
-        function.keeps_present = matches!(mode, Mode::Merge | Mode::Fill);
+        function.keeps_present = matches!(mode, Mode::Merge | Mode::Fill { .. });
         function.old = Register {
             version: record.version,
             body: Some(value.value),
@@ -274,22 +258,34 @@ impl Gate {
             ..Register::default()
         };
 
-        let answer = restore::restore(&self.core.registers, &record.key, function, TIMEOUT).await?;
+        let call = if record.is_of_backup {
+            let mut recover = Recover::default();
+            recover.restore = function;
+            recover.keeps_deletes = mode == Mode::Merge;
+            recover.keeps_leases = mode == Mode::Overwrite { keeps_leases: true };
+            recover.call()
+        } else {
+            function.call()
+        };
+
+        let answer = restore::restore(&self.core.registers, &record.key, call, TIMEOUT).await?;
         Ok(match answer {
             _ if answer == Restore::UNCHANGED => Done::Unchanged,
             _ if answer == Restore::REPLACED => Done::Replaced,
+            _ if answer == Recover::KEPT => Done::Kept,
             _ => Done::Written,
         })
     }
 
-    fn summary(&self, mut outcomes: Outcomes) -> pb::WriteRecordsResponse {
-        let mut summary = pb::WriteRecordsResponse::default();
+    fn summary(&self, mut outcomes: Outcomes) -> pb::RestoreBatchResponse {
+        let mut summary = pb::RestoreBatchResponse::default();
         outcomes.sort_by_key(|(index, _)| *index);
         for (index, outcome) in outcomes {
             match outcome {
                 Ok(Done::Written) => {}
                 Ok(Done::Replaced) => summary.replaced += 1,
                 Ok(Done::Unchanged) => summary.unchanged += 1,
+                Ok(Done::Kept) => summary.kept += 1,
                 Ok(Done::Expired) => summary.expired += 1,
                 Err(mut failure) => {
                     self.name_nodes(&mut failure);
@@ -299,6 +295,8 @@ impl Gate {
                 }
             }
         }
+
+        summary.unchanged += summary.kept;
         summary
     }
 }

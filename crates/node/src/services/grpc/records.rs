@@ -8,7 +8,6 @@ use dynamokv_coordinator::Membership;
 use dynamokv_rpc::{AdminError, RecordService, pb};
 use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Services;
 use crate::cluster::catalog::Question;
@@ -34,7 +33,11 @@ impl RecordService for Services {
         request: pb::WriteRecordsRequest,
     ) -> Result<pb::WriteRecordsResponse, Failure> {
         let mode = Mode::Import(request.ttl_ms.map(Duration::from_millis));
-        self.gate.write_records(caller, request.records, mode).await
+        let written = self
+            .gate
+            .write_records(caller, request.records, mode)
+            .await?;
+        Ok(without_kept(written))
     }
 
     async fn restore_records(
@@ -42,10 +45,25 @@ impl RecordService for Services {
         caller: &dyn Caller,
         request: pb::RestoreRecordsRequest,
     ) -> Result<pb::WriteRecordsResponse, Failure> {
+        let mut batch = pb::RestoreBatchRequest::default();
+        batch.records = request.records;
+        batch.mode = request.mode;
+        self.restore_batch(caller, batch).await.map(without_kept)
+    }
+
+    async fn restore_batch(
+        &self,
+        caller: &dyn Caller,
+        request: pb::RestoreBatchRequest,
+    ) -> Result<pb::RestoreBatchResponse, Failure> {
         let mode = match request.mode() {
-            pb::RestoreMode::Fill => Mode::Fill,
+            pb::RestoreMode::Fill => Mode::Fill {
+                is_continued: request.is_continued,
+            },
             pb::RestoreMode::Merge => Mode::Merge,
-            pb::RestoreMode::Overwrite => Mode::Overwrite,
+            pb::RestoreMode::Overwrite => Mode::Overwrite {
+                keeps_leases: request.keeps_leases,
+            },
             pb::RestoreMode::Unspecified => {
                 return Err(Failure::malformed("mode: unknown or not set"));
             }
@@ -74,6 +92,32 @@ impl RecordService for Services {
             Failure::new(kind, Reason::Other, error.to_string())
         })?;
         Ok(pb::FinishBackupResponse {})
+    }
+
+    async fn read_cluster_state(&self) -> Option<pb::ClusterState> {
+        let core = &self.core;
+        let metadata = &core.metadata;
+        // A backup must be possible in a minority too, so an incomplete fetch is no error.
+        metadata.fetch_catalog(core).await;
+
+        let mut state = pb::ClusterState::default();
+        state.now_ms = core.clock.now_ms();
+        state.restoring = metadata.restores.unfinished(&core.keyspaces);
+
+        for (name, defined) in &core.keyspaces.table().by_name {
+            if let incarnation @ 1.. = defined.keyspace.incarnation() {
+                state.incarnations.insert(name.to_string(), incarnation);
+            }
+        }
+
+        let tokens = async { token_commands::list(core, metadata, 0, usize::MAX) };
+        for token in core.blocking.run(tokens).await {
+            match token.hash {
+                Some(_) => state.tokens += u64::from(token.expires_s > state.now_ms / 1_000),
+                None => state.revoked_tokens.push(format!("{:016x}", token.id)),
+            }
+        }
+        Some(state)
     }
 
     async fn read_tokens(
@@ -150,15 +194,24 @@ impl RecordService for Services {
         request: pb::CheckpointRequest,
     ) -> Result<pb::CheckpointResponse, AdminError> {
         let core = &self.core;
-        let metadata = &self.core.metadata;
-        let mut restore = request.restore;
-        for name in &request.keyspaces {
-            let named = Keyspace::new(name);
-            let named = named.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
-            let present = core.keyspaces.present(&named);
-            restore = xxh3_64_with_seed(present.stored_name().as_bytes(), restore);
-        }
-        let text = backups::checkpoint(core, metadata, restore, request.text).await?;
+        let named: Result<Vec<_>, _> = request
+            .keyspaces
+            .iter()
+            .map(|name| Keyspace::new(name))
+            .collect();
+        let named = named.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+
+        let text = backups::checkpoint(core, &core.metadata, request.restore, &named, request.text)
+            .await?;
         Ok(pb::CheckpointResponse { text })
+    }
+}
+
+fn without_kept(response: pb::RestoreBatchResponse) -> pb::WriteRecordsResponse {
+    pb::WriteRecordsResponse {
+        replaced: response.replaced,
+        unchanged: response.unchanged,
+        expired: response.expired,
+        failures: response.failures,
     }
 }

@@ -1,4 +1,4 @@
-//! Reports the creations of keyspaces that wait for a member, and late keys.
+//! Reports the creations of keyspaces that wait for a member, late keys, and unfinished restores.
 
 use dynamokv_coordinator::View;
 
@@ -27,4 +27,10 @@ pub(super) fn check(health: &HealthChecks, view: &View) {
         (keys > 0).then(|| (late, format!("about {keys}")))
     });
     health.problems.replace(Kind::LateKeys, late);
+
+    let restoring = metadata.restores.unfinished(&health.keyspaces);
+    health.problems.replace(
+        Kind::Restore,
+        restoring.iter().map(|keyspace| (keyspace, "")),
+    );
 }
