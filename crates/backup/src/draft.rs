@@ -1,8 +1,7 @@
 //! A backup that is being written.
 
-use std::time::{Duration, UNIX_EPOCH};
-
-use crate::manifest::{self, MANIFEST, PLAN};
+use crate::manifest::{self, MANIFEST, MANIFEST_COPY, PLAN};
+use crate::repository::time_in_name;
 use crate::write::Progress;
 use crate::{Backup, Manifest, Place, Result, SHARDS, Shard, ShardWriter};
 
@@ -25,9 +24,7 @@ impl Draft {
         base: Option<Backup>,
         random: u32,
     ) -> Result<Self> {
-        let time = UNIX_EPOCH + Duration::from_millis(manifest.began_ms);
-        let time = humantime::format_rfc3339_seconds(time).to_string();
-        manifest.name = format!("{}-{:06x}", time.replace(['-', ':'], ""), random >> 8);
+        manifest.name = format!("{}-{:06x}", time_in_name(manifest.began_ms), random >> 8);
         manifest.base = base.as_ref().map(|base| base.manifest.as_base());
         let place = parent.child(&manifest.name);
         manifest::save(&place, PLAN, &manifest).await?;
@@ -71,10 +68,18 @@ impl Draft {
     /// # Errors
     /// A file cannot be written, or files were deleted meanwhile.
     pub async fn finish(self, shards: [Shard; SHARDS as usize], now_ms: u64) -> Result<Manifest> {
+        let backup = self.write_manifest(shards.into(), now_ms).await?;
+        // The backup is complete even in a place that allows no deletes.
+        let _ = Self::tidy(&backup.place).await;
+        Ok(backup.manifest().clone())
+    }
+
+    /// Returns the backup, without its base.
+    pub(crate) async fn write_manifest(self, shards: Vec<Shard>, now_ms: u64) -> Result<Backup> {
         let mut manifest = self.manifest;
-        manifest.shards = shards.into();
+        manifest.shards = shards;
         manifest.ended_ms = now_ms;
-        let backup = Backup {
+        let mut backup = Backup {
             place: self.place,
             manifest: manifest.into(),
             base: None,
@@ -82,14 +87,22 @@ impl Draft {
         for part in self.base.iter().chain([&backup]) {
             part.check_files().await?;
         }
-        let other = manifest::load(&backup.place, MANIFEST).await?;
-        if other.is_none() {
-            manifest::save(&backup.place, MANIFEST, backup.manifest()).await?;
+
+        if let Some(other) = manifest::load::<Manifest>(&backup.place, MANIFEST).await? {
+            backup.manifest = other.into();
+        } else {
+            for name in [MANIFEST_COPY, MANIFEST] {
+                manifest::save(&backup.place, name, backup.manifest()).await?;
+            }
         }
-        let drafted = (0..SHARDS)
-            .map(Progress::file_name)
-            .chain([PLAN.to_owned()]);
-        backup.place.delete(drafted.collect()).await?;
-        Ok(other.unwrap_or_else(|| backup.manifest().clone()))
+        Ok(backup)
+    }
+
+    /// Deletes the plan and the progress of a backup that has its manifest.
+    pub(crate) async fn tidy(place: &Place) -> Result<()> {
+        let progress = (0..SHARDS).map(Progress::file_name);
+        place
+            .delete(progress.chain([PLAN.to_owned()]).collect())
+            .await
     }
 }

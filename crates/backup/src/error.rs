@@ -1,4 +1,4 @@
-/// Why a backup cannot be written, found or read.
+/// Why a backup cannot be made, found, read or restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -46,6 +46,28 @@ pub enum Error {
         /// Its format.
         format: u64,
     },
+    /// An option is invalid: correct it.
+    #[error("{0}")]
+    Options(String),
+    /// The backup does not have what was asked for: follow the advice.
+    #[error("{reason}")]
+    Lacking {
+        /// What it lacks.
+        reason: String,
+        /// Where that is.
+        advice: String,
+    },
+    /// Backup and cluster do not allow the restore. Nothing was written: follow the advice.
+    #[error("{reason}")]
+    Refused {
+        /// What is in the way.
+        reason: String,
+        /// What to do.
+        advice: String,
+    },
+    /// A keyspace has changed under a backup or a restore: repeat the call.
+    #[error("{0}")]
+    Disturbed(String),
     /// A page has a record that no node sends: report the fault.
     #[error("a record is invalid: {0}")]
     Record(String),
@@ -53,6 +75,13 @@ pub enum Error {
 
 /// The result of this crate's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+impl Error {
+    pub(crate) fn refused(reason: String, advice: impl Into<String>) -> Self {
+        let advice = advice.into();
+        Self::Refused { reason, advice }
+    }
+}
 
 impl From<dynamokv_storage::Error> for Error {
     fn from(error: dynamokv_storage::Error) -> Self {

@@ -21,6 +21,16 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    pub(crate) const ALL: &[Self] = &[Self::Data, Self::Keys];
+
+    /// Returns the kinds whose files are in `stored_bytes`, which earlier releases check too.
+    pub(crate) fn counted(manifest: &Manifest) -> &'static [Self] {
+        match manifest.base {
+            Some(_) => &[Self::Data],
+            None => Self::ALL,
+        }
+    }
+
     pub(crate) fn name(self, shard: u32, run: &str, number: u32) -> String {
         let kind = match self {
             Self::Data => "data",
@@ -33,6 +43,7 @@ impl Kind {
     pub(crate) fn names(self, manifest: &Manifest, shard: u32) -> VecDeque<String> {
         let runs = manifest.shards.get(shard as usize).into_iter();
         let runs = runs.flat_map(|Shard { runs, .. }| runs);
+        let runs = runs.filter(|run| run.has_keys || Self::counted(manifest).contains(&self));
         runs.flat_map(|run| (0..run.files).map(move |number| self.name(shard, &run.name, number)))
             .collect()
     }
@@ -120,6 +131,14 @@ pub(crate) struct Files {
     name: String,
     rest: Bytes,
     next: Option<(Position, Record)>,
+    /// Whether a file of data that cannot be read is replaced by that of its keys, or skipped.
+    pub(crate) salvages: bool,
+    /// Whether the present file is such a replacement.
+    pub(crate) lacks_values: bool,
+    /// Whether a file was skipped before the next record.
+    pub(crate) follows_gap: bool,
+    /// Why the skipped files cannot be read.
+    pub(crate) gaps: Vec<Error>,
 }
 
 impl Files {
@@ -131,6 +150,10 @@ impl Files {
             name: String::new(),
             rest: Bytes::new(),
             next: None,
+            salvages: false,
+            lacks_values: false,
+            follows_gap: false,
+            gaps: Vec::new(),
         }
     }
 
@@ -152,7 +175,7 @@ impl Files {
             } else if let Some(name) = self.names.pop_front() {
                 // The last file is released before the next one is read.
                 self.rest = Bytes::new();
-                self.rest = load(&self.place, &self.backup, &name).await?;
+                self.rest = self.load(&name).await?;
                 self.name = name;
             } else {
                 break;
@@ -163,6 +186,23 @@ impl Files {
 
     pub(crate) async fn next(&mut self) -> Result<Option<Record>> {
         self.peek().await?;
+        self.follows_gap = false;
         Ok(self.next.take().map(|(_, record)| record))
+    }
+
+    async fn load(&mut self, name: &str) -> Result<Bytes> {
+        let loaded = load(&self.place, &self.backup, name).await;
+        self.lacks_values = loaded.is_err();
+        let error = match loaded {
+            Err(error) if self.salvages => error,
+            loaded => return loaded,
+        };
+
+        let keys = load(&self.place, &self.backup, &name.replace(".data.", ".keys.")).await;
+        if keys.is_err() {
+            self.follows_gap = true;
+            self.gaps.push(error);
+        }
+        Ok(keys.unwrap_or_default())
     }
 }

@@ -1,5 +1,7 @@
 #![doc = include_str!("../README.md")]
 
+mod cluster;
+mod create;
 mod draft;
 mod error;
 mod file;
@@ -8,14 +10,18 @@ mod place;
 mod prune;
 mod read;
 mod repository;
+mod restore;
 mod write;
 
+pub use cluster::{Account, Cluster, Description, Mode};
+pub use create::{ACTIVE_FOR, CreateOptions, create};
 pub use draft::Draft;
 pub use error::{Error, Result};
 pub use manifest::{Base, Catalog, FORMAT, Keyspace, Manifest, Run, SHARDS, Shard, Usage};
 pub use place::Place;
 pub use read::{Backup, Records};
 pub use repository::{Found, Repository};
+pub use restore::{Outcome, Restore, RestoreOptions, Target, abandon};
 pub use write::ShardWriter;
 
 pub use dynamokv_proto::pb;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dynamokv_gossip_core::KeyspaceSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,8 +16,11 @@ pub const FORMAT: u64 = 1;
 pub const SHARDS: u32 = 16;
 
 pub(crate) const MANIFEST: &str = "manifest.json";
+pub(crate) const MANIFEST_COPY: &str = "manifest.copy.json";
 pub(crate) const PLAN: &str = "plan.json";
 pub(crate) const PRUNED: &str = "pruned";
+/// Begins the name of the setting that denies a certificate.
+pub(crate) const CERTIFICATE: &str = "certificate/";
 
 /// The description of a backup. Times are milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +44,15 @@ pub struct Manifest {
     pub catalog: Catalog,
     /// The [`SHARDS`], in the order of their tokens.
     pub shards: Vec<Shard>,
+    /// The backups that were in its place before it, although their time is not earlier.
+    #[serde(default)]
+    pub after: BTreeSet<String>,
+    /// The keyspaces that were dropped or cleared while it was made. It may have any part of them.
+    #[serde(default)]
+    pub emptied: BTreeSet<String>,
+    /// The keyspaces whose restore was unfinished at its beginning or its end.
+    #[serde(default)]
+    pub restoring: BTreeSet<String>,
 }
 
 /// Identifies a full backup.
@@ -62,6 +75,44 @@ pub struct Catalog {
     pub settings: BTreeMap<String, String>,
     /// The records of the tokens, if they were asked for.
     pub tokens: Option<Vec<String>>,
+    /// The number of valid tokens, also if they were not asked for.
+    #[serde(default)]
+    pub valid_tokens: u64,
+    /// The ids of the revoked tokens, likewise.
+    #[serde(default)]
+    pub revoked_tokens: BTreeSet<String>,
+    /// The incarnations of the names that were dropped or cleared, also if they were not created.
+    #[serde(default)]
+    pub incarnations: BTreeMap<String, u64>,
+}
+
+impl Catalog {
+    pub(crate) fn incarnation(&self, name: &str) -> u64 {
+        let of_created = self
+            .keyspaces
+            .get(name)
+            .map(|keyspace| &keyspace.incarnation);
+        of_created
+            .max(self.incarnations.get(name))
+            .copied()
+            .unwrap_or(0)
+    }
+
+    /// Returns `None` if the keyspace was not created.
+    pub(crate) fn settings_of(&self, name: &str) -> Option<KeyspaceSettings> {
+        Some(
+            self.keyspaces
+                .get(name)?
+                .settings
+                .parse()
+                .unwrap_or_default(),
+        )
+    }
+
+    pub(crate) fn is_linearizable(&self, name: &str) -> bool {
+        self.settings_of(name)
+            .is_some_and(|settings| settings.linearizable)
+    }
 }
 
 /// A keyspace that was created.
@@ -100,6 +151,9 @@ pub struct Run {
     pub name: String,
     /// Their number.
     pub files: u32,
+    /// In a differential backup: whether each has a file of keys. `stored_bytes` leaves those out.
+    #[serde(default)]
+    pub has_keys: bool,
 }
 
 /// An amount of data.
@@ -128,6 +182,35 @@ impl Manifest {
             *sums.entry(name.clone()).or_default() += *usage;
         }
         sums
+    }
+
+    /// Returns the number of keys that are missing, since their only copies were damaged.
+    pub fn lost(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.lost).sum()
+    }
+
+    /// Returns whether it has all that the cluster had: it has met no drop, clear or lost key.
+    pub fn is_complete(&self) -> bool {
+        self.emptied.is_empty() && self.lost() == 0
+    }
+
+    /// Returns whether it is complete, and has met no unfinished restore either.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_complete() && self.restoring.is_empty()
+    }
+
+    /// Returns whether a keyspace was asked for.
+    pub(crate) fn covers(&self, keyspace: &str) -> bool {
+        self.selection.is_empty() || self.selection.contains(keyspace)
+    }
+
+    /// Returns the number of live keys of a keyspace.
+    pub(crate) fn keys_of(&self, keyspace: &str) -> u64 {
+        let parts = self
+            .shards
+            .iter()
+            .filter_map(|shard| shard.usage.get(keyspace));
+        parts.map(|usage| usage.keys).sum()
     }
 
     /// Returns whether both are of the same keyspaces of the same cluster.

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 
-use crate::manifest::{MANIFEST, PLAN, PRUNED};
+use crate::manifest::{MANIFEST, MANIFEST_COPY, PLAN, PRUNED};
 use crate::repository::is_name;
 use crate::{Error, Found, Manifest, Repository, Result};
 
@@ -13,7 +13,8 @@ impl Repository {
     /// Returns the backups that can go if the latest `keep` usable ones of each
     /// [series](Manifest::is_same_series) stay, with their bases. An unfinished backup goes once a
     /// later one is complete, unless it has made progress since `active_since_ms`. One that cannot be
-    /// read stays. A base comes after the backups that need it.
+    /// read stays, and so does the last full one before it. So does the latest that has met no drop,
+    /// clear, lost key or unfinished restore. A base comes after the backups that need it.
     ///
     /// # Errors
     /// [`Error::LaterFormat`]: such a backup may need any other.
@@ -21,6 +22,8 @@ impl Repository {
         let mut usable = Vec::<&Manifest>::new();
         let mut bases = BTreeSet::new();
         let mut obsolete = Vec::new();
+        // The full backups that the last unreadable one may need: one of each series.
+        let mut possible_bases = None::<Vec<&Manifest>>;
 
         for (name, found) in self.all().into_iter().rev() {
             let later = |of: &Manifest| {
@@ -31,8 +34,24 @@ impl Repository {
             };
             let (manifest, stays) = match found {
                 Found::Unreadable(error @ Error::LaterFormat { .. }) => return Err(error.clone()),
-                Found::Unreadable(_) => continue,
-                Found::Complete(manifest) => (manifest, later(manifest) < keep.get()),
+                Found::Unreadable(_) => {
+                    possible_bases = Some(Vec::new());
+                    continue;
+                }
+                Found::Complete(manifest) => {
+                    if let Some(fulls) = &mut possible_bases
+                        && manifest.base.is_none()
+                        && !fulls.iter().any(|full| full.is_same_series(manifest))
+                    {
+                        fulls.push(manifest);
+                        bases.insert(&manifest.name);
+                    }
+
+                    let replaces =
+                        |other: &&Manifest| other.is_same_series(manifest) && other.is_whole();
+                    let is_last_whole = manifest.is_whole() && !usable.iter().any(replaces);
+                    (manifest, is_last_whole || later(manifest) < keep.get())
+                }
                 Found::Unfinished(plan, saved_ms) => {
                     (plan, later(plan) == 0 || *saved_ms >= active_since_ms)
                 }
@@ -54,16 +73,18 @@ impl Repository {
     }
 
     /// Deletes these backups, and the rest of those whose deletion was interrupted. Files of other
-    /// names stay. First [verifies](crate::Backup::verify) the latest usable backup of each series that
-    /// loses a complete one.
+    /// names stay. First [verifies](crate::Backup::verify) the latest whole backup of each series that
+    /// loses one, or else its latest usable one.
     ///
     /// # Errors
     /// [`Error::Damaged`]: nothing is deleted. [`Error::Access`]: the next call deletes the rest.
     pub async fn prune(&self, names: &[String]) -> Result<()> {
-        let (lost, kept): (Vec<_>, Vec<_>) = self
+        let (lost, mut kept): (Vec<_>, Vec<_>) = self
             .complete()
             .partition(|(name, _)| names.iter().any(|other| other == name));
         let mut unproved: Vec<_> = lost.into_iter().map(|(_, manifest)| manifest).collect();
+
+        kept.sort_by_key(|(_, manifest)| manifest.is_whole());
         for (name, manifest) in kept.into_iter().rev() {
             if unproved.iter().any(|lost| lost.is_same_series(manifest))
                 && let Ok(backup) = self.choose(Some(name))
@@ -78,7 +99,11 @@ impl Repository {
             if !self.pruned.contains(name) {
                 place.put(PRUNED, Bytes::new()).await?;
                 place
-                    .delete(vec![MANIFEST.to_owned(), PLAN.to_owned()])
+                    .delete(vec![
+                        MANIFEST_COPY.to_owned(),
+                        MANIFEST.to_owned(),
+                        PLAN.to_owned(),
+                    ])
                     .await?;
             } else if place.get(PRUNED).await?.is_none() {
                 // A backup may be beginning there.

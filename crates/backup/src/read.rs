@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dynamokv_proto::pb::Record;
 
 use crate::file::{self, Files, Kind};
-use crate::{Manifest, Place, Result, SHARDS};
+use crate::{Error, Manifest, Place, Result, SHARDS};
 
 /// A backup that has its manifest, and its base if it needs one. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -33,10 +33,19 @@ impl Backup {
     /// Reads and checks every file, also those of the base. `passed` gets the share that is done.
     ///
     /// # Errors
-    /// [`Error::Damaged`](crate::Error::Damaged) names the first file that is not as it was written.
-    pub async fn verify(&self, mut passed: impl FnMut(f64)) -> Result<()> {
+    /// [`Error::Damaged`] names the first file that is not as it was written.
+    pub async fn verify(&self, passed: impl FnMut(f64)) -> Result<()> {
+        self.read_files(Kind::ALL, passed).await
+    }
+
+    /// As [`verify`](Self::verify), for some kinds of files.
+    pub(crate) async fn read_files(
+        &self,
+        kinds: &[Kind],
+        mut passed: impl FnMut(f64),
+    ) -> Result<()> {
         let files = self.with_base().flat_map(|backup| {
-            let names = (0..SHARDS).flat_map(|shard| backup.names(shard));
+            let names = (0..SHARDS).flat_map(|shard| backup.names(kinds, shard));
             names.map(move |name| (backup, name))
         });
         let files: Vec<_> = files.collect();
@@ -50,7 +59,7 @@ impl Backup {
     /// Checks that its files and those of the base exist and have their size, without reading them.
     ///
     /// # Errors
-    /// [`Error::Damaged`](crate::Error::Damaged) names what is missing or cut.
+    /// [`Error::Damaged`] names what is missing or cut.
     pub async fn check_files(&self) -> Result<()> {
         for backup in self.with_base() {
             let place = &backup.place;
@@ -61,7 +70,10 @@ impl Backup {
                     let size = present.get(&name);
                     size.ok_or_else(|| place.damaged(&name, "is missing"))
                 };
-                let bytes: u64 = backup.names(number).map(size).sum::<Result<_>>()?;
+                let bytes: u64 = backup
+                    .names(Kind::counted(manifest), number)
+                    .map(size)
+                    .sum::<Result<_>>()?;
                 if bytes != shard.stored_bytes {
                     let reason = format!("have {bytes} bytes, not {}", shard.stored_bytes);
                     return Err(place.damaged(&format!("{number:02}-*.zst"), reason));
@@ -79,11 +91,18 @@ impl Backup {
         std::iter::once(self).chain(self.base.as_deref())
     }
 
-    fn names(&self, shard: u32) -> impl Iterator<Item = String> {
-        let keys = self.manifest.base.is_none().then_some(Kind::Keys);
-        let kinds = [Kind::Data].into_iter().chain(keys);
-        kinds.flat_map(move |kind| kind.names(&self.manifest, shard))
+    fn names(&self, kinds: &[Kind], shard: u32) -> impl Iterator<Item = String> {
+        kinds
+            .iter()
+            .flat_map(move |kind| kind.names(&self.manifest, shard))
     }
+}
+
+/// What a backup has of a key.
+pub(crate) enum Entry {
+    Whole(Record),
+    /// The record is in a damaged file, or may be. Only the key is right.
+    Lost(Record),
 }
 
 /// The records of a shard. It holds one file of the backup in memory, and one of the base.
@@ -99,24 +118,60 @@ impl Records {
     /// # Errors
     /// A file cannot be read, or is damaged.
     pub async fn next(&mut self) -> Result<Option<Record>> {
-        let Some(base) = &mut self.base else {
-            return self.own.next().await;
-        };
-        loop {
-            let order = match (base.peek().await?, self.own.peek().await?) {
-                (Some(old), Some(new)) => old.cmp(new),
-                (None, Some(_)) => Ordering::Greater,
-                (_, None) => Ordering::Less,
-            };
-            match order {
-                Ordering::Less => return base.next().await,
-                Ordering::Equal => drop(base.next().await?),
-                Ordering::Greater => {}
+        // Only a salvage has lost entries.
+        let entry = self.next_entry().await?;
+        Ok(entry.map(|(Entry::Whole(record) | Entry::Lost(record))| record))
+    }
+
+    /// Goes on beyond files that cannot be read.
+    pub(crate) fn salvage(&mut self) {
+        for files in self.base.iter_mut().chain([&mut self.own]) {
+            files.salvages = true;
+        }
+    }
+
+    /// Returns why files were skipped whose keys are not known.
+    pub(crate) fn into_gaps(self) -> impl Iterator<Item = Error> {
+        self.base
+            .into_iter()
+            .chain([self.own])
+            .flat_map(|files| files.gaps)
+    }
+
+    pub(crate) async fn next_entry(&mut self) -> Result<Option<Entry>> {
+        let entry = |record, is_lost| {
+            if is_lost {
+                Entry::Lost(record)
+            } else {
+                Entry::Whole(record)
             }
-            let is_present =
-                |record: &Record| !record.state.is_empty() || !record.values.is_empty();
-            if let Some(record) = self.own.next().await?.filter(is_present) {
-                return Ok(Some(record));
+        };
+
+        loop {
+            if let Some(base) = &mut self.base {
+                let order = match (base.peek().await?, self.own.peek().await?) {
+                    (Some(old), Some(new)) => old.cmp(new),
+                    (None, Some(_)) => Ordering::Greater,
+                    (_, None) => Ordering::Less,
+                };
+
+                // A skipped file may have replaced or deleted the record of the base.
+                let is_lost = base.lacks_values || self.own.follows_gap;
+                match order {
+                    Ordering::Less => {
+                        return Ok(base.next().await?.map(|record| entry(record, is_lost)));
+                    }
+                    Ordering::Equal => drop(base.next().await?),
+                    Ordering::Greater => {}
+                }
+            }
+
+            let Some(record) = self.own.next().await? else {
+                return Ok(None);
+            };
+            let has_vanished = record.state.is_empty() && record.values.is_empty();
+            if !has_vanished {
+                return Ok(Some(entry(record, self.own.lacks_values)));
             }
         }
     }

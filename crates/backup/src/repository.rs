@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
-use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
+use crate::manifest::{self, MANIFEST, MANIFEST_COPY, PLAN, PRUNED};
 use crate::write::Progress;
 use crate::{Backup, Draft, Error, Manifest, Place, Result, SHARDS};
 
@@ -29,12 +30,22 @@ pub enum Found {
     Unreadable(Error),
 }
 
+impl Found {
+    /// Returns the manifest or the plan.
+    pub(crate) fn manifest(&self) -> Option<&Manifest> {
+        match self {
+            Self::Complete(manifest) | Self::Unfinished(manifest, _) => Some(manifest),
+            Self::Unreadable(_) => None,
+        }
+    }
+}
+
 impl Repository {
     /// Reads the manifests in a place. If that is the folder of a backup, opens the place above it,
     /// and also returns the name of the folder.
     ///
     /// # Errors
-    /// [`Error::Access`]
+    /// [`Error::Access`] for the place itself. A backup that cannot be read is [`Found::Unreadable`].
     pub async fn open(mut place: Place) -> Result<(Self, Option<String>)> {
         let mut listing = place.list().await?;
         let mut named = None;
@@ -58,7 +69,6 @@ impl Repository {
                 match look(&place.child(&name)).await {
                     Ok(Some(state)) => drop(found.insert(name, state)),
                     Ok(None) => pruned.push(name),
-                    Err(error @ Error::Access { .. }) => return Err(error),
                     Err(error) => drop(found.insert(name, Found::Unreadable(error))),
                 }
             }
@@ -74,21 +84,27 @@ impl Repository {
         ))
     }
 
-    /// Returns each backup with the name of its folder, the oldest first.
+    /// Returns each backup with the name of its folder, the oldest first. A backup follows those that
+    /// were in the place when it began, whatever the clocks said.
     pub fn all(&self) -> Vec<(&str, &Found)> {
         let mut all: Vec<_> = self
             .found
             .iter()
             .map(|(name, found)| (name.as_str(), found))
             .collect();
-        // Names have whole seconds.
-        all.sort_by_key(|(name, found)| {
-            let began_ms = match found {
-                Found::Complete(manifest) | Found::Unfinished(manifest, _) => manifest.began_ms,
-                Found::Unreadable(_) => u64::MAX,
+        all.sort_by_key(|(name, found)| date(name, found));
+
+        for next in 0..all.len() {
+            let rest = &mut all[next..];
+            let is_left = |name: &String| rest.iter().any(|(other, _)| other == name);
+            let is_due = |found: &Found| {
+                found
+                    .manifest()
+                    .is_none_or(|manifest| !manifest.after.iter().any(is_left))
             };
-            (name.get(..TIME_LENGTH), began_ms)
-        });
+            let due = rest.iter().position(|(_, found)| is_due(found));
+            rest[..=due.unwrap_or(0)].rotate_right(1);
+        }
         all
     }
 
@@ -165,6 +181,18 @@ impl Repository {
         Ok(name)
     }
 
+    /// Takes the copy of each manifest that cannot be read, if that is intact.
+    pub(crate) async fn salvage_manifests(&mut self) {
+        for (name, found) in &mut self.found {
+            if matches!(found, Found::Unreadable(_))
+                && let Ok(Some(copy)) =
+                    manifest::load::<Manifest>(&self.place.child(name), MANIFEST_COPY).await
+            {
+                *found = Found::Complete(copy.into());
+            }
+        }
+    }
+
     fn base_of(&self, manifest: &Manifest) -> Result<Option<Backup>> {
         let Some(base) = &manifest.base else {
             return Ok(None);
@@ -191,7 +219,18 @@ impl Repository {
     ///
     /// # Errors
     /// [`Error::Access`]
-    pub async fn begin(&self, plan: Manifest, base: Option<Backup>, random: u32) -> Result<Draft> {
+    pub async fn begin(
+        &self,
+        mut plan: Manifest,
+        base: Option<Backup>,
+        random: u32,
+    ) -> Result<Draft> {
+        let time = time_in_name(plan.began_ms);
+        for (name, found) in &self.found {
+            if date(name, found) >= (Some(&time), plan.began_ms) {
+                plan.after.insert(name.clone());
+            }
+        }
         Draft::begin(&self.place, plan, base, random).await
     }
 
@@ -215,6 +254,19 @@ impl Repository {
 
 /// Length of `20261228T115210Z`.
 const TIME_LENGTH: usize = 16;
+
+pub(crate) fn time_in_name(ms: u64) -> String {
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms));
+    time.to_string().replace(['-', ':'], "")
+}
+
+/// Returns what orders backups by their time. Names have whole seconds.
+fn date<'a>(name: &'a str, found: &Found) -> (Option<&'a str>, u64) {
+    let began_ms = found
+        .manifest()
+        .map_or(u64::MAX, |manifest| manifest.began_ms);
+    (name.get(..TIME_LENGTH), began_ms)
+}
 
 /// Returns whether a folder is named as a backup. Others are neither read nor deleted.
 pub(crate) fn is_name(name: &str) -> bool {

@@ -122,13 +122,13 @@ impl<'a> ShardWriter<'a> {
         let before = self.data.len();
         append(&record, &mut self.data);
         let hash = xxh3_128(&self.data[before..]).to_le_bytes();
-        if self.base.is_none() {
+        if old.is_some_and(|old| old == hash[..]) {
+            self.data.truncate(before);
+        } else {
             append(
                 &with_state(record, Bytes::copy_from_slice(&hash)),
                 &mut self.keys,
             );
-        } else if old.is_some_and(|old| old == hash[..]) {
-            self.data.truncate(before);
         }
         Ok(())
     }
@@ -146,7 +146,11 @@ impl<'a> ShardWriter<'a> {
             if is_reached {
                 return Ok(Some(old.state));
             }
-            append(&with_state(old, Bytes::new()), &mut self.data);
+
+            let vanished = with_state(old, Bytes::new());
+            append(&vanished, &mut self.data);
+            append(&vanished, &mut self.keys);
+
             // The keys of a whole keyspace may have vanished.
             if self.is_full() {
                 self.save_files().await?;
@@ -168,16 +172,23 @@ impl<'a> ShardWriter<'a> {
         let run = shard.runs.pop_if(|run| run.name == draft.run);
         let number = run.map_or(0, |run| run.files);
         for (kind, records) in [(Kind::Data, &mut self.data), (Kind::Keys, &mut self.keys)] {
-            if !records.is_empty() {
-                let name = kind.name(self.number, &draft.run, number);
-                let records = std::mem::take(records);
-                shard.stored_bytes +=
-                    file::save(&draft.place, &draft.manifest.name, &name, records).await?;
+            let name = kind.name(self.number, &draft.run, number);
+            let bytes = file::save(
+                &draft.place,
+                &draft.manifest.name,
+                &name,
+                std::mem::take(records),
+            )
+            .await?;
+            if Kind::counted(&draft.manifest).contains(&kind) {
+                shard.stored_bytes += bytes;
             }
         }
+
         shard.runs.push(Run {
             name: draft.run.clone(),
             files: number + 1,
+            has_keys: true,
         });
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! Backups in a folder, against a sorted map in place of a cluster.
-#![allow(clippy::unwrap_used)]
+//! The files of backups: how they are written, checked and pruned.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -45,7 +44,7 @@ fn change(cluster: &mut Cluster, rng: &mut Rng, count: usize) {
     }
 }
 
-async fn open(folder: &Path) -> Repository {
+pub(crate) async fn open(folder: &Path) -> Repository {
     let place = Place::open(folder.to_str().unwrap()).unwrap();
     Repository::open(place).await.unwrap().0
 }
@@ -115,7 +114,7 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Error> {
     Ok(cluster.values().cloned().collect())
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap();
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -183,7 +182,10 @@ async fn an_unchanged_cluster_needs_no_file() {
     let full = back_up(folder.path(), &cluster, 1, None).await;
     let later = back_up(folder.path(), &cluster, 2, Some(&full.name)).await;
     let later = folder.path().join(later.name);
-    assert_eq!(files(&later), [later.join("manifest.json")]);
+    assert_eq!(
+        files(&later),
+        ["manifest.copy.json", "manifest.json"].map(|name| later.join(name))
+    );
 }
 
 #[tokio::test]
@@ -199,6 +201,7 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
     let all: Vec<PathBuf> = files(folder)
         .iter()
         .flat_map(|backup| files(backup))
+        .filter(|path| !path.ends_with("manifest.copy.json"))
         .collect();
     for (at, path) in all.iter().enumerate() {
         let intact = fs::read(path).unwrap();
@@ -300,4 +303,25 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
     let left: Vec<&str> = left.map(|(name, _)| name).collect();
     assert_eq!(left, [&names[0], &names[2], &names[4], &names[5], &running]);
     assert_eq!(restored(folder, None).await, records(&cluster));
+}
+
+#[tokio::test]
+async fn a_backup_that_cannot_be_read_blocks_no_other_and_keeps_its_base() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let mut cluster = Cluster::new();
+    change(&mut cluster, &mut Rng::with_seed(1), 10);
+
+    let oldest = back_up(folder, &cluster, 1, None).await;
+    let base = back_up(folder, &cluster, 2, None).await;
+    let unreadable = back_up(folder, &cluster, 3, Some(&base.name)).await;
+    // Unlike a mode, this stops root too.
+    let manifest = folder.join(unreadable.name).join("manifest.json");
+    fs::remove_file(&manifest).unwrap();
+    fs::create_dir(&manifest).unwrap();
+
+    back_up(folder, &cluster, 4, None).await;
+    assert_eq!(restored(folder, None).await, records(&cluster));
+    let obsolete = open(folder).await.obsolete(1.try_into().unwrap(), 0);
+    assert_eq!(obsolete, Ok(vec![oldest.name]));
 }

@@ -20,7 +20,7 @@ pub(crate) enum BackupCommand {
     List(BackupPlace),
     /// Reads and checks every file of a backup
     Verify(ChosenBackup),
-    /// Deletes old backups, if the latest one is intact
+    /// Deletes old backups, if the latest complete one is intact
     Prune(PruneArgs),
 }
 
@@ -46,6 +46,9 @@ pub(crate) struct CreateBackupArgs {
     /// Continue the last unfinished backup, however old it is
     #[arg(long, conflicts_with = "anew")]
     pub(crate) resume: bool,
+    /// Read back and check the files that were written
+    #[arg(long)]
+    pub(crate) verify: bool,
     /// Include the tokens, with their hashes; needs the role `operate`
     #[arg(long)]
     pub(crate) tokens: bool,
@@ -114,6 +117,18 @@ pub(crate) struct RestoreBackupArgs {
     /// backup's keys
     #[arg(long, conflicts_with = "merge")]
     pub(crate) overwrite: bool,
+    /// With --overwrite: leave linearizable keys that have an expiry, which may be locks, as they are
+    #[arg(long, requires = "overwrite")]
+    pub(crate) keep_leases: bool,
+    /// Restore what a damaged or incomplete backup has, and name the keys that are lost
+    #[arg(long)]
+    pub(crate) salvage: bool,
+    /// Begin a new restore, even if this one was interrupted
+    #[arg(long)]
+    pub(crate) anew: bool,
+    /// Only end an unfinished restore; its keyspaces keep what they have
+    #[arg(long, conflicts_with_all = ["anew", "dry_run"])]
+    pub(crate) abandon: bool,
     /// Greatest rate at which records are written; 0 means no limit
     #[arg(long, value_name = "MIB_PER_S", default_value = "0", value_parser = rate)]
     pub(crate) rate: f64,

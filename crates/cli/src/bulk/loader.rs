@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use dynamokv::ring::Token;
 use dynamokv_rpc::pb::{
-    ErrorKind, Record, RestoreMode, RestoreRecordsRequest, WriteRecordsRequest,
-    WriteRecordsResponse,
+    ErrorKind, Record, RestoreBatchRequest, RestoreBatchResponse, RestoreMode,
+    RestoreRecordsRequest, WriteRecordsRequest, WriteRecordsResponse,
 };
 use tokio::task::JoinSet;
+use tonic::{Code, Response};
 
 use super::nodes::{Retries, Services};
 use super::{Nodes, Pace};
@@ -29,7 +30,12 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 pub(crate) enum Method {
     /// With a ttl in milliseconds for the values that name no expiry.
     Import(Option<u64>),
-    Restore(RestoreMode),
+    /// With the options of [`RestoreBatchRequest`].
+    Restore {
+        mode: RestoreMode,
+        keeps_leases: bool,
+        is_continued: bool,
+    },
 }
 
 /// What has become of the records whose batches have ended. Each had a tag of the type `T`.
@@ -38,6 +44,8 @@ pub(crate) struct Loaded<T> {
     pub(crate) written: u64,
     pub(crate) replaced: u64,
     pub(crate) unchanged: u64,
+    /// Those of the unchanged ones whose key keeps a later write or delete.
+    pub(crate) kept: u64,
     pub(crate) expired: u64,
     /// Those that the cluster will never take, with the reason. The caller takes them out.
     pub(crate) refused: Vec<(Record, T, String)>,
@@ -49,6 +57,7 @@ impl<T> Default for Loaded<T> {
             written: 0,
             replaced: 0,
             unchanged: 0,
+            kept: 0,
             expired: 0,
             refused: Vec::new(),
         }
@@ -161,6 +170,7 @@ impl<T: Send + 'static> Loader<T> {
             sum.written += loaded.written;
             sum.replaced += loaded.replaced;
             sum.unchanged += loaded.unchanged;
+            sum.kept += loaded.kept;
             sum.expired += loaded.expired;
             sum.refused.extend(loaded.refused);
         }
@@ -181,6 +191,7 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
         loaded.written += (left.len() as u64).saturating_sub(others);
         loaded.replaced += u64::from(answer.replaced);
         loaded.unchanged += u64::from(answer.unchanged);
+        loaded.kept += u64::from(answer.kept);
         loaded.expired += u64::from(answer.expired);
 
         let failures = answer.failures.into_iter();
@@ -237,7 +248,7 @@ async fn send(
     method: Method,
     token: Token,
     records: Vec<Record>,
-) -> Result<WriteRecordsResponse> {
+) -> Result<RestoreBatchResponse> {
     match method {
         Method::Import(ttl_ms) => {
             let write =
@@ -245,18 +256,57 @@ async fn send(
             nodes
                 .call(Some(token), &WriteRecordsRequest { records, ttl_ms }, write)
                 .await
+                .map(with_none_kept)
         }
-        Method::Restore(mode) => {
-            let restore =
-                |node: Services, request| async { node.backups().restore_records(request).await };
-            let mode = mode.into();
-            nodes
-                .call(
-                    Some(token),
-                    &RestoreRecordsRequest { records, mode },
-                    restore,
-                )
-                .await
+        Method::Restore {
+            mode,
+            keeps_leases,
+            is_continued,
+        } => {
+            let mut batch = RestoreBatchRequest::default();
+            batch.records = records;
+            batch.mode = mode.into();
+            batch.keeps_leases = keeps_leases;
+            batch.is_continued = is_continued;
+            restore(nodes, token, batch).await
         }
     }
+}
+
+/// A node of an earlier release gets the call that it knows, unless that would take a lease.
+async fn restore(
+    nodes: &Nodes,
+    token: Token,
+    batch: RestoreBatchRequest,
+) -> Result<RestoreBatchResponse> {
+    let call = |node: Services, request| async {
+        match node.recovery().restore_batch(request).await {
+            Err(status) if status.code() == Code::Unimplemented && !batch.keeps_leases => {
+                Ok(Response::new(None))
+            }
+            answer => answer.map(|response| response.map(Some)),
+        }
+    };
+    if let Some(response) = nodes.call(Some(token), &batch, call).await? {
+        return Ok(response);
+    }
+
+    let request = RestoreRecordsRequest {
+        records: batch.records,
+        mode: batch.mode,
+    };
+    let call = |node: Services, request| async { node.backups().restore_records(request).await };
+    nodes
+        .call(Some(token), &request, call)
+        .await
+        .map(with_none_kept)
+}
+
+fn with_none_kept(written: WriteRecordsResponse) -> RestoreBatchResponse {
+    let mut response = RestoreBatchResponse::default();
+    response.replaced = written.replaced;
+    response.unchanged = written.unchanged;
+    response.expired = written.expired;
+    response.failures = written.failures;
+    response
 }

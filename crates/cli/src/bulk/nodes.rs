@@ -12,6 +12,7 @@ use dynamokv_rpc::pb::admin_client::AdminClient;
 use dynamokv_rpc::pb::backups_client::BackupsClient;
 use dynamokv_rpc::pb::kv_client::KvClient;
 use dynamokv_rpc::pb::records_client::RecordsClient;
+use dynamokv_rpc::pb::recovery_client::RecoveryClient;
 use dynamokv_rpc::pb::{SettingsRequest, SettingsResponse, StatusResponse};
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
@@ -55,6 +56,10 @@ impl Services {
 
     pub(crate) fn records(self) -> RecordsClient<Channel> {
         RecordsClient::new(self.0).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub(crate) fn recovery(self) -> RecoveryClient<Channel> {
+        RecoveryClient::new(self.0).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     pub(crate) fn backups(self) -> BackupsClient<Channel> {

@@ -13,7 +13,7 @@ const STEPS: u64 = 1_000;
 
 /// The bar disappears when this is dropped.
 pub(crate) struct Progress {
-    doing: &'static str,
+    pub(crate) doing: &'static str,
     bar: Option<ProgressBar>,
     /// When the last line was printed; `None` if no lines are.
     told: Cell<Option<Instant>>,

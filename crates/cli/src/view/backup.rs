@@ -1,4 +1,4 @@
-//! Backups, and what restore, import and export have done.
+//! Backups, and what import and export have done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -6,20 +6,20 @@ use std::fmt::Write as _;
 use dynamokv_backup::{Found, Manifest, Repository};
 use serde::Serialize;
 
-use super::{bytes, counted, utc};
+use super::{bytes, counted};
 use crate::bulk::Loaded;
 use crate::output::{Ink, Tone, View, lines};
 
 /// A backup.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct ShownBackup {
-    name: String,
+    pub(super) name: String,
     /// `full`, `differential`, `unfinished` or `unreadable`.
     kind: &'static str,
     base: Option<String>,
     cluster: String,
     cluster_id: String,
-    began_ms: u64,
+    pub(super) began_ms: u64,
     ended_ms: u64,
     /// The keyspaces that were asked for; empty for all.
     keyspaces: BTreeSet<String>,
@@ -28,8 +28,14 @@ pub(crate) struct ShownBackup {
     stored_bytes: u64,
     /// Number of tokens; `None` if they were not asked for.
     tokens: Option<usize>,
+    /// Number of valid tokens that it lacks for that reason.
+    tokens_left_out: u64,
     absent: BTreeSet<String>,
     lost: u64,
+    /// The keyspaces that were dropped or cleared while it was made.
+    emptied: BTreeSet<String>,
+    /// The keyspaces whose restore was unfinished.
+    restoring: BTreeSet<String>,
     /// Why it cannot be restored.
     problem: Option<String>,
 }
@@ -51,13 +57,23 @@ impl ShownBackup {
             bytes: usage.values().map(|usage| usage.bytes).sum(),
             stored_bytes: shards.iter().map(|shard| shard.stored_bytes).sum(),
             tokens: manifest.catalog.tokens.as_ref().map(Vec::len),
+            tokens_left_out: match manifest.catalog.tokens {
+                Some(_) => 0,
+                None => manifest.catalog.valid_tokens,
+            },
             absent: shards
                 .iter()
                 .flat_map(|shard| shard.absent.clone())
                 .collect(),
-            lost: shards.iter().map(|shard| shard.lost).sum(),
+            lost: manifest.lost(),
+            emptied: manifest.emptied.clone(),
+            restoring: manifest.restoring.clone(),
             problem: None,
         }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.emptied.is_empty() && self.lost == 0
     }
 
     fn size(&self) -> String {
@@ -80,6 +96,12 @@ impl ShownBackup {
             list("only", &self.keyspaces),
             self.tokens
                 .map(|count| format!("with {}", counted(count as u64, "token", "tokens"))),
+            (self.tokens_left_out > 0).then(|| {
+                let tokens = counted(self.tokens_left_out, "token", "tokens");
+                format!("without the cluster's {tokens} (see --tokens)")
+            }),
+            list("cut short by a drop or clear of", &self.emptied),
+            list("made during a restore of", &self.restoring),
             list("made without", &self.absent),
             (self.lost > 0).then(|| {
                 format!(
@@ -91,7 +113,7 @@ impl ShownBackup {
         remarks.into_iter().flatten().collect()
     }
 
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let stored = format!("{}, {} stored", self.size(), bytes(self.stored_bytes));
         [vec![stored], self.remarks()].concat().join("; ")
     }
@@ -104,8 +126,13 @@ pub(crate) struct Created(pub(crate) ShownBackup);
 impl View for Created {
     fn human(&self, _: Ink) -> String {
         let Self(backup) = self;
+        let verdict = if backup.is_complete() {
+            "complete"
+        } else {
+            "incomplete"
+        };
         format!(
-            "{} backup {} complete: {}\n",
+            "{} backup {} {verdict}: {}\n",
             backup.kind,
             backup.name,
             backup.summary()
@@ -182,8 +209,12 @@ impl View for BackupList {
                 format!("{} {id}", backup.cluster),
             ];
             let cells = cells.into_iter().chain(sizes).chain([remarks.join("; ")]);
-            table
-                .add_row(cells.map(|text| ink.cell(Tone::warn_if(backup.problem.is_some()), text)));
+            table.add_row(cells.map(|text| {
+                ink.cell(
+                    Tone::warn_if(backup.problem.is_some() || !backup.is_complete()),
+                    text,
+                )
+            }));
         }
         lines(table)
     }
@@ -211,7 +242,7 @@ impl View for Pruned {
         }
         text += &counted(self.kept as u64, "backup stays", "backups stay");
         if self.kept > self.keep {
-            text += ": the latest of each cluster and choice of keyspaces, and their full ones";
+            text += ": the latest of each cluster and choice of keyspaces, the last complete one, and their full ones";
         }
         text + "\n"
     }
@@ -250,83 +281,6 @@ impl Tally {
             if count > 0 {
                 let _ = write!(text, ", {count} {what}");
             }
-        }
-        text
-    }
-}
-
-/// The plan of a restore, and after it the outcome.
-#[derive(Debug, Serialize)]
-pub(crate) struct Restoration {
-    pub(crate) backup: ShownBackup,
-    pub(crate) cluster: String,
-    pub(crate) nodes: usize,
-    pub(crate) keyspaces: Vec<RestoredKeyspace>,
-    pub(crate) settings: BTreeMap<String, String>,
-    pub(crate) tokens: usize,
-    pub(crate) continued: bool,
-    /// `None` until the restore has run.
-    pub(crate) records: Option<Tally>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct RestoredKeyspace {
-    pub(crate) from: String,
-    pub(crate) to: String,
-    pub(crate) keys: u64,
-    pub(crate) bytes: u64,
-    /// `fill`, `merge` or `overwrite`.
-    pub(crate) mode: &'static str,
-    /// Its settings, if it is created.
-    pub(crate) created_with: Option<String>,
-}
-
-impl View for Restoration {
-    fn human(&self, ink: Ink) -> String {
-        if let Some(records) = &self.records {
-            return format!("restored: {}\n", records.text());
-        }
-
-        let backup = &self.backup;
-        let nodes = counted(self.nodes as u64, "node", "nodes");
-        let mut text = format!(
-            "backup {} of {}: {}\n",
-            backup.name,
-            utc(backup.began_ms),
-            backup.summary()
-        );
-        let again = if self.continued {
-            ", continuing an interrupted restore"
-        } else {
-            ""
-        };
-        let _ = writeln!(text, "into cluster {} with {nodes}{again}", self.cluster);
-
-        let mut table = ink.table(&["KEYSPACE", "INTO", "KEYS", "DATA", "MODE", "CREATED WITH"]);
-        for keyspace in &self.keyspaces {
-            let created = match keyspace.created_with.as_deref() {
-                Some("") => "default settings",
-                other => other.unwrap_or("-"),
-            };
-            let keys = keyspace.keys.to_string();
-            let data = bytes(keyspace.bytes);
-            table.add_row([
-                &keyspace.from,
-                &keyspace.to,
-                &keys,
-                &data,
-                keyspace.mode,
-                created,
-            ]);
-        }
-        text += &lines(table);
-
-        for (name, value) in &self.settings {
-            let _ = writeln!(text, "sets {name}={value}");
-        }
-        if self.tokens > 0 {
-            let tokens = counted(self.tokens as u64, "token", "tokens");
-            let _ = writeln!(text, "adds {tokens}; revoked ones stay revoked");
         }
         text
     }
@@ -393,7 +347,7 @@ impl View for Exported {
 
 #[cfg(test)]
 impl ShownBackup {
-    fn example() -> Self {
+    pub(super) fn example() -> Self {
         Self {
             name: "20261227T030000Z-5e0c41".to_owned(),
             kind: "full",
@@ -443,29 +397,5 @@ impl BackupList {
         };
         let backups = vec![ShownBackup::example(), later];
         Self { backups }
-    }
-}
-
-#[cfg(test)]
-impl Restoration {
-    pub(super) fn example() -> Self {
-        let keyspace = RestoredKeyspace {
-            from: "carts".to_owned(),
-            to: "carts-sunday".to_owned(),
-            keys: 1_200_000,
-            bytes: 339 << 20,
-            mode: "fill",
-            created_with: Some("strict".to_owned()),
-        };
-        Self {
-            backup: ShownBackup::example(),
-            cluster: "shop".to_owned(),
-            nodes: 5,
-            keyspaces: vec![keyspace],
-            settings: BTreeMap::new(),
-            tokens: 0,
-            continued: false,
-            records: None,
-        }
     }
 }

@@ -14,6 +14,7 @@ pub(crate) mod linearizable;
 mod load;
 mod locate;
 mod members;
+mod restore;
 mod ring;
 mod settings;
 mod status;
@@ -26,7 +27,7 @@ mod workers;
 pub(crate) use activity::{ShownEvents, ShownTop};
 pub(crate) use backup::{
     BackupList, Created, Exported, Imported, ImportedDatabase, ImportedRedis, Intact, Pruned,
-    Restoration, RestoredKeyspace, ShownBackup, Tally,
+    ShownBackup, Tally,
 };
 pub(crate) use change::{Ordered, Preview};
 pub(crate) use dropped::{Deletion, DroppedKeyspace};
@@ -39,6 +40,7 @@ pub(crate) use keyspaces::Keyspaces;
 pub(crate) use load::Load;
 pub(crate) use locate::{Copies, Located};
 pub(crate) use members::Members;
+pub(crate) use restore::{Abandoned, Restoration};
 pub(crate) use ring::Ring;
 pub(crate) use settings::ClusterSettings;
 pub(crate) use status::Statuses;

@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use crate::program::{Dynamokv, exit, single};
 use crate::support::{Redis, TestNode, cluster, cluster_with, config, eventually, grow, memory};
 
-fn through(nodes: &[TestNode]) -> Dynamokv {
+pub(crate) fn through(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
 }
 
-fn place() -> (TempDir, String) {
+pub(crate) fn place() -> (TempDir, String) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("backups").to_str().unwrap().to_owned();
     (folder, path)
@@ -34,21 +34,21 @@ async fn single_ahead(hours: u64) -> TestNode {
 }
 
 /// Runs a command whose words have no spaces.
-async fn run(shell: &Dynamokv, line: &str) -> serde_json::Value {
+pub(crate) async fn run(shell: &Dynamokv, line: &str) -> serde_json::Value {
     shell.json(&line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Returns the exit code and the error output.
-async fn fails(shell: &Dynamokv, line: &str) -> (i32, String) {
+pub(crate) async fn fails(shell: &Dynamokv, line: &str) -> (i32, String) {
     let output = shell.run(&line.split(' ').collect::<Vec<_>>()).await;
     (exit(&output), String::from_utf8(output.stderr).unwrap())
 }
 
-async fn export(shell: &Dynamokv, keyspace: &str) -> String {
+pub(crate) async fn export(shell: &Dynamokv, keyspace: &str) -> String {
     shell.text(&["export", "-k", keyspace]).await
 }
 
-async fn fill(shell: &Dynamokv, keys: usize, value_bytes: usize) {
+pub(crate) async fn fill(shell: &Dynamokv, keys: usize, value_bytes: usize) {
     let line = |number| {
         json!({"key": format!("k{number}"), "value": "v".repeat(value_bytes)}).to_string() + "\n"
     };
@@ -419,7 +419,8 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
         6
     );
     run(&old, &format!("{restore} --merge {admin}")).await;
-    run(&old, &format!("{create} --tokens {admin}")).await;
+    let daily = run(&old, &format!("{create} --keyspaces shop {shop}")).await;
+    assert_eq!(daily["tokens_left_out"], 1);
     run(&new, &format!("{restore} {admin}")).await;
     for shell in [&old, &new] {
         run(shell, &format!("get -k shop cart {shop}")).await;

@@ -26,6 +26,7 @@ mod program;
 mod redis_import;
 #[path = "../releases/mod.rs"]
 mod releases;
+mod restores;
 mod rows;
 mod scripts;
 mod security;

@@ -1,14 +1,13 @@
-//! Backups: `dynamokv_backup` has their files, [`bulk`](crate::bulk) the calls to the cluster.
+//! Backups: `dynamokv_backup` has their rules and files, [`remote`] the calls to the cluster.
 
-mod catalog;
 mod create;
-mod plan;
+mod remote;
 mod restore;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 
-use dynamokv_backup::{Backup, Found, Place, Repository};
+use dynamokv_backup::{ACTIVE_FOR, Found, Place, Repository};
 
 use super::{now_ms, printed};
 use crate::args::{BackupCommand, BackupPlace, ChosenBackup, PruneArgs};
@@ -17,20 +16,12 @@ use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::view::{BackupList, Intact, Pruned, ShownBackup};
 
-/// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
-/// later command wants a backup of its own time.
-const ACTIVE_FOR: Duration = Duration::from_secs(3_600);
-
 pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<()> {
     match command {
         BackupCommand::Create(args) => create::create(args, screen).await,
         BackupCommand::Restore(args) => restore::restore(args, screen).await,
         BackupCommand::List(place) => list(place, screen).await,
-        BackupCommand::Verify(chosen) => {
-            let (_, backup) = choose(chosen, &BTreeSet::new()).await?;
-            verify(&backup, screen).await?;
-            printed(screen.show(&Intact(ShownBackup::of(backup.manifest()))))
-        }
+        BackupCommand::Verify(chosen) => verify(chosen, screen).await,
         BackupCommand::Prune(args) => prune(args, screen).await,
     }
 }
@@ -82,24 +73,41 @@ async fn open_above(place: &str) -> Result<Repository> {
     }
 }
 
-async fn choose(chosen: &ChosenBackup, wanted: &BTreeSet<String>) -> Result<(Repository, Backup)> {
+/// Opens a place. Also returns the backup that the option or the path names.
+async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String>)> {
     let (repository, folder) = Repository::open(Place::open(&chosen.place.from)?).await?;
     let name = chosen.backup.as_ref().or(folder.as_ref());
-    let backup = repository.choose(Some(match name {
-        Some(name) => name.trim_end_matches('/'),
-        None => repository.latest(wanted)?,
-    }))?;
+
+    if name.is_none()
+        && let Some((last, Found::Unreadable(_))) = repository.all().last()
+        && let Some((readable, _)) = repository.complete().next_back()
+    {
+        note(&format!(
+            "warning: the latest backup {last} cannot be read; --backup {readable} takes the one before"
+        ));
+    }
+    Ok((
+        repository,
+        name.map(|name| name.trim_end_matches('/').to_owned()),
+    ))
+}
+
+async fn verify(chosen: &ChosenBackup, screen: &Screen) -> Result<()> {
+    let (repository, name) = open_chosen(chosen).await?;
+    let backup = repository.choose(name.as_deref())?;
     if let (None, Some((last, Found::Unfinished(..)))) = (name, repository.all().last()) {
         note(&format!("warning: the later backup {last} is unfinished"));
     }
-    Ok((repository, backup))
+
+    let progress = Progress::new("verifying", screen);
+    backup
+        .verify(move |share| progress.advance(0, Some(share)))
+        .await?;
+    printed(screen.show(&Intact(ShownBackup::of(backup.manifest()))))
 }
 
-async fn verify(backup: &Backup, screen: &Screen) -> Result<()> {
-    let progress = Progress::new("verifying", screen);
-    Ok(backup
-        .verify(|share| progress.advance(0, Some(share)))
-        .await?)
+fn random() -> u32 {
+    RandomState::new().hash_one(()) as u32
 }
 
 fn active_since_ms() -> Result<u64> {
@@ -111,7 +119,10 @@ impl From<dynamokv_backup::Error> for Error {
         use dynamokv_backup::Error as Cause;
         let message = error.to_string();
         match error {
-            Cause::Place { .. } => Self::Usage(message),
+            Cause::Place { .. } | Cause::Options(_) => Self::Usage(message),
+            Cause::Lacking { advice, .. } => Self::NotFound(message).with_hint(advice),
+            Cause::Refused { advice, .. } => Self::Refused(message).with_hint(advice),
+            Cause::Disturbed(_) => Self::NotDone(message).with_hint("`dynamokv events` shows what has happened; repeat the command if it is still wanted"),
             Cause::Access { .. } => Self::Failed(message).with_hint(
                 "check the place, its room and its permissions, for S3 the AWS_ variables; then repeat the command",
             ),
@@ -124,7 +135,7 @@ impl From<dynamokv_backup::Error> for Error {
                 "continue it with `dynamokv backup create --resume`, or name another backup with --backup",
             ),
             Cause::Damaged { .. } => Self::Failed(message).with_hint(
-                "copy the file again, name another backup with --backup, or make one with `dynamokv backup create --full --anew`",
+                "copy the file again, or name another backup with --backup; `dynamokv backup restore --salvage` restores the rest, and `dynamokv backup create --full --anew` makes a new backup",
             ),
             Cause::LaterFormat { .. } => Self::Refused(message).with_hint("use a later release"),
             _ => Self::Failed(message),

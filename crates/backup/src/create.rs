@@ -1,0 +1,311 @@
+//! Makes a backup, or continues one.
+//!
+//! Invariant: a backup that [is complete](Manifest::is_complete) has read each keyspace in one
+//! incarnation, and its base was intact when it was made.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dynamokv_proto::pb::ReadRecordsRequest;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::manifest::CERTIFICATE;
+use crate::{Backup, Cluster, Draft, Error, Found, Manifest, Repository, SHARDS, Shard};
+
+/// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
+/// later command wants a backup of its own time.
+pub const ACTIVE_FOR: Duration = Duration::from_secs(3_600);
+/// A command that runs saves its progress within this time.
+const SILENCE: Duration = Duration::from_secs(8);
+
+/// What a backup is to have, and how it is made.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct CreateOptions {
+    /// The keyspaces; empty for all.
+    pub keyspaces: BTreeSet<String>,
+    /// Whether it has the records of the tokens.
+    pub tokens: bool,
+    /// Whether it must be a full one.
+    pub full: bool,
+    /// The greatest age of its base; zero for any.
+    pub full_after: Duration,
+    /// Whether an unfinished backup is continued; by default if it is [recent](ACTIVE_FOR).
+    pub resume: Option<bool>,
+    /// Whether its files are read back in the end.
+    pub verify: bool,
+    /// Number of owners of each key that must answer; by default R.
+    pub quorum: Option<u32>,
+    /// Number of shards that are read at the same time; 0 means 1. Each holds a file in memory.
+    pub at_once: usize,
+    /// A random number, for the names of its files.
+    pub random: u32,
+}
+
+/// Makes a backup. The caller must look whether it [is complete](Manifest::is_complete).
+///
+/// # Errors
+/// Those of the cluster and the place. The same call then continues the backup.
+pub async fn create<C: Cluster>(
+    cluster: &C,
+    repository: &Repository,
+    options: &CreateOptions,
+) -> Result<Manifest, C::Error> {
+    let creation = Creation {
+        cluster,
+        repository,
+        options,
+        shares: Default::default(),
+    };
+
+    // A caller without the role leaves no files.
+    cluster.read(&creation.request(0), 0).await?;
+
+    let mut plan = creation.plan().await?;
+    if options.tokens {
+        plan.catalog.tokens = Some(cluster.tokens().await?);
+    }
+
+    let resumed = creation.resume(&plan).await?;
+    let is_resumed = resumed.is_some();
+    let mut draft = match resumed {
+        Some(draft) => draft,
+        None => {
+            let base = creation.base(&plan).await;
+            repository.begin(plan, base, options.random).await?
+        }
+    };
+
+    let shards = stream::iter(0..SHARDS).map(|number| creation.copy(&draft, number));
+    let shards = shards
+        .buffered(options.at_once.max(1))
+        .try_collect()
+        .await?;
+    note_changes(&mut draft.manifest, creation.plan().await?)?;
+
+    let backup = draft.write_manifest(shards, cluster.now_ms()).await?;
+    if let Err(error) = Draft::tidy(&backup.place).await {
+        cluster.tell(&format!(
+            "warning: the files of the progress stay, and do no harm: {error}"
+        ));
+    }
+
+    // The files of an earlier command may have been damaged since.
+    if options.verify || is_resumed {
+        creation.verify(&backup).await?;
+    }
+    Ok(backup.manifest().clone())
+}
+
+/// Marks in a manifest what has happened between its plan and that of a backup that would begin now.
+///
+/// # Errors
+/// A keyspace has become linearizable, so that its records do not fit the settings in the manifest.
+fn note_changes(manifest: &mut Manifest, now: Manifest) -> Result<(), Error> {
+    let before = &manifest.catalog;
+    let after = &now.catalog;
+
+    let names = before.keyspaces.keys().chain(after.keyspaces.keys());
+    for name in names.chain(after.incarnations.keys()) {
+        let has_vanished =
+            before.keyspaces.contains_key(name) && !after.keyspaces.contains_key(name);
+        if has_vanished || before.incarnation(name) != after.incarnation(name) {
+            manifest.emptied.insert(name.clone());
+        } else if before.is_linearizable(name) != after.is_linearizable(name) {
+            return Err(Error::Disturbed(format!(
+                "keyspace {name:?} has got another kind during the backup"
+            )));
+        }
+    }
+
+    manifest.restoring.extend(now.restoring);
+    manifest
+        .catalog
+        .revoked_tokens
+        .extend(now.catalog.revoked_tokens);
+    Ok(())
+}
+
+struct Creation<'a, C> {
+    cluster: &'a C,
+    repository: &'a Repository,
+    options: &'a CreateOptions,
+    /// The part of each shard that is done.
+    shares: [Cell<f64>; SHARDS as usize],
+}
+
+impl<C: Cluster> Creation<'_, C> {
+    /// Describes a backup that begins now.
+    async fn plan(&self) -> Result<Manifest, C::Error> {
+        let described = self.cluster.describe().await?;
+        let mut plan = Manifest {
+            began_ms: self.cluster.now_ms(),
+            cluster: described.name,
+            cluster_id: described.id,
+            selection: self.options.keyspaces.clone(),
+            catalog: described.catalog,
+            restoring: described.restoring,
+            ..Manifest::default()
+        };
+
+        let selection = &plan.selection;
+        if !selection.is_empty() {
+            let catalog = &mut plan.catalog;
+            catalog.keyspaces.retain(|name, _| selection.contains(name));
+            catalog
+                .incarnations
+                .retain(|name, _| selection.contains(name));
+            catalog
+                .settings
+                .retain(|name, _| name.starts_with(CERTIFICATE));
+            plan.restoring.retain(|name| selection.contains(name));
+        }
+        Ok(plan)
+    }
+
+    /// Opens the last backup if it is unfinished and fits `plan`.
+    async fn resume(&self, plan: &Manifest) -> Result<Option<Draft>, Error> {
+        let options = self.options;
+        let is_demanded = options.resume == Some(true);
+        let last = self.repository.all().into_iter().rfind(|(_, found)| {
+            found
+                .manifest()
+                .is_some_and(|other| other.is_same_series(plan))
+        });
+
+        if let Some((name, Found::Unfinished(begun, saved_ms))) = last
+            && options.resume != Some(false)
+            && !(options.full && begun.base.is_some())
+            && begun.catalog.tokens.is_some() == options.tokens
+            && begun.catalog.keyspaces == plan.catalog.keyspaces
+            && plan
+                .catalog
+                .incarnations
+                .keys()
+                .all(|name| begun.catalog.incarnation(name) == plan.catalog.incarnation(name))
+            && (is_demanded || self.has_stopped_lately(name, *saved_ms).await?)
+        {
+            match self.reopen(name).await {
+                Ok(mut draft) => {
+                    let age =
+                        Duration::from_secs(plan.began_ms.saturating_sub(begun.began_ms) / 1_000);
+                    self.cluster.tell(&format!(
+                        "continuing {name}, which began {} ago and may lack later writes; --anew begins another backup",
+                        humantime::format_duration(age)
+                    ));
+                    draft.manifest.restoring.extend(plan.restoring.clone());
+                    return Ok(Some(draft));
+                }
+                Err(error) if is_demanded => return Err(error),
+                Err(error) => self
+                    .cluster
+                    .tell(&format!("warning: {name} is not continued: {error}")),
+            }
+        }
+
+        if is_demanded {
+            let place = &self.repository.place;
+            return Err(Error::Lacking {
+                reason: format!(
+                    "{place} has no unfinished backup with these options and keyspaces"
+                ),
+                advice: "leave out --resume to begin one".to_owned(),
+            });
+        }
+        Ok(None)
+    }
+
+    async fn reopen(&self, name: &str) -> Result<Draft, Error> {
+        let draft = self.repository.resume(name, self.options.random).await?;
+        if let Some(base) = &draft.base {
+            self.verify(base).await?;
+        }
+        Ok(draft)
+    }
+
+    /// Returns whether an unfinished backup is recent, and no command works on it any more. A place has
+    /// no locks, so this watches its progress.
+    async fn has_stopped_lately(&self, name: &str, saved_ms: u64) -> Result<bool, Error> {
+        let silent = Duration::from_millis(self.cluster.now_ms().abs_diff(saved_ms));
+        let seconds = SILENCE.saturating_sub(silent).as_secs();
+        if seconds > 0 {
+            self.cluster.tell(&format!(
+                "waiting up to {seconds} s to see whether {name} is still being written"
+            ));
+        }
+
+        for _ in 0..seconds {
+            self.cluster.pause(Duration::from_secs(1)).await;
+            let (now, _) = Repository::open(self.repository.place.clone()).await?;
+            if !matches!(now.found.get(name), Some(Found::Unfinished(_, ms)) if *ms == saved_ms) {
+                return Ok(false);
+            }
+        }
+        Ok(silent <= ACTIVE_FOR)
+    }
+
+    /// Returns the full backup from which the new one may differ.
+    async fn base(&self, plan: &Manifest) -> Option<Backup> {
+        let options = self.options;
+        let mut complete = self.repository.complete();
+        let (name, full) =
+            complete.rfind(|(_, other)| other.base.is_none() && other.is_same_series(plan))?;
+
+        let age = Duration::from_millis(plan.began_ms.abs_diff(full.began_ms));
+        if options.full || !options.full_after.is_zero() && age > options.full_after {
+            return None;
+        }
+
+        let base = self.repository.choose(Some(name)).ok()?;
+        if let Err(error) = self.verify(&base).await {
+            self.cluster
+                .tell(&format!("warning: {error}; this backup is a full one"));
+            return None;
+        }
+        Some(base)
+    }
+
+    async fn verify(&self, backup: &Backup) -> Result<(), Error> {
+        backup
+            .verify(|share| self.cluster.advance("verifying", 0, share))
+            .await
+    }
+
+    fn request(&self, shard: u32) -> ReadRecordsRequest {
+        ReadRecordsRequest {
+            keyspaces: self.options.keyspaces.iter().cloned().collect(),
+            shards: SHARDS,
+            shard,
+            states: true,
+            r: self.options.quorum,
+            ..ReadRecordsRequest::default()
+        }
+    }
+
+    async fn copy(&self, draft: &Draft, number: u32) -> Result<Shard, C::Error> {
+        let cluster = self.cluster;
+        let width = u64::MAX / u64::from(SHARDS) + 1;
+        let first = width * u64::from(number);
+        let share = &self.shares[number as usize];
+
+        let mut request = self.request(number);
+        let mut writer = draft.shard(number, cluster.now_ms()).await?;
+        let mut near = first;
+        while let Some(cursor) = writer.cursor() {
+            request.cursor = cursor;
+            let page = cluster.read(&request, near).await?;
+            near = page.next_token.max(first);
+
+            share.set(share.get().max((near - first) as f64 / width as f64));
+            let done = self.shares.iter().map(Cell::get).sum::<f64>() / f64::from(SHARDS);
+            cluster.advance("backing up", page.records.len(), done);
+            writer.add(page, cluster.now_ms()).await?;
+        }
+
+        share.set(1.0);
+        Ok(writer
+            .finish()
+            .ok_or_else(|| Error::Unfinished(draft.place.to_string()))?)
+    }
+}

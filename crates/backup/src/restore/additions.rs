@@ -1,0 +1,93 @@
+//! What the restore of a whole backup adds beside its keyspaces: tokens and some cluster settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dynamokv_gossip_core::ClusterSettings;
+
+use crate::manifest::CERTIFICATE;
+use crate::{Catalog, Cluster, Manifest, Repository};
+
+/// Takes the place of the hash in the record of a token.
+const REVOKED: &str = "revoked";
+
+#[derive(Debug, Default)]
+pub(super) struct Additions {
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) tokens: Vec<String>,
+}
+
+impl Additions {
+    pub(super) fn of(
+        cluster: &impl Cluster,
+        repository: &Repository,
+        backup: &Manifest,
+        present: &Catalog,
+    ) -> Self {
+        let mut readable = Vec::new();
+        for (name, found) in repository.all() {
+            readable.extend(found.manifest());
+            if found.manifest().is_none() && backup.catalog.tokens.is_some() {
+                cluster.tell(&format!(
+                    "warning: backup {name} cannot be read; a token that only it knows as revoked is valid again"
+                ));
+            }
+        }
+
+        let mut settings = settings(&readable, backup);
+        settings.retain(|name, _| !present.settings.contains_key(name));
+        let tokens = tokens(&readable, backup, cluster.now_ms() / 1_000);
+        Self { settings, tokens }
+    }
+
+    pub(super) async fn restore<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
+        for (name, value) in &self.settings {
+            cluster.set(name, value).await?;
+        }
+        cluster.add_tokens(&self.tokens).await
+    }
+}
+
+/// Returns the settings that belong to the data, not to the nodes. A certificate can be allowed again,
+/// so the denials of earlier backups do not count.
+fn settings(all: &[&Manifest], backup: &Manifest) -> BTreeMap<String, String> {
+    let since = all.iter().skip_while(|other| other.name != backup.name);
+    let denials = since
+        .flat_map(|other| &other.catalog.settings)
+        .filter(|(name, _)| name.starts_with(CERTIFICATE));
+    let required = backup
+        .catalog
+        .settings
+        .get_key_value(ClusterSettings::REQUIRE_KEYSPACES);
+
+    denials
+        .chain(required)
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
+}
+
+/// Returns the tokens that have not expired, as revoked if any backup knows them so. That may be one
+/// of another cluster, into which they were restored.
+fn tokens(all: &[&Manifest], backup: &Manifest, now_s: u64) -> Vec<String> {
+    let mut revoked = BTreeSet::new();
+    for Manifest { catalog, .. } in all {
+        revoked.extend(catalog.revoked_tokens.iter().map(String::as_str));
+        revoked.extend(
+            records(catalog).filter_map(|[id, _, hash, _]| (hash == REVOKED).then_some(id)),
+        );
+    }
+
+    let mut tokens = Vec::new();
+    for [id, expires_s, hash, identity] in records(&backup.catalog) {
+        if expires_s.parse().is_ok_and(|end_s: u64| end_s > now_s) {
+            let hash = if revoked.contains(id) { REVOKED } else { hash };
+            tokens.push([id, expires_s, hash, identity].join(" "));
+        }
+    }
+    tokens
+}
+
+/// Returns the id, expiry, hash and identity of each token.
+fn records(catalog: &Catalog) -> impl Iterator<Item = [&str; 4]> {
+    let lines = catalog.tokens.iter().flatten();
+    lines.filter_map(|line| Vec::from_iter(line.splitn(4, ' ')).try_into().ok())
+}

@@ -1,0 +1,170 @@
+//! Chooses the backup of a restore. One that would not bring the data back is refused, with the name
+//! of an earlier one that would. That one is never taken unasked: it may be weeks old.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::RestoreOptions;
+use crate::{Backup, Cluster, Error, Found, Manifest, Mode, Repository, Result};
+
+pub(super) struct Chosen {
+    pub(super) backup: Backup,
+    /// The name of its folder.
+    pub(super) name: String,
+    /// What a salvage of it is known to lack.
+    pub(super) gaps: Vec<String>,
+}
+
+/// `begun` is the backup of the restore that is continued.
+pub(super) fn choose(
+    cluster: &impl Cluster,
+    repository: &Repository,
+    options: &RestoreOptions,
+    begun: Option<&str>,
+) -> Result<Chosen> {
+    let mut wanted: BTreeSet<String> = options
+        .keyspaces
+        .iter()
+        .map(|(old, _)| old.clone())
+        .collect();
+    let named = options.backup.as_deref().or(begun);
+    let name = named.map_or_else(|| repository.latest(&wanted), Ok)?;
+    if options.backup.is_none() {
+        tell_of_later(cluster, repository, name, begun.is_some())?;
+    }
+
+    let mut chosen = open(repository, name, options.salvage)?;
+    let manifest = Arc::clone(&chosen.backup.manifest);
+    let before = repository
+        .complete()
+        .take_while(|(other, _)| *other != name);
+    let earlier = Earlier(
+        before
+            .filter(|(_, other)| other.cluster_id == manifest.cluster_id)
+            .collect(),
+    );
+
+    let is_all = wanted.is_empty();
+    if is_all {
+        let all = earlier.0.iter().map(|(_, other)| *other).chain([&manifest]);
+        wanted.extend(all.flat_map(|other| other.usage().into_keys()));
+        wanted.extend(&manifest.emptied | &manifest.restoring);
+        wanted.retain(|keyspace| manifest.covers(keyspace));
+    }
+
+    // A merge of a keyspace without keys still brings its deletes.
+    let usage = manifest.usage();
+    let has_any = usage.values().any(|usage| usage.keys > 0);
+    let may_be_empty = named.is_some() || options.mode == Mode::Merge || is_all && has_any;
+
+    for keyspace in &wanted {
+        let better = earlier.with_keys_of(keyspace, |_| true);
+        let or = |last_resort: String| match &better {
+            Some(better) => format!("{better}; or {last_resort}"),
+            None => last_resort,
+        };
+
+        if manifest.emptied.contains(keyspace) {
+            let reason = format!(
+                "backup {name} is incomplete: keyspace {keyspace:?} was dropped or cleared while it was made"
+            );
+            if !options.salvage {
+                return Err(Error::refused(
+                    reason,
+                    or("add --salvage to restore what it has".to_owned()),
+                ));
+            }
+            chosen.gaps.push(reason);
+        } else if manifest.restoring.contains(keyspace) && named.is_none() {
+            let reason = format!(
+                "the latest backup was made while a restore of keyspace {keyspace:?} was unfinished"
+            );
+            return Err(Error::refused(
+                reason,
+                or(format!("take it as it is with --backup {name}")),
+            ));
+        } else if let Some(advice) = better.filter(|_| manifest.keys_of(keyspace) == 0) {
+            let reason = format!("backup {name} has no key of keyspace {keyspace:?}");
+            if !may_be_empty || !is_all && !usage.contains_key(keyspace) {
+                return Err(Error::Lacking { reason, advice });
+            }
+            cluster.tell(&format!("warning: {reason}; {advice}"));
+        } else if let Some(advice) = earlier.with_keys_of(keyspace, |other| {
+            other.catalog.incarnation(keyspace) < manifest.catalog.incarnation(keyspace)
+        }) {
+            cluster.tell(&format!(
+                "warning: keyspace {keyspace:?} was dropped or cleared before this backup; {advice}"
+            ));
+        }
+    }
+
+    if manifest.lost() > 0
+        && let Some((whole, _)) = earlier.0.iter().rfind(|(_, other)| other.is_whole())
+    {
+        cluster.tell(&format!("warning: this backup lacks keys that were damaged; the earlier backup {whole} lacks none"));
+    }
+    Ok(chosen)
+}
+
+/// Says why a backup that was not named is not the last one.
+fn tell_of_later(
+    cluster: &impl Cluster,
+    repository: &Repository,
+    name: &str,
+    is_continued: bool,
+) -> Result<()> {
+    if is_continued && !repository.found.contains_key(name) {
+        let place = &repository.place;
+        return Err(Error::Lacking {
+            reason: format!(
+                "the unfinished restore is of backup {name}, which {place} does not have"
+            ),
+            advice: "name the place that has it, or begin another restore with --anew".to_owned(),
+        });
+    }
+
+    match repository.all().pop().filter(|(last, _)| *last != name) {
+        Some((last, _)) if is_continued => cluster.tell(&format!(
+            "warning: the unfinished restore goes on with its own backup, not with the later {last}; --anew begins another"
+        )),
+        Some((last, Found::Unfinished(..))) => cluster.tell(&format!("warning: the later backup {last} is unfinished")),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Opens a backup. A salvage does without a base that is gone.
+fn open(repository: &Repository, name: &str, salvages: bool) -> Result<Chosen> {
+    let mut gaps = Vec::new();
+    let backup = match (repository.choose(Some(name)), repository.found.get(name)) {
+        (Err(error), Some(Found::Complete(manifest))) if salvages => {
+            gaps.push(error.to_string());
+            Backup {
+                place: repository.place.child(name),
+                manifest: Arc::clone(manifest),
+                base: None,
+            }
+        }
+        (backup, _) => backup?,
+    };
+
+    let name = name.to_owned();
+    Ok(Chosen { backup, name, gaps })
+}
+
+/// The backups of the same cluster before the chosen one, the oldest first.
+struct Earlier<'a>(Vec<(&'a str, &'a Arc<Manifest>)>);
+
+impl Earlier<'_> {
+    /// Names the latest one that fits and has all keys of a keyspace, at least one.
+    fn with_keys_of(&self, keyspace: &str, fits: impl Fn(&Manifest) -> bool) -> Option<String> {
+        let (name, manifest) = self.0.iter().rfind(|(_, other)| {
+            let is_partial = other.emptied.contains(keyspace) || other.restoring.contains(keyspace);
+            !is_partial && other.keys_of(keyspace) > 0 && fits(other)
+        })?;
+        let keys = manifest.keys_of(keyspace);
+        Some(format!(
+            "an earlier backup has {keys} of its keys: use --backup {name}"
+        ))
+    }
+}

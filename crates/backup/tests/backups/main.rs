@@ -1,0 +1,6 @@
+//! Backups in a folder, with a map in place of a cluster.
+#![allow(clippy::unwrap_used)]
+
+mod files;
+mod map;
+mod model;

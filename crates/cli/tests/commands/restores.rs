@@ -1,0 +1,197 @@
+//! Restores beside clients, interruptions and damage. `crates/backup` has the model of their rules.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::backups::{export, fails, fill, place, run, through};
+use crate::program::{Dynamokv, single};
+use crate::support::{cluster, eventually};
+
+async fn run_all(shell: &Dynamokv, lines: &[&str]) {
+    for line in lines {
+        run(shell, line).await;
+    }
+}
+
+async fn is_restoring(shell: &Dynamokv) -> bool {
+    let status = shell.run(&["status"]).await;
+    String::from_utf8_lossy(&status.stdout).contains("the restore of a keyspace is unfinished")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_deletes_and_lowered_limits_meet_a_restore() {
+    let (_folder, place) = place();
+    let nodes = cluster(3).await;
+    let shell = through(&nodes);
+    run_all(
+        &shell,
+        &[
+            "keyspace create app --kind linearizable",
+            "put -k app balance 100",
+            "put -k app lock ada --ttl 1h",
+            "put cart tea",
+            "put name ada",
+            &format!("backup create --to {place} --verify"),
+            "put -k app lock bob --ttl 9h",
+            "delete -k app balance",
+            "delete cart",
+            "keyspace update app --value-bytes-max 1",
+        ],
+    )
+    .await;
+    let restore = format!("backup restore --from {place} --yes");
+    let held = export(&shell, "app").await;
+    let lock = async || {
+        shell
+            .text(&["export", "-k", "app", "--prefix", "lock"])
+            .await
+    };
+
+    let merged = &run(&shell, &format!("{restore} --merge")).await["records"];
+    assert_eq!(
+        [&merged["kept"], &merged["unchanged"], &merged["total"]],
+        [3, 4, 4]
+    );
+    assert_eq!(export(&shell, "app").await, held);
+
+    let spared = &run(&shell, &format!("{restore} --overwrite --keep-leases")).await["records"];
+    assert_eq!([&spared["kept"], &spared["written"]], [1, 2]);
+    assert_eq!(lock().await, held);
+
+    let taken = run(&shell, &format!("{restore} --overwrite")).await;
+    assert!(
+        taken["keyspaces"][0]["remark"]
+            .as_str()
+            .unwrap()
+            .contains("--keep-leases")
+    );
+    assert_eq!(lock().await, held.replace("bob", "ada"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node_is_down() {
+    let (_folder, place) = place();
+    let mut nodes = cluster(3).await;
+    let shell = through(&nodes[..2]);
+    let kinds = [
+        ("carts", "--strict"),
+        ("sessions", "--ttl-max 1h"),
+        ("locks", "--kind linearizable"),
+    ];
+    for (name, settings) in kinds {
+        run(&shell, &format!("keyspace create {name} {settings}")).await;
+        run(&shell, &format!("put -k {name} key before")).await;
+    }
+    run(&shell, &format!("backup create --to {place}")).await;
+
+    nodes[2].kill().await;
+    for (name, _) in kinds {
+        run(&shell, &format!("keyspace drop {name} --yes")).await;
+        run(&shell, &format!("put -k {name} key since")).await;
+    }
+    run(&shell, &format!("backup restore --from {place} --yes")).await;
+
+    let merged = export(&shell, "carts").await;
+    assert!(
+        merged.contains("before") && merged.contains("since"),
+        "{merged}"
+    );
+    for name in ["sessions", "locks"] {
+        assert!(export(&shell, name).await.contains("before"));
+        assert!(
+            shell
+                .text(&["export", "-k", name, "--late-keys"])
+                .await
+                .contains("since")
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_restore_is_shown_and_goes_on_with_its_own_backup() {
+    let (_folder, place) = place();
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let create = format!("backup create --to {place}");
+    let restore = format!("backup restore --from {place} --overwrite --yes");
+    let interrupt = async |line: &str| {
+        let words: Vec<&str> = line.split(' ').chain(["--rate", "0.001"]).collect();
+        let mut slow = shell.command(&words).spawn().unwrap();
+        eventually("the restore is shown", async || is_restoring(&shell).await).await;
+        slow.kill().await.unwrap();
+    };
+
+    fill(&shell, 200, 500).await;
+    let good = export(&shell, "default").await;
+    let first = run(&shell, &create).await;
+    let first = first["name"].as_str().unwrap();
+    fill(&shell, 200, 1).await;
+
+    interrupt(&restore).await;
+    assert_eq!(run(&shell, &create).await["restoring"], json!(["default"]));
+    let (code, said) = fails(&shell, &format!("{restore} --anew")).await;
+    assert!(
+        code == 6 && said.contains(&format!("--backup {first}")),
+        "{said}"
+    );
+
+    run(&shell, &restore).await;
+    assert_eq!(export(&shell, "default").await, good);
+    assert!(!is_restoring(&shell).await);
+
+    interrupt(&format!("{restore} --backup {first}")).await;
+    run(&shell, &format!("{restore} --abandon")).await;
+    assert!(!is_restoring(&shell).await);
+    assert!(shell.text(&["events"]).await.contains("restore abandoned"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_from_after_a_loss_names_the_earlier_one() {
+    for (loss, choice) in [("clear", ""), ("drop", " --keyspaces carts")] {
+        let (_folder, place) = place();
+        let node = single().await;
+        let shell = Dynamokv::through([node.address()]);
+        let create = format!("backup create --to {place}");
+
+        run_all(&shell, &["keyspace create carts", "put -k carts cart tea"]).await;
+        let good = run(&shell, &create).await;
+        run_all(&shell, &[&format!("keyspace {loss} carts --yes"), &create]).await;
+
+        let (code, said) = fails(
+            &shell,
+            &format!("backup restore --from {place} --yes{choice}"),
+        )
+        .await;
+        assert!(
+            code == 3 && said.contains(good["name"].as_str().unwrap()),
+            "{said}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_salvage_restores_or_names_each_key() {
+    let (_folder, place) = place();
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    fill(&shell, 200, 1).await;
+
+    let made = run(&shell, &format!("backup create --to {place}")).await;
+    for file in fs::read_dir(Path::new(&place).join(made["name"].as_str().unwrap())).unwrap() {
+        let file = file.unwrap();
+        let name = file.file_name().into_string().unwrap();
+        if name == "manifest.json" || name.starts_with("07-") && name.contains("data") {
+            fs::write(file.path(), "damaged").unwrap();
+        }
+    }
+
+    let salvage = format!("backup restore --from {place} --keyspaces default=copy --salvage --yes");
+    let (code, said) = fails(&shell, &salvage).await;
+    let restored = export(&shell, "copy").await;
+    assert!(code == 1 && restored.lines().count() > 150, "{said}");
+    for key in (0..200).map(|number| format!("\"k{number}\"")) {
+        assert_ne!(restored.contains(&key), said.contains(&key), "{key}");
+    }
+}
