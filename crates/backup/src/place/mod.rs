@@ -70,6 +70,18 @@ impl Place {
         })
     }
 
+    /// Calls `report` with a line for the operator, at most every 20 s, while this place or a clone
+    /// waits for an S3 server that fails or hangs. A folder never calls it.
+    #[must_use]
+    pub fn on_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        match &self.0 {
+            Kind::Folder(_) => drop(report),
+            #[cfg(feature = "s3")]
+            Kind::S3(path) => path.on_wait(report),
+        }
+        self
+    }
+
     pub(crate) fn child(&self, name: &str) -> Self {
         match &self.0 {
             Kind::Folder(folder) => Self(Kind::Folder(folder.child(name))),
