@@ -77,7 +77,7 @@ services:
     image: ${DYNAMOKV_IMAGE:-dynamokv}
     profiles: [backup]
     entrypoint: [/usr/local/bin/dynamokv, backup]
-    command: [create, --to, /data]
+    command: [create, --to, /data, --verify]
     environment:
       DYNAMOKV_NODES: first:7070,second:7070,third:7070
     volumes: ["backups:/data"]

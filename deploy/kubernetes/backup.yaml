@@ -4,6 +4,9 @@
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=... --from-literal=AWS_REGION=...
 #
 # If the nodes use TLS, add DYNAMOKV_TLS_CERT=/certs/tls.crt to it; certificates.yaml has that certificate.
+#
+# The backups have the revocations, but not the tokens: after a restore into a new cluster, clients
+# need new ones. To keep them, add --tokens below, and give the certificate the role `operate`.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -28,7 +31,7 @@ spec:
           initContainers:
             - name: create
               image: dynamokv
-              args: [backup, create, --to, $(PLACE)]
+              args: [backup, create, --to, $(PLACE), --verify]
               envFrom: &place
                 - secretRef: {name: dynamokv-backup-place}
               env:

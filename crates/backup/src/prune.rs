@@ -98,13 +98,7 @@ impl Repository {
             let place = self.place.child(name);
             if !self.pruned.contains(name) {
                 place.put(PRUNED, Bytes::new()).await?;
-                place
-                    .delete(vec![
-                        MANIFEST_COPY.to_owned(),
-                        MANIFEST.to_owned(),
-                        PLAN.to_owned(),
-                    ])
-                    .await?;
+                place.delete(vec![MANIFEST.to_owned()]).await?;
             } else if place.get(PRUNED).await?.is_none() {
                 // A backup may be beginning there.
                 continue;
@@ -112,6 +106,7 @@ impl Repository {
 
             let is_ours = |file: &String| {
                 file.starts_with("progress-")
+                    || [MANIFEST_COPY, PLAN].contains(&file.as_str())
                     || [".zst", ".partial"].iter().any(|end| file.ends_with(end))
             };
             let files = place.list().await?.files;

@@ -261,6 +261,7 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
     let mut cluster = Cluster::new();
     let folder = folder.path();
     let mut names = Vec::<String>::new();
+    let mut abandoned = String::new();
     change(&mut cluster, &mut Rng::with_seed(1), 10);
     for (second, base) in [
         (1, None),
@@ -270,6 +271,9 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
         (6, Some(2)),
         (7, Some(2)),
     ] {
+        if second == 6 {
+            abandoned.clone_from(&begin(folder, 5, None).await.plan().name);
+        }
         let base = base.map(|at: usize| names[at].clone());
         names.push(
             back_up(folder, &cluster, second, base.as_deref())
@@ -277,7 +281,6 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
                 .name,
         );
     }
-    let abandoned = begin(folder, 5, None).await.plan().name.clone();
     let running = begin(folder, 8, Some(&names[0])).await.plan().name.clone();
     let notes = [
         folder.join("notes.zst"),

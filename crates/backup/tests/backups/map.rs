@@ -149,7 +149,10 @@ impl Cluster for Map {
 
         let mut page = ReadRecordsResponse::default();
         if let Some((key, write)) = self.keys.borrow().iter().find(|(key, _)| is_wanted(key)) {
-            page.records.push(record_of(key, *write));
+            // As with linearizable keys, a backup has no deletes.
+            if write.value.is_some() || !request.states {
+                page.records.push(record_of(key, *write));
+            }
             page.next = key.encode();
         }
         Ok(page)

@@ -65,8 +65,12 @@ async fn open(BackupPlace { from }: &BackupPlace) -> Result<Repository> {
     Ok(repository)
 }
 
+fn open_place(text: &str) -> Result<Place> {
+    Ok(Place::open(text)?.on_wait(|wait| note(&format!("warning: {wait}"))))
+}
+
 async fn open_above(place: &str) -> Result<Repository> {
-    match Repository::open(Place::open(place)?).await? {
+    match Repository::open(open_place(place)?).await? {
         (repository, None) => Ok(repository),
         (_, Some(_)) => Err(Error::Usage(format!("{place} is the folder of one backup"))
             .with_hint("name the place above it")),
@@ -75,7 +79,7 @@ async fn open_above(place: &str) -> Result<Repository> {
 
 /// Opens a place. Also returns the backup that the option or the path names.
 async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String>)> {
-    let (repository, folder) = Repository::open(Place::open(&chosen.place.from)?).await?;
+    let (repository, folder) = Repository::open(open_place(&chosen.place.from)?).await?;
     let name = chosen.backup.as_ref().or(folder.as_ref());
 
     if name.is_none()
