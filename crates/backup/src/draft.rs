@@ -1,7 +1,6 @@
 //! A backup that is being written.
 
 use crate::manifest::{self, MANIFEST, MANIFEST_COPY, PLAN};
-use crate::repository::time_in_name;
 use crate::write::Progress;
 use crate::{Backup, Manifest, Place, Result, SHARDS, Shard, ShardWriter};
 
@@ -17,14 +16,13 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Names the backup, and writes its plan into a new folder of `parent`.
+    /// Writes the plan of a backup into a new folder of `parent`.
     pub(crate) async fn begin(
         parent: &Place,
         mut manifest: Manifest,
         base: Option<Backup>,
         random: u32,
     ) -> Result<Self> {
-        manifest.name = format!("{}-{:06x}", time_in_name(manifest.began_ms), random >> 8);
         manifest.base = base.as_ref().map(|base| base.manifest.as_base());
         let place = parent.child(&manifest.name);
         manifest::save(&place, PLAN, &manifest).await?;

@@ -6,6 +6,7 @@ mod draft;
 mod error;
 mod file;
 mod manifest;
+mod name;
 mod place;
 mod prune;
 mod read;

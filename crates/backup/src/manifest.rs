@@ -44,9 +44,6 @@ pub struct Manifest {
     pub catalog: Catalog,
     /// The [`SHARDS`], in the order of their tokens.
     pub shards: Vec<Shard>,
-    /// The backups that were in its place before it, although their time is not earlier.
-    #[serde(default)]
-    pub after: BTreeSet<String>,
     /// The keyspaces that were dropped or cleared while it was made. It may have any part of them.
     #[serde(default)]
     pub emptied: BTreeSet<String>,

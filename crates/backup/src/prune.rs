@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use bytes::Bytes;
 
 use crate::manifest::{MANIFEST, MANIFEST_COPY, PLAN, PRUNED};
-use crate::repository::is_name;
+use crate::name::is_name;
 use crate::{Error, Found, Manifest, Repository, Result};
 
 impl Repository {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use crate::manifest::{self, MANIFEST, MANIFEST_COPY, PLAN, PRUNED};
+use crate::name::{self, is_name, order};
 use crate::write::Progress;
 use crate::{Backup, Draft, Error, Manifest, Place, Result, SHARDS};
 
@@ -92,19 +92,7 @@ impl Repository {
             .iter()
             .map(|(name, found)| (name.as_str(), found))
             .collect();
-        all.sort_by_key(|(name, found)| date(name, found));
-
-        for next in 0..all.len() {
-            let rest = &mut all[next..];
-            let is_left = |name: &String| rest.iter().any(|(other, _)| other == name);
-            let is_due = |found: &Found| {
-                found
-                    .manifest()
-                    .is_none_or(|manifest| !manifest.after.iter().any(is_left))
-            };
-            let due = rest.iter().position(|(_, found)| is_due(found));
-            rest[..=due.unwrap_or(0)].rotate_right(1);
-        }
+        all.sort_by_key(|(name, found)| order(name, found.manifest()));
         all
     }
 
@@ -225,12 +213,11 @@ impl Repository {
         base: Option<Backup>,
         random: u32,
     ) -> Result<Draft> {
-        let time = time_in_name(plan.began_ms);
-        for (name, found) in &self.found {
-            if date(name, found) >= (Some(&time), plan.began_ms) {
-                plan.after.insert(name.clone());
-            }
-        }
+        let last = self
+            .all()
+            .pop()
+            .map(|(name, found)| order(name, found.manifest()));
+        plan.name = name::after(last, &plan, random);
         Draft::begin(&self.place, plan, base, random).await
     }
 
@@ -250,29 +237,6 @@ impl Repository {
         let saved = (Manifest::clone(plan), progress(&place).await?);
         Ok(Draft::new(place, saved, base, random))
     }
-}
-
-/// Length of `20261228T115210Z`.
-const TIME_LENGTH: usize = 16;
-
-pub(crate) fn time_in_name(ms: u64) -> String {
-    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms));
-    time.to_string().replace(['-', ':'], "")
-}
-
-/// Returns what orders backups by their time. Names have whole seconds.
-fn date<'a>(name: &'a str, found: &Found) -> (Option<&'a str>, u64) {
-    let began_ms = found
-        .manifest()
-        .map_or(u64::MAX, |manifest| manifest.began_ms);
-    (name.get(..TIME_LENGTH), began_ms)
-}
-
-/// Returns whether a folder is named as a backup. Others are neither read nor deleted.
-pub(crate) fn is_name(name: &str) -> bool {
-    let is_like = |(byte, model): (u8, u8)| byte == model || model == b'0' && byte.is_ascii_digit();
-    let model = "00000000T000000Z-";
-    name.len() > model.len() && name.bytes().zip(model.bytes()).all(is_like)
 }
 
 /// Returns `None` for a folder that is being deleted, or is empty.

@@ -328,3 +328,17 @@ async fn a_backup_that_cannot_be_read_blocks_no_other_and_keeps_its_base() {
     let obsolete = open(folder).await.obsolete(1.try_into().unwrap(), 0);
     assert_eq!(obsolete, Ok(vec![oldest.name]));
 }
+
+#[tokio::test]
+async fn the_last_backup_is_the_latest_despite_its_clock_and_a_damaged_manifest() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    for second in [5, 900, 6, 7, 1, 8] {
+        let name = back_up(folder, &Cluster::new(), second, None).await.name;
+        fs::write(folder.join(&name).join("manifest.json"), "").unwrap();
+        assert_eq!(
+            open(folder).await.latest(&Default::default()),
+            Ok(name.as_str())
+        );
+    }
+}
