@@ -38,7 +38,7 @@ use crate::{Listed, Outline, Response, Slot, Standing, Survey};
 /// was saved, so deleting this one entry demotes the node in all partitions.
 const ERA: &str = "registers/era";
 /// The saved era of a partition that is new to this node, and in which it has lost nothing.
-const ERA_OF_NEWCOMER: u64 = 0;
+const ERA_OF_NEWCOMER: u64 = 2;
 /// The saved era of a partition in which this node may have lost votes.
 const ERA_AFTER_LOSS: u64 = 1;
 /// Number of locks that the partitions share.
@@ -75,6 +75,14 @@ pub(crate) struct SavedStanding {
     era: u64,
     #[prost(message, required, tag = "2")]
     standing: Standing,
+}
+
+impl SavedStanding {
+    /// Earlier releases mark no loss. There, a generation shows that the node has voted before.
+    fn is_newcomer(&self, me: NodeId) -> bool {
+        let is_untouched = self.era == 0 && self.standing.generation(me) == 0;
+        !self.standing.is_voter && (self.era == ERA_OF_NEWCOMER || is_untouched)
+    }
 }
 
 /// The record that a write replaces.
@@ -155,6 +163,9 @@ impl Acceptor {
     pub fn raise_generation(&self, id: PartitionId) -> Result<()> {
         self.locked(id, |partition| {
             let mut saved = partition.saved.clone();
+            if saved.is_newcomer(self.me()) {
+                saved.era = ERA_OF_NEWCOMER;
+            }
             *saved.standing.generations.entry(self.me().0).or_default() += 1;
             partition.save(saved, |batch| self.store.write(batch))
         })
@@ -181,8 +192,7 @@ impl Acceptor {
     /// that a majority of the owners has every chosen value, and of no loss of the disk.
     pub fn enlist(&self, id: PartitionId, losses: u64) -> Result<bool> {
         self.locked(id, |partition| {
-            let saved = &partition.saved;
-            if saved.era != ERA_OF_NEWCOMER || saved.standing.is_voter || self.losses() != losses {
+            if !partition.saved.is_newcomer(self.me()) || self.losses() != losses {
                 return Ok(false);
             }
 
@@ -532,7 +542,9 @@ impl Acceptor {
     fn demote_to(&self, era: u64, id: PartitionId, span: Option<RegisterSpan>) -> Result<()> {
         self.locked(id, |partition| {
             let saved = &partition.saved;
-            if !saved.standing.is_voter && saved.era == era && span.is_none() {
+            let is_marked =
+                saved.era == era || era == ERA_OF_NEWCOMER && saved.is_newcomer(self.me());
+            if !saved.standing.is_voter && is_marked && span.is_none() {
                 return Ok(());
             }
             self.lose(era, partition, |batch| match span {
