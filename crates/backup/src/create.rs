@@ -84,16 +84,20 @@ pub async fn create<C: Cluster>(
         .await?;
     note_changes(&mut draft.manifest, creation.plan().await?)?;
 
-    let backup = draft.write_manifest(shards, cluster.now_ms()).await?;
+    // The files of an earlier command may have been damaged since.
+    let verify = async |backup: &Backup| {
+        if options.verify || is_resumed {
+            creation.verify(backup).await?;
+        }
+        Ok(())
+    };
+    let backup = draft
+        .write_manifest(shards, cluster.now_ms(), verify)
+        .await?;
     if let Err(error) = Draft::tidy(&backup.place).await {
         cluster.tell(&format!(
             "warning: the files of the progress stay, and do no harm: {error}"
         ));
-    }
-
-    // The files of an earlier command may have been damaged since.
-    if options.verify || is_resumed {
-        creation.verify(&backup).await?;
     }
     Ok(backup.manifest().clone())
 }

@@ -1,8 +1,8 @@
 //! A backup that is being written.
 
-use crate::manifest::{self, MANIFEST, MANIFEST_COPY, PLAN};
+use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
 use crate::write::Progress;
-use crate::{Backup, Manifest, Place, Result, SHARDS, Shard, ShardWriter};
+use crate::{Backup, Error, Manifest, Place, Result, SHARDS, Shard, ShardWriter};
 
 /// A backup without its manifest. Dropping it leaves files from which it can be continued.
 #[derive(Debug)]
@@ -66,14 +66,22 @@ impl Draft {
     /// # Errors
     /// A file cannot be written, or files were deleted meanwhile.
     pub async fn finish(self, shards: [Shard; SHARDS as usize], now_ms: u64) -> Result<Manifest> {
-        let backup = self.write_manifest(shards.into(), now_ms).await?;
+        let backup = self
+            .write_manifest(shards.into(), now_ms, async |_| Ok(()))
+            .await?;
         // The backup is complete even in a place that allows no deletes.
         let _ = Self::tidy(&backup.place).await;
         Ok(backup.manifest().clone())
     }
 
-    /// Returns the backup, without its base.
-    pub(crate) async fn write_manifest(self, shards: Vec<Shard>, now_ms: u64) -> Result<Backup> {
+    /// Returns the backup, without its base. If `verify` finds damage, the backup is left to the next
+    /// prune instead.
+    pub(crate) async fn write_manifest(
+        self,
+        shards: Vec<Shard>,
+        now_ms: u64,
+        verify: impl AsyncFnOnce(&Backup) -> Result<()>,
+    ) -> Result<Backup> {
         let mut manifest = self.manifest;
         manifest.shards = shards;
         manifest.ended_ms = now_ms;
@@ -82,6 +90,13 @@ impl Draft {
             manifest: manifest.into(),
             base: None,
         };
+
+        let verified = verify(&backup).await;
+        if let Err(Error::Damaged { .. }) = verified {
+            backup.place.put(PRUNED, Default::default()).await?;
+        }
+        verified?;
+
         for part in self.base.iter().chain([&backup]) {
             part.check_files().await?;
         }
@@ -89,9 +104,8 @@ impl Draft {
         if let Some(other) = manifest::load::<Manifest>(&backup.place, MANIFEST).await? {
             backup.manifest = other.into();
         } else {
-            for name in [MANIFEST_COPY, MANIFEST] {
-                manifest::save(&backup.place, name, backup.manifest()).await?;
-            }
+            manifest::save_copy(&backup.place, backup.manifest()).await?;
+            manifest::save(&backup.place, MANIFEST, backup.manifest()).await?;
         }
         Ok(backup)
     }

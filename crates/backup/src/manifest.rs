@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{Error, Place, Result};
+use crate::{Error, Place, Result, file};
 
 /// The format that this release writes, and the latest that it reads.
 pub const FORMAT: u64 = 1;
@@ -16,7 +16,7 @@ pub const FORMAT: u64 = 1;
 pub const SHARDS: u32 = 16;
 
 pub(crate) const MANIFEST: &str = "manifest.json";
-pub(crate) const MANIFEST_COPY: &str = "manifest.copy.json";
+const MANIFEST_COPY: &str = "manifest.json.zst";
 pub(crate) const PLAN: &str = "plan.json";
 pub(crate) const PRUNED: &str = "pruned";
 /// Begins the name of the setting that denies a certificate.
@@ -250,6 +250,19 @@ pub(crate) async fn load<T: DeserializeOwned>(place: &Place, name: &str) -> Resu
         Some(_) => {}
     }
     serde_json::from_value(file["content"].take()).map_err(damaged)
+}
+
+/// Writes the copy of a manifest, from which a salvage can read it.
+pub(crate) async fn save_copy(place: &Place, manifest: &Manifest) -> Result<()> {
+    let text = json!(manifest).to_string();
+    file::save(place, ".", MANIFEST_COPY, text.into())
+        .await
+        .map(drop)
+}
+
+/// Returns `None` if there is no intact copy.
+pub(crate) async fn load_copy(place: &Place) -> Option<Manifest> {
+    serde_json::from_slice(&file::load(place, ".", MANIFEST_COPY).await.ok()?).ok()
 }
 
 fn checksum(content: &Value) -> String {

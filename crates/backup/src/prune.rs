@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 
-use crate::manifest::{MANIFEST, MANIFEST_COPY, PLAN, PRUNED};
+use crate::manifest::{MANIFEST, PLAN, PRUNED};
 use crate::name::is_name;
 use crate::{Error, Found, Manifest, Repository, Result};
 
@@ -14,7 +14,8 @@ impl Repository {
     /// [series](Manifest::is_same_series) stay, with their bases. An unfinished backup goes once a
     /// later one is complete, unless it has made progress since `active_since_ms`. One that cannot be
     /// read stays, and so does the last full one before it. So does the latest that has met no drop,
-    /// clear, lost key or unfinished restore. A base comes after the backups that need it.
+    /// clear, lost key or unfinished restore, and all stay while the latest has met such a restore.
+    /// A base comes after the backups that need it.
     ///
     /// # Errors
     /// [`Error::LaterFormat`]: such a backup may need any other.
@@ -50,7 +51,14 @@ impl Repository {
                     let replaces =
                         |other: &&Manifest| other.is_same_series(manifest) && other.is_whole();
                     let is_last_whole = manifest.is_whole() && !usable.iter().any(replaces);
-                    (manifest, is_last_whole || later(manifest) < keep.get())
+
+                    // An unfinished restore may be of any backup.
+                    let latest = usable.iter().find(|other| other.is_same_series(manifest));
+                    let may_be_in_use = latest.is_some_and(|latest| !latest.restoring.is_empty());
+                    (
+                        manifest,
+                        is_last_whole || may_be_in_use || later(manifest) < keep.get(),
+                    )
                 }
                 Found::Unfinished(plan, saved_ms) => {
                     (plan, later(plan) == 0 || *saved_ms >= active_since_ms)
@@ -106,7 +114,7 @@ impl Repository {
 
             let is_ours = |file: &String| {
                 file.starts_with("progress-")
-                    || [MANIFEST_COPY, PLAN].contains(&file.as_str())
+                    || file == PLAN
                     || [".zst", ".partial"].iter().any(|end| file.ends_with(end))
             };
             let files = place.list().await?.files;

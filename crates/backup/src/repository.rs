@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::manifest::{self, MANIFEST, MANIFEST_COPY, PLAN, PRUNED};
+use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
 use crate::name::{self, is_name, order};
 use crate::write::Progress;
 use crate::{Backup, Draft, Error, Manifest, Place, Result, SHARDS};
@@ -173,8 +173,7 @@ impl Repository {
     pub(crate) async fn salvage_manifests(&mut self) {
         for (name, found) in &mut self.found {
             if matches!(found, Found::Unreadable(_))
-                && let Ok(Some(copy)) =
-                    manifest::load::<Manifest>(&self.place.child(name), MANIFEST_COPY).await
+                && let Some(copy) = manifest::load_copy(&self.place.child(name)).await
             {
                 *found = Found::Complete(copy.into());
             }
@@ -250,8 +249,10 @@ async fn look(place: &Place) -> Result<Option<Found>> {
     }
     match manifest::load::<Manifest>(place, PLAN).await? {
         Some(plan) => {
+            // A damaged progress matters only to a command that continues the backup.
             let saved = progress(place)
-                .await?
+                .await
+                .unwrap_or_default()
                 .into_iter()
                 .map(|shard| shard.saved_ms);
             let saved_ms = saved.fold(plan.began_ms, u64::max);

@@ -11,7 +11,7 @@ pub(super) struct Chosen {
     pub(super) backup: Backup,
     /// The name of its folder.
     pub(super) name: String,
-    /// What a salvage of it is known to lack.
+    /// What it is known to lack.
     pub(super) gaps: Vec<String>,
 }
 
@@ -98,10 +98,18 @@ pub(super) fn choose(
         }
     }
 
-    if manifest.lost() > 0
-        && let Some((whole, _)) = earlier.0.iter().rfind(|(_, other)| other.is_whole())
-    {
-        cluster.tell(&format!("warning: this backup lacks keys that were damaged; the earlier backup {whole} lacks none"));
+    if let lost @ 1.. = manifest.lost() {
+        let mut reason =
+            format!("backup {name} lacks {lost} keys that were damaged in the cluster");
+        if let Some((whole, _)) = earlier.0.iter().rfind(|(_, other)| other.is_whole()) {
+            reason += &format!("; the earlier backup {whole} lacks none");
+        }
+        cluster.tell(&format!("warning: {reason}"));
+
+        // The manifest does not say of which keyspaces they are.
+        if usage.keys().all(|keyspace| wanted.contains(keyspace)) {
+            chosen.gaps.push(reason);
+        }
     }
     Ok(chosen)
 }

@@ -68,7 +68,7 @@ pub struct Outcome<E> {
     pub account: Account,
     /// Number of records that damaged files have cost. Each was [named](Cluster::tell_lost).
     pub lost: u64,
-    /// What else a salvage lacks, whose keys are not known.
+    /// What else the backup lacks, whose keys are not known.
     pub gaps: Vec<String>,
     /// The keyspaces that could not be prepared, with the cause. Nothing was written to them.
     pub skipped: BTreeMap<String, E>,
@@ -172,6 +172,17 @@ impl Restore {
             .retain(|_, target| !outcome.skipped.contains_key(&target.name));
         claim::take(cluster, &self.claims()).await?;
 
+        // The claims tell only of later drops.
+        let now = cluster.describe().await?.catalog;
+        if let Some(Target { name, .. }) = self
+            .targets
+            .values()
+            .find(|target| !target.is_as_planned(&now))
+        {
+            let reason = format!("keyspace {name:?} was dropped or cleared since the plan");
+            return Err(Error::Disturbed(reason).into());
+        }
+
         let sent = self.copy(cluster, &mut outcome).await?;
         outcome.account = cluster.flush().await?;
         claim::check(cluster, &self.claims()).await?;
@@ -206,11 +217,7 @@ impl Restore {
 
         for target in self.targets.values() {
             let prepared = async {
-                if let Some(settings) = &target.creation {
-                    cluster
-                        .create_keyspace(&target.name, settings, target.replaces)
-                        .await?;
-                }
+                target.create(cluster).await?;
                 if let Some(lowest) = floor.filter(|_| target.is_linearizable) {
                     cluster.raise_versions(lowest).await?;
                     floor = None;

@@ -35,6 +35,41 @@ pub struct Target {
     must_be_empty: bool,
     /// Whether it was dropped since the backup, and not created again.
     was_dropped: bool,
+    /// Whether keys that are in the way of its creation may become late keys.
+    may_replace: bool,
+    /// That of its name when the restore was planned.
+    incarnation: u64,
+}
+
+impl Target {
+    /// Creates the keyspace if that is planned.
+    pub(super) async fn create<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
+        let Some(settings) = &self.creation else {
+            return Ok(());
+        };
+        let name = &self.name;
+        let created = cluster.create_keyspace(name, settings, self.replaces).await;
+        if created.is_ok() || self.replaces || !self.may_replace {
+            return created;
+        }
+
+        // Clients may have written since the plan.
+        if scan(cluster, vec![name.clone()]).await?.is_empty() {
+            return created;
+        }
+        cluster.tell(&format!(
+            "warning: the keys that keyspace {name:?} has by now become late keys"
+        ));
+        cluster.create_keyspace(name, settings, true).await
+    }
+
+    /// Returns whether the keyspace is still the one for which the restore was planned.
+    pub(super) fn is_as_planned(&self, now: &Catalog) -> bool {
+        match self.creation {
+            Some(_) => now.keyspaces.contains_key(&self.name),
+            None => now.incarnation(&self.name) == self.incarnation,
+        }
+    }
 }
 
 /// By the names in the backup.
@@ -92,17 +127,21 @@ pub(super) fn of(
 
         let needed = (needs_creation && name != "default").then(KeyspaceSettings::default);
         let creation = saved.or(needed).filter(|_| !exists);
+        let must_be_empty = creation.is_some_and(|settings| settings.needs_new_keyspace());
+        let was_dropped =
+            saved.is_some() && !exists && old == name && backup.cluster_id == present.id;
+        let has_consent = was_dropped || options.mode != Mode::Fill;
+
         let target = Target {
             usage,
             mode: options.mode,
             creation: creation.map(|settings| fitted(settings, present.replicas).to_string()),
             replaces: false,
             is_linearizable,
-            must_be_empty: creation.is_some_and(|settings| settings.needs_new_keyspace()),
-            was_dropped: saved.is_some()
-                && !exists
-                && old == name
-                && backup.cluster_id == present.id,
+            must_be_empty,
+            was_dropped,
+            may_replace: must_be_empty && has_consent && old == name,
+            incarnation: catalog.incarnation(&name),
             name,
         };
         targets.insert(old, target);
@@ -148,12 +187,8 @@ pub(super) async fn examine<C: Cluster>(
             continue;
         };
         let has_data = format!("keyspace {:?} has data", target.name);
-        let has_consent = target.mode != Mode::Fill || target.was_dropped;
 
-        if target.must_be_empty
-            && (has_consent || content == Content::Tombstones)
-            && *old == target.name
-        {
+        if target.may_replace && content == Content::Values {
             target.replaces = true;
         } else if content == Content::Tombstones {
             // The tombstones may cover the records, so these become new writes.

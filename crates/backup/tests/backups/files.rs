@@ -184,7 +184,7 @@ async fn an_unchanged_cluster_needs_no_file() {
     let later = folder.path().join(later.name);
     assert_eq!(
         files(&later),
-        ["manifest.copy.json", "manifest.json"].map(|name| later.join(name))
+        ["manifest.json", "manifest.json.zst"].map(|name| later.join(name))
     );
 }
 
@@ -201,7 +201,7 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
     let all: Vec<PathBuf> = files(folder)
         .iter()
         .flat_map(|backup| files(backup))
-        .filter(|path| !path.ends_with("manifest.copy.json"))
+        .filter(|path| !path.ends_with("manifest.json.zst"))
         .collect();
     for (at, path) in all.iter().enumerate() {
         let intact = fs::read(path).unwrap();

@@ -312,3 +312,45 @@ async fn each_planted_bug_is_caught() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_restore_fails_whenever_its_keyspace_is_dropped_and_keeps_its_backup_from_prunes() {
+    let mut model = Model::new(0, None);
+    let mut options = RestoreOptions::default();
+    let mut full = CreateOptions::default();
+    full.full = true;
+
+    model
+        .map
+        .put(ObjectKey::new("carts", "cart").unwrap(), Some(1));
+    for _ in 0..2 {
+        let made = create(&model.map, &open(model.path()).await, &full).await;
+        options.backup.get_or_insert(made.unwrap().name);
+    }
+
+    options.mode = Mode::Overwrite;
+    for calls in 1.. {
+        model
+            .map
+            .accident
+            .set(Some((calls, Accident::Drop("carts"))));
+        if model.run_restore(&options).await.is_ok() {
+            assert!(
+                model.map.accident.take().is_some(),
+                "a drop at call {calls}"
+            );
+            break;
+        }
+    }
+
+    model.map.accident.set(Some((4, Accident::Interruption)));
+    model.run_restore(&options).await.unwrap_err();
+    model.map.accident.take();
+    create(&model.map, &open(model.path()).await, &full)
+        .await
+        .unwrap();
+    assert_eq!(
+        open(model.path()).await.obsolete(1.try_into().unwrap(), 0),
+        Ok(Vec::new())
+    );
+}

@@ -1,7 +1,7 @@
 //! Sends requests that can be repeated to whichever node answers, an owner if possible.
 
 use std::error::Error as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dynamokv::ring::{Placement, Token};
@@ -42,6 +42,8 @@ pub(crate) struct Nodes {
     pub(crate) topology: Arc<Topology>,
     connect: Connect,
     first: String,
+    /// The addresses that are tried before all others.
+    preferred: OnceLock<Vec<String>>,
     links: Links,
     waits: Waits,
 }
@@ -76,9 +78,15 @@ impl Nodes {
             first: admin.address,
             topology,
             connect: connect.clone(),
+            preferred: OnceLock::new(),
             links: Links::default(),
             waits: Waits::new(screen),
         }))
+    }
+
+    /// Sends all further requests to these addresses, as long as one of them answers.
+    pub(crate) fn prefer(&self, addresses: Vec<String>) {
+        self.preferred.get_or_init(|| addresses);
     }
 
     /// Fetches the cluster settings, with those of all keyspaces.
@@ -165,7 +173,15 @@ impl Nodes {
         let owners = token.into_iter().flat_map(|token| self.owners(token));
         let given = [&self.first].into_iter().chain(self.connect.nodes());
         let members = self.topology.nodes().iter().map(|node| &node.address);
-        let all = owners.chain(given.chain(members).map(String::as_str));
+        let preferred = self
+            .preferred
+            .get()
+            .into_iter()
+            .flatten()
+            .map(String::as_str);
+        let all = preferred
+            .chain(owners)
+            .chain(given.chain(members).map(String::as_str));
 
         let known = all.filter(|address| !address.is_empty());
         self.links.choose(known).unwrap_or(&self.first)

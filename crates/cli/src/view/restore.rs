@@ -105,6 +105,9 @@ fn remark(target: &Target) -> Option<&'static str> {
         Mode::OverwriteKeepingLeases if may_have_locks => {
             Some("keys with an expiry stay untouched")
         }
+        Mode::ContinuedFill if target.is_linearizable => Some(
+            "values that clients have written since the interruption stay; --merge also keeps their deletes, --overwrite neither",
+        ),
         Mode::ContinuedFill => Some(
             "what clients have written or deleted since the interruption is merged; --overwrite undoes it instead",
         ),

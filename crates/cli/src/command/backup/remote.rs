@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dynamokv::gossip::KeyspaceSettings;
+use dynamokv::gossip::{KEY_FEATURES, KeyspaceSettings};
 use dynamokv::ring::Token;
 use dynamokv_backup::{Account, Cluster, Description, Keyspace, Mode};
 use dynamokv_rpc::RESTORE_HEADER;
@@ -23,6 +23,8 @@ const TOKENS_AT_ONCE: usize = 64;
 const REFUSALS_SHOWN: u64 = 20;
 /// All restores use the checkpoint with this id, so that a keyspace has one claim.
 const CLAIM: u64 = u64::from_be_bytes(*b"restores");
+/// The nodes that announce this feature have the service `Recovery`.
+const FEATURE: &str = "absent-members";
 
 pub(super) struct Remote<'a> {
     nodes: &'a Nodes,
@@ -43,12 +45,8 @@ impl<'a> Remote<'a> {
         reads: Pace,
         writes: Pace,
     ) -> Result<Self> {
+        prefer_upgraded(nodes).await?;
         let state = cluster_state(nodes).await?;
-        if state.is_none() {
-            note(
-                "warning: the node has an earlier release, which tells no revocations, and whose restores can shorten leases and undo deletes of linearizable keys",
-            );
-        }
 
         Ok(Self {
             nodes,
@@ -81,6 +79,27 @@ impl<'a> Remote<'a> {
         };
         Ok(self.nodes.call(None, &request, call).await?.text)
     }
+}
+
+/// Avoids the members of earlier releases, and warns of them.
+async fn prefer_upgraded(nodes: &Nodes) -> Result<()> {
+    let mut members = nodes.admin().await?.members().await?;
+    members.retain(|member| member.live);
+    let live = members.len();
+
+    members.retain(|member| {
+        member
+            .details
+            .get(KEY_FEATURES)
+            .is_some_and(|all| all.contains(FEATURE))
+    });
+    if members.len() < live {
+        note(
+            "warning: nodes of an earlier release are used only if no other answers; through them a backup lacks revocations, and a restore can shorten leases and undo deletes of linearizable keys",
+        );
+        nodes.prefer(members.into_iter().map(|member| member.address).collect());
+    }
+    Ok(())
 }
 
 /// Returns `None` if the release of the node lacks the call.

@@ -90,8 +90,8 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
         return Err(error.with_hint(REPEAT));
     }
     Err(match outcome.account.rejected {
-        0 => Error::Failed("the salvage lacks the records that are named as lost".to_owned())
-            .with_hint("an earlier backup may have them: restore it with --backup NAME --merge"),
+        0 => Error::Failed("the restore lacks the records that are named as lost".to_owned())
+            .with_hint("an earlier backup may have them: restore it under another name and copy them, or with --backup NAME --merge, which also brings back keys that were deleted since"),
         count => Error::Refused(format!("the cluster has refused {count} records"))
             .with_hint("raise the limit that the warnings name, and repeat the command"),
     })
