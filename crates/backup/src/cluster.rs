@@ -56,7 +56,8 @@ pub trait Cluster {
         event: &str,
     ) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Begins to write a record.
+    /// Begins to write a record. The cluster must refuse it once the claim that this connection has set
+    /// for its keyspace is gone.
     fn write(
         &mut self,
         mode: Mode,

@@ -59,13 +59,13 @@ pub async fn create<C: Cluster>(
         shares: Default::default(),
     };
 
-    // A caller without the role leaves no files.
-    cluster.read(&creation.request(0), 0).await?;
-
     let mut plan = creation.plan().await?;
     if options.tokens {
         plan.catalog.tokens = Some(cluster.tokens().await?);
     }
+
+    // A caller without the role leaves no files.
+    cluster.read(&creation.request(0), 0).await?;
 
     let resumed = creation.resume(&plan).await?;
     let is_resumed = resumed.is_some();

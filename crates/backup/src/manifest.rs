@@ -191,9 +191,19 @@ impl Manifest {
         self.emptied.is_empty() && self.lost() == 0
     }
 
-    /// Returns whether it is complete, and has met no unfinished restore either.
+    /// Returns whether it is complete, has met no unfinished restore, and has the keyspaces that were
+    /// asked for.
     pub(crate) fn is_whole(&self) -> bool {
-        self.is_complete() && self.restoring.is_empty()
+        self.is_complete()
+            && self.restoring.is_empty()
+            && self.selection.iter().all(|keyspace| self.has(keyspace))
+    }
+
+    /// Returns whether a keyspace has keys or settings in it, or is the one that always exists.
+    pub(crate) fn has(&self, keyspace: &str) -> bool {
+        self.keys_of(keyspace) > 0
+            || self.catalog.keyspaces.contains_key(keyspace)
+            || keyspace == "default"
     }
 
     /// Returns whether a keyspace was asked for.

@@ -5121,6 +5121,13 @@ pub struct RestoreBatchRequest {
     /// that the counts are right.
     #[prost(bool, tag = "4")]
     pub is_continued: bool,
+    /// Identifies the restore, as in `CheckpointRequest`.
+    #[prost(fixed64, tag = "5")]
+    pub restore: u64,
+    /// The batch is refused unless the checkpoint of each of its keyspaces, taken alone, begins with this
+    /// text. So a restore stops writing after a drop, a clear, or the beginning of another.
+    #[prost(string, tag = "6")]
+    pub fence: ::prost::alloc::string::String,
 }
 /// What has become of the records. All others are written.
 #[non_exhaustive]

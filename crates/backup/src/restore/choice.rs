@@ -21,6 +21,7 @@ pub(super) fn choose(
     repository: &Repository,
     options: &RestoreOptions,
     begun: Option<&str>,
+    cluster_id: &str,
 ) -> Result<Chosen> {
     let mut wanted: BTreeSet<String> = options
         .keyspaces
@@ -52,12 +53,14 @@ pub(super) fn choose(
         wanted.retain(|keyspace| manifest.covers(keyspace));
     }
 
-    // A merge of a keyspace without keys still brings its deletes.
+    // A merge of a keyspace without keys still brings its deletes to another cluster.
+    let brings_deletes = options.mode == Mode::Merge && manifest.cluster_id != cluster_id;
     let usage = manifest.usage();
     let has_any = usage.values().any(|usage| usage.keys > 0);
-    let may_be_empty = named.is_some() || options.mode == Mode::Merge || is_all && has_any;
+    let may_be_empty = named.is_some() || brings_deletes || is_all && has_any;
 
     for keyspace in &wanted {
+        let keys = manifest.keys_of(keyspace);
         let better = earlier.with_keys_of(keyspace, |_| true);
         let or = |last_resort: String| match &better {
             Some(better) => format!("{better}; or {last_resort}"),
@@ -83,18 +86,21 @@ pub(super) fn choose(
                 reason,
                 or(format!("take it as it is with --backup {name}")),
             ));
-        } else if let Some(advice) = better.filter(|_| manifest.keys_of(keyspace) == 0) {
+        } else if let Some(advice) = better.filter(|_| keys == 0) {
             let reason = format!("backup {name} has no key of keyspace {keyspace:?}");
             if !may_be_empty || !is_all && !usage.contains_key(keyspace) {
                 return Err(Error::Lacking { reason, advice });
             }
             cluster.tell(&format!("warning: {reason}; {advice}"));
-        } else if let Some(advice) = earlier.with_keys_of(keyspace, |other| {
-            other.catalog.incarnation(keyspace) < manifest.catalog.incarnation(keyspace)
-        }) {
-            cluster.tell(&format!(
-                "warning: keyspace {keyspace:?} was dropped or cleared before this backup; {advice}"
-            ));
+        } else if usage.contains_key(keyspace) && !manifest.has(keyspace) && !may_be_empty {
+            return Err(Error::Lacking {
+                reason: format!("backup {name} has no key of keyspace {keyspace:?}"),
+                advice: "no earlier backup in this place has any; name another place".to_owned(),
+            });
+        } else if let Some(advice) =
+            earlier.with_keys_of(keyspace, |other| has_shrunk(keyspace, other, &manifest))
+        {
+            cluster.tell(&format!("warning: this backup has only {keys} keys of {keyspace:?}, and may be from after the loss; {advice}"));
         }
     }
 
@@ -112,6 +118,13 @@ pub(super) fn choose(
         }
     }
     Ok(chosen)
+}
+
+/// Returns whether a keyspace has lost most of its keys, or some by a drop or a clear.
+fn has_shrunk(keyspace: &str, before: &Manifest, after: &Manifest) -> bool {
+    let was_emptied = before.catalog.incarnation(keyspace) < after.catalog.incarnation(keyspace);
+    let factor = if was_emptied { 1 } else { 2 };
+    before.keys_of(keyspace) > after.keys_of(keyspace) * factor
 }
 
 /// Says why a backup that was not named is not the last one.

@@ -24,9 +24,7 @@ use crate::file::Kind;
 use crate::read::Entry;
 use crate::{Account, Backup, Cluster, Error, Manifest, Mode, Repository, SHARDS};
 
-/// Interval at which a restore looks whether it still has its claims.
-const CHECK_EVERY_MS: u64 = 5_000;
-/// Number of records between two looks at the time.
+/// Number of records between two reports of the progress.
 const STEP_RECORDS: usize = 64;
 
 /// What is to be restored, and how.
@@ -103,7 +101,7 @@ impl Restore {
         let present = cluster.describe().await?;
         let claims = claim::continued(cluster, &repository, &options).await?;
         let begun = claims.values().next().map(|claim| claim.backup.as_str());
-        let chosen = choice::choose(cluster, &repository, &options, begun)?;
+        let chosen = choice::choose(cluster, &repository, &options, begun, &present.id)?;
 
         let manifest = chosen.backup.manifest();
         let mut targets = targets::of(&options, manifest, &present)?;
@@ -238,7 +236,6 @@ impl Restore {
         outcome: &mut Outcome<C::Error>,
     ) -> Result<u64, C::Error> {
         let mut sent = 0_u64;
-        let mut checked_ms = cluster.now_ms();
         let expected = self.keys().max(1) as f64;
 
         for shard in 0..SHARDS {
@@ -262,15 +259,8 @@ impl Restore {
                 record.keyspace.clone_from(&target.name);
                 cluster.write(target.mode, record).await?;
                 sent += 1;
-                if !sent.is_multiple_of(STEP_RECORDS as u64) {
-                    continue;
-                }
-
-                cluster.advance("restoring", STEP_RECORDS, (sent as f64 / expected).min(1.0));
-                if cluster.now_ms().abs_diff(checked_ms) >= CHECK_EVERY_MS {
-                    cluster.flush().await?;
-                    claim::check(cluster, &self.claims()).await?;
-                    checked_ms = cluster.now_ms();
+                if sent.is_multiple_of(STEP_RECORDS as u64) {
+                    cluster.advance("restoring", STEP_RECORDS, (sent as f64 / expected).min(1.0));
                 }
             }
             outcome

@@ -259,8 +259,12 @@ pub(super) fn warn(
             .settings_of(name)
             .is_some_and(|existing| existing != saved)
         {
+            let saved = match saved.to_string().as_str() {
+                "" => "the defaults".to_owned(),
+                text => format!("`{text}`"),
+            };
             cluster.tell(&format!(
-                "warning: keyspace {name:?} keeps its settings; those of the backup are `{saved}`"
+                "warning: keyspace {name:?} keeps its settings; those of the backup are {saved}"
             ));
         }
     }

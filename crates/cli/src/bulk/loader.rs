@@ -18,6 +18,10 @@ use super::nodes::{Retries, Services};
 use super::{Nodes, Pace};
 use crate::error::{Error, Result};
 
+/// All restores use the checkpoint with this id, so that a keyspace has one. Its text begins with the
+/// fence and a space.
+pub(crate) const CHECKPOINT: u64 = u64::from_be_bytes(*b"restores");
+
 const BATCH_RECORDS: usize = 256;
 const BATCH_BYTES: usize = 1 << 20;
 const LANES_OF_A_NODE: u64 = 4;
@@ -35,6 +39,7 @@ pub(crate) enum Method {
         mode: RestoreMode,
         keeps_leases: bool,
         is_continued: bool,
+        fence: u32,
     },
 }
 
@@ -262,12 +267,15 @@ async fn send(
             mode,
             keeps_leases,
             is_continued,
+            fence,
         } => {
             let mut batch = RestoreBatchRequest::default();
             batch.records = records;
             batch.mode = mode.into();
             batch.keeps_leases = keeps_leases;
             batch.is_continued = is_continued;
+            batch.restore = CHECKPOINT;
+            batch.fence = format!("{fence} ");
             restore(nodes, token, batch).await
         }
     }

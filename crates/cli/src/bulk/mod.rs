@@ -7,7 +7,7 @@ mod pages;
 mod progress;
 mod waits;
 
-pub(crate) use loader::{Loaded, Loader, Method};
+pub(crate) use loader::{CHECKPOINT, Loaded, Loader, Method};
 pub(crate) use nodes::{Nodes, Services};
 pub(crate) use pace::Pace;
 pub(crate) use pages::Pages;

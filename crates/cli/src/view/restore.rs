@@ -103,7 +103,7 @@ fn remark(target: &Target) -> Option<&'static str> {
             "a held lock gets the holder of the backup, and ends no earlier; --keep-leases leaves keys with an expiry untouched",
         ),
         Mode::OverwriteKeepingLeases if may_have_locks => {
-            Some("keys with an expiry stay untouched")
+            Some("keys with an expiry stay untouched, sessions as well as locks")
         }
         Mode::ContinuedFill if target.is_linearizable => Some(
             "values that clients have written since the interruption stay; --merge also keeps their deletes, --overwrite neither",
@@ -128,7 +128,7 @@ impl RestoredRecords {
         for (count, what) in [
             (self.replaced, "of them over other values"),
             (self.unchanged - self.kept, "present already"),
-            (self.kept, "kept back for later writes or deletes"),
+            (self.kept, "kept back by the mode"),
             (self.expired, "deleted or expired in the backup"),
             (self.rejected, "rejected"),
             (self.lost, "lost"),

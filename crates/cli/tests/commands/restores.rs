@@ -195,3 +195,36 @@ async fn a_salvage_restores_or_names_each_key() {
         assert_ne!(restored.contains(&key), said.contains(&key), "{key}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
+    let (_folder, place) = place();
+    let node = single().await;
+    let shell = Dynamokv::through([node.address()]);
+    let create = format!("backup create --to {place}");
+    let restore = format!("backup restore --from {place} --overwrite --yes");
+
+    fill(&shell, 40, 500).await;
+    let wrong = run(&shell, &create).await;
+    let slow = format!(
+        "{restore} --backup {} --rate 0.001",
+        wrong["name"].as_str().unwrap()
+    );
+    fill(&shell, 40, 1).await;
+    run(&shell, &create).await;
+    let right = export(&shell, "default").await;
+
+    for (rival, expected) in [
+        (restore.as_str(), right.as_str()),
+        ("keyspace clear default --yes", ""),
+    ] {
+        let disturb = async {
+            eventually("the restore has begun", async || is_restoring(&shell).await).await;
+            run(&shell, rival).await;
+        };
+        let ((code, said), ()) = tokio::join!(fails(&shell, &slow), disturb);
+
+        assert!(code != 0 && said.contains("dropped or cleared"), "{said}");
+        assert_eq!(export(&shell, "default").await, expected);
+    }
+}

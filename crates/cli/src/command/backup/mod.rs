@@ -16,6 +16,9 @@ use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::view::{BackupList, Intact, Pruned, ShownBackup};
 
+const DISTURBED: &str =
+    "`dynamokv events` shows what has happened; repeat the command if it is still wanted";
+
 pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<()> {
     match command {
         BackupCommand::Create(args) => create::create(args, screen).await,
@@ -126,7 +129,7 @@ impl From<dynamokv_backup::Error> for Error {
             Cause::Place { .. } | Cause::Options(_) => Self::Usage(message),
             Cause::Lacking { advice, .. } => Self::NotFound(message).with_hint(advice),
             Cause::Refused { advice, .. } => Self::Refused(message).with_hint(advice),
-            Cause::Disturbed(_) => Self::NotDone(message).with_hint("`dynamokv events` shows what has happened; repeat the command if it is still wanted"),
+            Cause::Disturbed(_) => Self::NotDone(message).with_hint(DISTURBED),
             Cause::Access { .. } => Self::Failed(message).with_hint(
                 "check the place, its room and its permissions, for S3 the AWS_ variables; then repeat the command",
             ),

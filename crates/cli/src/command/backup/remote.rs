@@ -12,7 +12,7 @@ use dynamokv_rpc::pb::{self, RestoreMode};
 use tonic::{Code, Request, Response};
 
 use super::restore::REPEAT;
-use crate::bulk::{Loader, Method, Nodes, Pace, Pages, Progress, Services, key_of};
+use crate::bulk::{CHECKPOINT, Loader, Method, Nodes, Pace, Pages, Progress, Services, key_of};
 use crate::command::watch::POLL;
 use crate::command::{now_ms, order};
 use crate::error::{Error, Result};
@@ -21,8 +21,6 @@ use crate::output::{Screen, note};
 /// A node confirms them one by one, within the time of one call.
 const TOKENS_AT_ONCE: usize = 64;
 const REFUSALS_SHOWN: u64 = 20;
-/// All restores use the checkpoint with this id, so that a keyspace has one claim.
-const CLAIM: u64 = u64::from_be_bytes(*b"restores");
 /// The nodes that announce this feature have the service `Recovery`.
 const FEATURE: &str = "absent-members";
 
@@ -31,6 +29,8 @@ pub(super) struct Remote<'a> {
     screen: &'a Screen,
     pages: Pages<'a>,
     loader: Loader<()>,
+    /// A random number, by which the nodes refuse the writes of this command once its claims are gone.
+    fence: u32,
     rejected: u64,
     progress: RefCell<Option<Progress>>,
     connected: Instant,
@@ -53,6 +53,7 @@ impl<'a> Remote<'a> {
             screen,
             pages: Pages::new(nodes, reads),
             loader: Loader::new(Arc::clone(nodes), writes),
+            fence: super::random(),
             rejected: 0,
             progress: RefCell::default(),
             connected: Instant::now(),
@@ -65,10 +66,27 @@ impl<'a> Remote<'a> {
         self.progress.take();
     }
 
-    async fn checkpoint(&self, keyspace: &str, text: Option<&str>, event: &str) -> Result<String> {
+    fn take_refusals(&mut self) {
+        for (record, (), reason) in self.loader.loaded.refused.drain(..) {
+            self.rejected += 1;
+            if self.rejected <= REFUSALS_SHOWN {
+                note(&format!(
+                    "warning: {} is not restored: {reason}",
+                    key_of(&record)
+                ));
+            }
+        }
+    }
+
+    async fn checkpoint(
+        &self,
+        keyspace: &str,
+        text: Option<String>,
+        event: &str,
+    ) -> Result<String> {
         let request = pb::CheckpointRequest {
-            restore: CLAIM,
-            text: text.map(str::to_owned),
+            restore: CHECKPOINT,
+            text,
             keyspaces: vec![keyspace.to_owned()],
         };
         let call = |node: Services, mut request: Request<_>| {
@@ -239,10 +257,16 @@ impl Cluster for Remote<'_> {
     }
 
     async fn claim(&self, keyspace: &str) -> Result<String> {
-        self.checkpoint(keyspace, None, "").await
+        let text = self.checkpoint(keyspace, None, "").await?;
+        let (_fence, claim) = text.split_once(' ').unwrap_or_default();
+        Ok(claim.to_owned())
     }
 
     async fn set_claim(&self, keyspace: &str, text: &str, event: &str) -> Result<()> {
+        let text = match text {
+            "" => String::new(),
+            claim => format!("{} {claim}", self.fence),
+        };
         self.checkpoint(keyspace, Some(text), event).await.map(drop)
     }
 
@@ -255,24 +279,17 @@ impl Cluster for Remote<'_> {
             },
             keeps_leases: mode == Mode::OverwriteKeepingLeases,
             is_continued: mode == Mode::ContinuedFill,
+            fence: self.fence,
         };
+        self.take_refusals();
         self.loader.add(method, record, ()).await
     }
 
     async fn flush(&mut self) -> Result<Account> {
         self.loader.flush().await?;
-        let loaded = &mut self.loader.loaded;
+        self.take_refusals();
 
-        for (record, (), reason) in loaded.refused.drain(..) {
-            self.rejected += 1;
-            if self.rejected <= REFUSALS_SHOWN {
-                note(&format!(
-                    "warning: {} is not restored: {reason}",
-                    key_of(&record)
-                ));
-            }
-        }
-
+        let loaded = &self.loader.loaded;
         let mut account = Account::default();
         account.written = loaded.written;
         account.replaced = loaded.replaced;

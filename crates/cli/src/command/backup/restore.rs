@@ -39,13 +39,14 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         .await
         .map_err(|error| match error {
             Error::NotDone(_) => error.with_hint(REPEAT),
+            Error::Refused(_) => error.with_hint(super::DISTURBED),
             error => error,
         })?;
     remote.end_progress();
 
     shown.set_outcome(&outcome);
     printed(screen.show(&shown))?;
-    if outcome.account.kept > 0 && !args.merge && !args.overwrite {
+    if outcome.account.kept > 0 && !args.overwrite {
         note(
             "warning: the keys that are kept back were written or deleted by clients; --overwrite gives them the values of the backup",
         );
@@ -91,7 +92,7 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
     }
     Err(match outcome.account.rejected {
         0 => Error::Failed("the restore lacks the records that are named as lost".to_owned())
-            .with_hint("an earlier backup may have them: restore it under another name and copy them, or with --backup NAME --merge, which also brings back keys that were deleted since"),
+            .with_hint("an earlier backup may have them: restore it with --backup NAME --keyspaces OLD=NEW, and copy them"),
         count => Error::Refused(format!("the cluster has refused {count} records"))
             .with_hint("raise the limit that the warnings name, and repeat the command"),
     })

@@ -66,10 +66,7 @@ pub(crate) async fn checkpoint(
         .iter()
         .map(|named| base.keyspaces.present(named))
         .collect();
-    let restore = present.iter().fold(restore, |hash, keyspace| {
-        xxh3_64_with_seed(keyspace.stored_name().as_bytes(), hash)
-    });
-    let name = Name::Backup(&format!("restore-{restore:016x}")).to_string();
+    let name = checkpoint_name(restore, &present);
     let Some(text) = text else {
         return Ok(metadata.catalog.entry(&name).value.unwrap_or_default());
     };
@@ -92,6 +89,38 @@ pub(crate) async fn checkpoint(
     }
     publish(base, metadata, &name, successor(&name, Some(text.clone()))).await?;
     Ok(text)
+}
+
+/// Returns whether the text of a restore of this one keyspace begins with `fence`.
+pub(crate) async fn passes_fence(
+    base: &Base,
+    metadata: &Metadata,
+    restore: u64,
+    keyspace: &Keyspace,
+    fence: &str,
+) -> bool {
+    let passes = || {
+        let name = checkpoint_name(restore, &[base.keyspaces.present(keyspace)]);
+        metadata
+            .catalog
+            .entry(&name)
+            .value
+            .unwrap_or_default()
+            .starts_with(fence)
+    };
+
+    // This node may have missed the checkpoint.
+    if !passes() {
+        fetch::catch_up(base, &metadata.catalog).await;
+    }
+    passes()
+}
+
+fn checkpoint_name(restore: u64, incarnations: &[Keyspace]) -> String {
+    let restore = incarnations.iter().fold(restore, |hash, keyspace| {
+        xxh3_64_with_seed(keyspace.stored_name().as_bytes(), hash)
+    });
+    Name::Backup(&format!("restore-{restore:016x}")).to_string()
 }
 
 async fn publish(

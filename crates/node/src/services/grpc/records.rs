@@ -68,6 +68,34 @@ impl RecordService for Services {
                 return Err(Failure::malformed("mode: unknown or not set"));
             }
         };
+
+        let core = &self.core;
+        let names: BTreeSet<&str> = request
+            .records
+            .iter()
+            .map(|record| record.keyspace.as_str())
+            .collect();
+        for name in names {
+            if let Ok(keyspace) = Keyspace::new(name)
+                && !backups::passes_fence(
+                    core,
+                    &core.metadata,
+                    request.restore,
+                    &keyspace,
+                    &request.fence,
+                )
+                .await
+            {
+                let message = format!(
+                    "the restore of keyspace {name:?} is stopped: the keyspace was dropped or cleared, or another command has taken over or ended the restore"
+                );
+                return Err(Failure::new(
+                    ErrorKind::Precondition,
+                    Reason::Other,
+                    message,
+                ));
+            }
+        }
         self.gate.write_records(caller, request.records, mode).await
     }
 
