@@ -72,17 +72,17 @@ fn first_line(backup: &str, name: &str) -> String {
     format!("dynamokv backup {FORMAT} {backup}/{name}\n")
 }
 
-/// Writes a file of records that each follow their length. Returns its size.
+/// Writes a file of records that each follow their length. Returns its size, and empties the buffer.
 pub(crate) async fn save(
     place: &Place,
     backup: &str,
     name: &str,
-    mut records: Vec<u8>,
+    records: &mut Vec<u8>,
 ) -> Result<u64> {
     records.splice(..0, first_line(backup, name).into_bytes());
-    let compressed = zstd::bulk::compress(&records, LEVEL);
+    let compressed = zstd::bulk::compress(records, LEVEL);
     let mut bytes = compressed.map_err(|error| Error::Record(error.to_string()))?;
-    drop(records);
+    records.clear();
     let checksum = xxh3_128(&bytes).to_le_bytes();
     bytes.extend(TRAILER.into_iter().chain(checksum));
     let size = bytes.len() as u64;

@@ -265,7 +265,7 @@ pub(crate) async fn load<T: DeserializeOwned>(place: &Place, name: &str) -> Resu
 /// Writes the copy of a manifest, from which a salvage can read it.
 pub(crate) async fn save_copy(place: &Place, manifest: &Manifest) -> Result<()> {
     let text = json!(manifest).to_string();
-    file::save(place, ".", MANIFEST_COPY, text.into())
+    file::save(place, ".", MANIFEST_COPY, &mut text.into())
         .await
         .map(drop)
 }

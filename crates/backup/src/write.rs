@@ -65,7 +65,8 @@ impl<'a> ShardWriter<'a> {
             number,
             progress,
             base,
-            data: Vec::new(),
+            // All files use this buffer. The allocator would keep those that it had outgrown.
+            data: Vec::with_capacity(FILE_BYTES + FILE_BYTES / 4),
             keys: Vec::new(),
         })
     }
@@ -173,13 +174,7 @@ impl<'a> ShardWriter<'a> {
         let number = run.map_or(0, |run| run.files);
         for (kind, records) in [(Kind::Data, &mut self.data), (Kind::Keys, &mut self.keys)] {
             let name = kind.name(self.number, &draft.run, number);
-            let bytes = file::save(
-                &draft.place,
-                &draft.manifest.name,
-                &name,
-                std::mem::take(records),
-            )
-            .await?;
+            let bytes = file::save(&draft.place, &draft.manifest.name, &name, records).await?;
             if Kind::counted(&draft.manifest).contains(&kind) {
                 shard.stored_bytes += bytes;
             }
