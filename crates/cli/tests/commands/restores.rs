@@ -202,9 +202,9 @@ async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     let create = format!("backup create --to {place}");
-    let restore = format!("backup restore --from {place} --overwrite --yes");
+    let restore = format!("backup restore --from {place} --overwrite --anew --yes");
 
-    fill(&shell, 40, 500).await;
+    fill(&shell, 40, 1_500).await;
     let wrong = run(&shell, &create).await;
     let slow = format!(
         "{restore} --backup {} --rate 0.001",
