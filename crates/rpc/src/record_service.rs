@@ -78,5 +78,5 @@ pub trait RecordService: Send + Sync + 'static {
 
 /// The gRPC metadata key of the checkpoint by which a restore starts or resumes. Its value says what
 /// is restored, for the events and the audit log. A checkpoint with an empty text ends the restore,
-/// and the value then says how; by default `finished`.
+/// as finished unless the value is `abandoned`.
 pub const RESTORE_HEADER: &str = "x-dynamokv-restore";

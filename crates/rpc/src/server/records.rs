@@ -187,7 +187,10 @@ impl RestoreStep {
     /// Says that the restore has started or ended; `None` for the steps between.
     fn milestone(&self) -> Option<String> {
         if self.checkpoint.text.as_ref()?.is_empty() {
-            let end = self.description.as_deref().unwrap_or("finished");
+            let end = match self.description.as_deref() {
+                Some("abandoned") => "abandoned",
+                _ => "finished",
+            };
             return Some(format!("restore {end}"));
         }
         Some(format!("restore started ({})", self.description.as_ref()?))
