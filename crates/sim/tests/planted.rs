@@ -35,7 +35,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::ExpiryNotAwaited, [1, 2, 3]),
     (Bug::LogSyncForgotten, [4, 7, 10]),
     (Bug::LogChecksumIgnored, [1, 3, 6]),
-    (Bug::LogRemovedEarly, [10, 11, 18]),
+    (Bug::LogRemovedEarly, [3, 20, 26]),
     (Bug::VoteNotSynced, [3, 13, 18]),
     (Bug::LearnerCounted, [63, 186, 194]),
     (Bug::CatchUpSkipped, [13, 15, 19]),
