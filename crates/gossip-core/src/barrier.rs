@@ -119,7 +119,13 @@ impl Barrier {
             return missing.clone();
         }
 
-        let present = &self.awaited(attendance) - missing;
+        // A node that is excused from its transfer refills from the other owners. One that has
+        // streamed and then failed is of no use for that.
+        let mut present = &self.awaited(attendance) - missing;
+        if stage == Stage::ReadNew {
+            present.retain(|id| !attendance.absent.contains(id));
+        }
+
         let mut in_minority = Nodes::new();
         for ring in [&self.current, target] {
             let away = ring.ids().filter(|id| !present.contains(id)).collect();

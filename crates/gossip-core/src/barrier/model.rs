@@ -137,6 +137,9 @@ impl Model {
         };
 
         let stage = Stage::after(progress.stages[node])?;
+        if stage == Stage::ReadNew {
+            attendance.absent = self.barrier.behind(stage, &attendance);
+        }
         attendance.view.excused = self.barrier.excused(stage, &attendance);
         let own = ChangeProgress::new(NodeId(node as u64), mark(node));
         let lost = own.lost_stage(&self.facts, &attendance.view);
@@ -294,4 +297,27 @@ fn each_rule_is_needed() {
         let is_caught = models(Some(rule)).any(|mut model| model.explore().is_err());
         assert!(is_caught, "{rule:?}");
     }
+}
+
+#[test]
+fn a_transfer_is_waited_for_if_another_new_owner_has_failed_after_its_own() {
+    let barrier = Model::new(0b11001, None, None).barrier;
+    let streamed = StageMark {
+        change: barrier.change.id(),
+        stage: Stage::Streamed,
+    };
+    let late = ids(0b10000);
+    let others = &barrier.needed - &late;
+    let mut attendance = Attendance {
+        view: ChangeView {
+            marks: others.into_iter().map(|id| (id, streamed)).collect(),
+            excused: Nodes::new(),
+        },
+        absent: late.clone(),
+        sealed: Nodes::new(),
+    };
+    assert_eq!(barrier.excused(Stage::ReadNew, &attendance), late);
+
+    attendance.absent = ids(0b11000);
+    assert_eq!(barrier.excused(Stage::ReadNew, &attendance), Nodes::new());
 }
