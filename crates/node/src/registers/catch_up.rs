@@ -17,8 +17,8 @@ use std::time::Duration;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::KEY_LEARNER;
 use dynamokv_ring::PartitionId;
-use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted::{self, Bug};
+use dynamokv_storage::{Claim, ObjectKey};
 
 use super::electorate::{epoch, sorted_owners};
 use super::survey::{Quorum, Survey, groups};
@@ -38,10 +38,12 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
         }
 
         let view = registers.cluster.view();
-        if has_registers(registers)
-            && let Err(error) = catch_up(registers, &view, behind(registers, &view)).await
-        {
-            worker.note(enlist(registers).err().unwrap_or(error));
+        if has_registers(registers) {
+            // The standings of many partitions must not use up the room that deletes need.
+            let partitions = behind(registers, &view);
+            if let Err(error) = catch_up(registers, &view, partitions, Claim::Tombstone).await {
+                worker.note(enlist(registers).err().unwrap_or(error));
+            }
         }
         gossip_standing(registers);
         worker.rest(registers.config.gossip_interval()).await;
@@ -129,7 +131,7 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
             next.owns(registers.me, *id) && sorted_owners(current, *id) != sorted_owners(next, *id)
         });
 
-        match catch_up(registers, &view, changed.collect()).await {
+        match catch_up(registers, &view, changed.collect(), Claim::Meta).await {
             Ok(()) => break,
             // The first keyspace may wait for absent members. Until it opens, there are no voters
             // and nothing to move.
@@ -142,14 +144,18 @@ pub(crate) async fn with_next_ring(registers: &Registers) {
     registers.problems.clear(Kind::Transfers, SUBJECT);
 }
 
-/// Catches up group by group. A failed group does not stop the others.
+/// Catches up group by group, while the disk has room for `claim`. A failed group does not stop the
+/// others.
 async fn catch_up(
     registers: &Registers,
     view: &Arc<View>,
     partitions: Vec<PartitionId>,
+    claim: Claim,
 ) -> Result<(), ReplicaError> {
     let mut result = Ok(());
     for group in groups(view, partitions) {
+        registers.store.engine().check_room_for(claim)?;
+
         let _alone = registers.catching_up.lock().await;
         let losses = registers.acceptor.losses();
         let caught_up = catch_up_group(registers, view, &group, Quorum::OfVoters, losses).await;
