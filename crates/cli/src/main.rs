@@ -12,6 +12,7 @@ use tokio::runtime::Builder;
 /// Each request allocates dozens of small objects on one thread and frees many on another. The
 /// system's allocator needs a sixth of a node's CPU time for that. Version 3 of mimalloc, because
 /// version 2 keeps up to 100 large buffers for each thread after another thread has freed them.
+/// It asks for no huge pages, which would raise the memory of a process by half.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
