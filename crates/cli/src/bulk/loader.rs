@@ -11,7 +11,7 @@ use dynamokv_rpc::pb::{
     ErrorKind, Record, RestoreBatchRequest, RestoreBatchResponse, RestoreMode,
     RestoreRecordsRequest, WriteRecordsRequest, WriteRecordsResponse,
 };
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tonic::{Code, Response};
 
 use super::nodes::{Retries, Services};
@@ -72,6 +72,9 @@ impl<T> Default for Loaded<T> {
 /// The method, the address of the first owner, and a number.
 type Lane = (Method, Option<String>, u64);
 
+/// A batch that has ended, by its lane.
+type Ended<T> = (Lane, Result<Loaded<T>>);
+
 struct Batch<T> {
     token: Token,
     records: Vec<(Record, T)>,
@@ -84,7 +87,7 @@ pub(crate) struct Loader<T> {
     waiting: BTreeMap<Lane, Batch<T>>,
     waiting_bytes: usize,
     busy: BTreeSet<Lane>,
-    in_flight: JoinSet<(Lane, Result<Loaded<T>>)>,
+    in_flight: JoinSet<Ended<T>>,
     pub(crate) loaded: Loaded<T>,
 }
 
@@ -153,6 +156,11 @@ impl<T: Send + 'static> Loader<T> {
         while self.busy.contains(&lane) || self.busy.len() >= IN_FLIGHT_MAX {
             self.await_one().await?;
         }
+        // At a low rate no lane is waited for, so a refusal must be looked for.
+        while let Some(ended) = self.in_flight.try_join_next() {
+            self.count(ended)?;
+        }
+
         if let Some(batch) = self.waiting.remove(&lane) {
             self.waiting_bytes -= batch.bytes;
             self.pace.pay(batch.bytes as u64).await;
@@ -167,18 +175,22 @@ impl<T: Send + 'static> Loader<T> {
     }
 
     async fn await_one(&mut self) -> Result<()> {
-        if let Some(ended) = self.in_flight.join_next().await {
-            let (lane, loaded) = ended.map_err(|error| Error::Failed(error.to_string()))?;
-            self.busy.remove(&lane);
-            let sum = &mut self.loaded;
-            let loaded = loaded?;
-            sum.written += loaded.written;
-            sum.replaced += loaded.replaced;
-            sum.unchanged += loaded.unchanged;
-            sum.kept += loaded.kept;
-            sum.expired += loaded.expired;
-            sum.refused.extend(loaded.refused);
-        }
+        let ended = self.in_flight.join_next().await;
+        ended.map_or(Ok(()), |ended| self.count(ended))
+    }
+
+    fn count(&mut self, ended: std::result::Result<Ended<T>, JoinError>) -> Result<()> {
+        let (lane, loaded) = ended.map_err(|error| Error::Failed(error.to_string()))?;
+        self.busy.remove(&lane);
+
+        let sum = &mut self.loaded;
+        let loaded = loaded?;
+        sum.written += loaded.written;
+        sum.replaced += loaded.replaced;
+        sum.unchanged += loaded.unchanged;
+        sum.kept += loaded.kept;
+        sum.expired += loaded.expired;
+        sum.refused.extend(loaded.refused);
         Ok(())
     }
 }
