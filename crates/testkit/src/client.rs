@@ -215,7 +215,12 @@ impl Client {
 
     /// Waits until the node has these settings of a keyspace.
     pub async fn await_keyspace(&self, name: &str, expected: Option<&str>) {
-        let name = KeyspaceSettings::name_of(name);
+        self.await_setting(&KeyspaceSettings::name_of(name), expected)
+            .await;
+    }
+
+    /// Waits until the node has this value of a cluster setting.
+    pub async fn await_setting(&self, name: &str, expected: Option<&str>) {
         eventually(&format!("{name} is {expected:?}"), async || {
             let all = inspect(|| async { self.admin().settings(SettingsRequest::default()).await });
             let all = all.await.settings;

@@ -448,30 +448,26 @@ async fn a_copy_that_only_a_wrong_clock_makes_old_is_refilled_once_the_clock_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
     let mut nodes = cluster(2).await;
-    let joining = |name| {
-        let mut joining = config(name);
-        joining.seeds = vec![nodes[0].address().to_owned()];
-        // Liveness records are written several times a second then.
-        joining.hint_age_max_s = 1;
-        joining.tombstone_grace_s = 4;
-        joining
-    };
-    let third = joining("n3");
-    let fourth = joining("n4");
-    // The next node cannot join without this one's word, and the last one must wait for that.
+    let mut joining = config("n3");
+    joining.seeds = vec![nodes[0].address().to_owned()];
+    // Liveness records are written several times a second then.
+    joining.hint_age_max_s = 1;
+    joining.tombstone_grace_s = 4;
+
+    // With this switch a change opens only by the vote of a majority, which is then gone.
+    let client = nodes[0].client();
+    client.await_setting("absent-members", Some("on")).await;
     nodes[1].kill().await;
-    let third = TestNode::start(third).await;
-    eventually("a membership change is open", async || {
-        nodes[0].client().ring(None).await.open.is_some()
-    })
-    .await;
-    let mut newcomer = TestNode::start(fourth).await;
+
+    let mut newcomer = TestNode::start(joining).await;
     eventually("it knows the members", async || {
         let gossip = newcomer.running().parts().gossip();
-        gossip.with(|gossip| gossip.snapshot()).members.len() == 4
+        gossip.with(|gossip| gossip.snapshot()).members.len() == 3
     })
     .await;
-    drop((nodes, third));
+    assert!(client.ring(None).await.open.is_none());
+
+    drop(nodes);
     newcomer.kill().await;
     newcomer.restart().await.unwrap();
     let heartbeats = |node: &TestNode| {
