@@ -9,8 +9,9 @@ use prost::Message;
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
 /// What clients use, in `dynamokv-proto`.
-const CLIENTS: [&str; 4] = [
+const CLIENTS: [&str; 5] = [
     "dynamokv/v1/admin.proto",
+    "dynamokv/v1/crdt.proto",
     "dynamokv/v1/kv.proto",
     "dynamokv/v1/records.proto",
     "dynamokv/v1/store.proto",
@@ -28,7 +29,8 @@ const NODES: [&str; 9] = [
     "dynamokv/v1/workers.proto",
 ];
 /// Files whose messages and oneofs may grow after their release.
-const EXTENSIBLE: [&str; 3] = [
+const EXTENSIBLE: [&str; 4] = [
+    "dynamokv/v1/crdt.proto",
     "dynamokv/v1/peer_call.proto",
     "dynamokv/v1/recovery.proto",
     "dynamokv/v1/store.proto",

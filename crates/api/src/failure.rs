@@ -125,6 +125,8 @@ reasons! {
     Refused "refused"
     /// The node has no memory for more keys.
     MemoryFull "memory_full"
+    /// The key is a counter, set or map, and the request is for another of these types.
+    WrongType "wrong_type"
 }
 
 impl Reason {

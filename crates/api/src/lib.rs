@@ -2,6 +2,7 @@
 
 mod adapter;
 mod caller;
+pub mod crdt;
 mod failure;
 mod flags;
 mod mutation;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_quorum::{Error, QuorumMode};
 
+use crate::crdt::Crdt;
 use crate::{Action, Attempt, Failure, Mutation, Write};
 
 /// A request: what all operations have in common, and the operation.
@@ -44,6 +45,8 @@ pub enum Operation {
     /// Changes a key, in a store that [takes mutations](crate::Store::takes_mutations); answered by
     /// [`Values`](crate::Values).
     Mutation(Mutation),
+    /// Reads or changes a counter, set or map; answered by [`Elements`](crate::crdt::Elements).
+    Crdt(Crdt),
 }
 
 /// A read of the concurrent values of a key.
@@ -152,6 +155,7 @@ impl Request {
             Operation::Range(_) => Method::Range,
             Operation::ListKeys(_) => Method::ListKeys,
             Operation::DeleteRange(_) => Method::DeleteRange,
+            Operation::Crdt(crdt) => crdt.action.method(),
         }
     }
 
@@ -293,7 +297,7 @@ macro_rules! operations {
     )*};
 }
 
-operations!(Get Write Range ListKeys DeleteRange Mutation);
+operations!(Get Write Range ListKeys DeleteRange Mutation Crdt);
 
 impl From<Action> for Operation {
     fn from(action: Action) -> Self {

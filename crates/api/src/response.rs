@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::crdt::Elements;
 use crate::{Answer, Failure, HybridTime, NodeId};
 
 /// The response to a request.
@@ -16,6 +17,8 @@ pub enum Response {
     Keys(Keys),
     /// Of the delete of a range.
     Deleted(Deleted),
+    /// Of a request for a counter, set or map.
+    Elements(Elements),
 }
 
 /// The values of a key that a read has found or a write has left.
@@ -197,4 +200,4 @@ macro_rules! responses {
     )*};
 }
 
-responses!(Values Items Keys Deleted);
+responses!(Values Items Keys Deleted Elements);

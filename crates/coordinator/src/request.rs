@@ -74,6 +74,9 @@ pub struct Terms {
     /// The write must begin before this time on the wall clock of the node that gets it, in
     /// milliseconds since the Unix epoch. Its sender may report another attempt as applied then.
     pub deadline_ms: Option<u64>,
+    /// If the write must be forwarded: the owner to ask first, or this node to ask none. For a
+    /// write that cannot be repeated, after a read has shown which owners answer.
+    pub coordinator: Option<NodeId>,
 }
 
 /// A read.

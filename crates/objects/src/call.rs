@@ -4,6 +4,7 @@ use dynamokv_api::Method;
 use dynamokv_coordinator::{GetRequest, Options};
 use dynamokv_storage::{Keyspace, ObjectKey};
 
+use crate::crdt::CrdtCall;
 use crate::{ItemsRequest, Listing, Run, WriteCall};
 
 /// A request that is well-formed.
@@ -27,6 +28,8 @@ pub enum Call {
     },
     /// Runs commands of Redis on a key.
     Run(Run),
+    /// Reads or changes a counter, set or map.
+    Crdt(Box<CrdtCall>),
 }
 
 impl Call {
@@ -41,6 +44,7 @@ impl Call {
             Self::DeleteRange { .. } => Method::DeleteRange,
             Self::Run(run) if run.write.is_some() => Method::Put,
             Self::Run(_) => Method::Get,
+            Self::Crdt(call) => call.crdt.action.method(),
         }
     }
 
@@ -50,6 +54,7 @@ impl Call {
             Self::Get(get) => Some(&get.key),
             Self::Write(write) => Some(&write.request.key),
             Self::Run(run) => Some(&run.key),
+            Self::Crdt(call) => Some(&call.key),
             Self::Range(read) | Self::DeleteRange { read, .. } => Some(&read.key),
             Self::List(_) => None,
         }
@@ -61,6 +66,7 @@ impl Call {
             Self::Get(get) => get.key.keyspace(),
             Self::Write(write) => write.request.key.keyspace(),
             Self::Run(run) => run.key.keyspace(),
+            Self::Crdt(call) => call.key.keyspace(),
             Self::Range(read) | Self::DeleteRange { read, .. } => read.key.keyspace(),
             Self::List(listing) => &listing.keyspace,
         }
@@ -72,6 +78,7 @@ impl Call {
             Self::Get(get) => &mut get.key,
             Self::Write(write) => &mut write.request.key,
             Self::Run(run) => &mut run.key,
+            Self::Crdt(call) => &mut call.key,
             Self::Range(read) | Self::DeleteRange { read, .. } => &mut read.key,
             Self::List(listing) => {
                 let named = std::mem::replace(&mut listing.keyspace, keyspace.clone());
@@ -101,6 +108,7 @@ impl Call {
             Self::Get(get) => &mut get.options,
             Self::Write(write) => &mut write.request.options,
             Self::Run(run) => &mut run.options,
+            Self::Crdt(call) => &mut call.options,
             Self::Range(read) => &mut read.options,
             Self::DeleteRange { options, .. } => options,
             Self::List(listing) => &mut listing.options,

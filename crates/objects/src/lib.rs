@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 mod call;
+#[doc(hidden)]
+pub mod crdt;
 mod cursor;
 mod listing;
 mod pages;

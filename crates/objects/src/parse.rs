@@ -8,9 +8,11 @@ use dynamokv_api::{
     Reason, Request, Write,
 };
 use dynamokv_coordinator::{GetRequest, Options, PutRequest};
+use dynamokv_storage::crdt::SORT_PREFIX;
 use dynamokv_storage::{Error as StorageError, ItemRange, Keyspace, ObjectKey};
 use dynamokv_vclock::{CausalContext, ContextToken};
 
+use crate::crdt::CrdtCall;
 use crate::{Call, ItemsRequest, Listing, Responder, Run, WriteCall, WriteKind, cursor};
 
 /// Returns the call of a request, and what turns its reply into the response.
@@ -46,6 +48,13 @@ pub fn parse(request: Request, value_bytes_max: usize) -> Result<(Call, Responde
         Operation::Write(flags) => {
             let key = object_key(keyspace, key, sort)?;
             mutate(key, flags.try_into()?, options, value_bytes_max)?
+        }
+        Operation::Crdt(_) if sort.is_some() => {
+            return Err(Failure::malformed("sort: a counter, set or map has none"));
+        }
+        Operation::Crdt(crdt) => {
+            let key = ObjectKey::within(keyspace, key)?;
+            Call::Crdt(Box::new(CrdtCall::new(key, crdt, options)?))
         }
         Operation::Range(_) | Operation::ListKeys(_) | Operation::DeleteRange(_)
             if sort.is_some() =>
@@ -249,6 +258,11 @@ fn delete_range(key: ObjectKey, range: DeleteRange, mut options: Options) -> Cal
 fn object_key(keyspace: Keyspace, key: Bytes, sort: Option<Bytes>) -> Result<ObjectKey, Failure> {
     Ok(match sort {
         None => ObjectKey::within(keyspace, key)?,
+        Some(sort) if sort.starts_with(SORT_PREFIX) => {
+            return Err(Failure::malformed(
+                "sort: its first six bytes are reserved for counters, sets and maps",
+            ));
+        }
         Some(sort) => ObjectKey::item(keyspace.as_str(), key, sort)?,
     })
 }
@@ -262,7 +276,7 @@ fn open(field: &'static str, token: &Bytes, key: &ObjectKey) -> Result<CausalCon
     })
 }
 
-fn check_idempotency_key(attempt: &Attempt) -> Result<(), Failure> {
+pub(crate) fn check_idempotency_key(attempt: &Attempt) -> Result<(), Failure> {
     let bytes = attempt.idempotency_key.len();
     if attempt.age.is_some() && bytes == 0 {
         let message = "age_ms: a repeat needs the idempotency key of its first attempt";
@@ -277,7 +291,7 @@ fn check_idempotency_key(attempt: &Attempt) -> Result<(), Failure> {
     Ok(())
 }
 
-fn ttl(ttl: Duration) -> Result<Duration, Failure> {
+pub(crate) fn ttl(ttl: Duration) -> Result<Duration, Failure> {
     let ms = ttl.as_millis();
     let min = TTL_MS_MIN;
     let max = TTL_MS_MAX;

@@ -1,6 +1,7 @@
 //! Replies, and the responses that clients get for them.
 
 use bytes::Bytes;
+use dynamokv_api::crdt::Elements;
 use dynamokv_api::{Deleted, Item, Items, Keys, Response, Values};
 use dynamokv_coordinator::{GetReply, PutReply};
 use dynamokv_storage::{ItemRange, ObjectKey, Part, State};
@@ -32,6 +33,8 @@ pub enum Reply {
     DeleteRange(Deleted),
     /// The replies to the commands.
     Run(Ran),
+    /// What a counter, set or map has answered.
+    Crdt(Elements),
     /// A write or a range that rests on a degraded read. The reply to a get tells that itself.
     Degraded(Box<Reply>),
 }
@@ -80,6 +83,7 @@ impl Responder {
             Reply::DeleteRange(deleted) => deleted.into(),
             Reply::Degraded(reply) => as_degraded(self.respond(*reply)),
             Reply::Run(ran) => ran.into(),
+            Reply::Crdt(elements) => elements.into(),
             Reply::List(page) => {
                 let keys = page.keys.iter().map(|key| key.key().clone()).collect();
                 Keys::new(keys, page.next.map(|next| as_named(next).encode())).into()

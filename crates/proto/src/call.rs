@@ -44,6 +44,7 @@ impl TryFrom<pb::Call> for Request {
                 }
                 Ok(request)
             }
+            Some(Operation::Crdt(crdt)) => crdt.try_into(),
             None => Err(Failure::malformed(
                 "operation: missing, or unknown to this node; set one, or upgrade the node",
             )),
@@ -72,6 +73,10 @@ impl pb::Reply {
             },
             Ok(Response::Keys(keys)) => Self::plain(id, Outcome::ListKeys(keys.into())),
             Ok(Response::Deleted(deleted)) => Self::plain(id, Outcome::DeleteRange(deleted.into())),
+            Ok(Response::Elements(elements)) => Self {
+                degraded: elements.degraded,
+                ..Self::plain(id, Outcome::Crdt(elements.into()))
+            },
             Ok(_) => Self::failed(id, Failure::mismatch()),
             Err(failure) => Self::failed(id, failure),
         }

@@ -4418,6 +4418,169 @@ pub mod admin_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A request for the counter, set or map of a key. One for several elements is not atomic.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CrdtRequest {
+    /// A keyspace that keeps siblings; empty means `default`.
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// The key. With the name of an element it has at most 65,529 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// `counter`, `set` or `map`; empty for `kinds`.
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    /// R, and for a write also W: 1 to N. By default those of the keyspace, or else of the node.
+    #[prost(uint32, optional, tag = "4")]
+    pub quorum: ::core::option::Option<u32>,
+    /// Whether stand-ins count.
+    #[prost(enumeration = "QuorumMode", tag = "5")]
+    pub mode: i32,
+    /// Longest wait in milliseconds; by default the deadline of the call, or else that of the node.
+    #[prost(uint32, optional, tag = "6")]
+    pub timeout_ms: ::core::option::Option<u32>,
+    /// At most 64 bytes that all attempts of a put, remove or delete share. An addition takes none.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub idempotency_key: ::prost::bytes::Bytes,
+    /// Whether an earlier attempt with this idempotency key has an unknown outcome.
+    #[prost(bool, tag = "8")]
+    pub repeated: bool,
+    /// What to do.
+    #[prost(oneof = "crdt_request::Action", tags = "9, 10, 11, 12, 13, 14, 15, 16")]
+    pub action: ::core::option::Option<crdt_request::Action>,
+}
+/// Nested message and enum types in `CrdtRequest`.
+pub mod crdt_request {
+    /// What to do.
+    #[non_exhaustive]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Action {
+        /// Returns the types that the key has: several only if they were written concurrently.
+        #[prost(message, tag = "9")]
+        Kinds(super::CrdtKinds),
+        /// Returns those of the named elements that exist. A counter needs no name.
+        #[prost(message, tag = "10")]
+        Get(super::CrdtNames),
+        /// Returns a page of elements.
+        #[prost(message, tag = "11")]
+        List(super::CrdtList),
+        /// Counts elements, for up to half of the timeout.
+        #[prost(message, tag = "12")]
+        Size(super::CrdtRange),
+        /// Adds to a counter or to a field of a map, and returns it. Do not send it again after an
+        /// unknown outcome: it could count twice.
+        #[prost(message, tag = "13")]
+        Add(super::CrdtAdd),
+        /// Adds members to a set, or sets fields of a map. Counts those that did not exist.
+        #[prost(message, tag = "14")]
+        Put(super::CrdtPut),
+        /// Removes what a read of the named elements finds. Counts those that existed.
+        #[prost(message, tag = "15")]
+        Remove(super::CrdtNames),
+        /// Removes and counts all elements that a read finds, for up to half of the timeout.
+        #[prost(message, tag = "16")]
+        Delete(super::CrdtRange),
+    }
+}
+/// The question for the types of a key.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtKinds {}
+/// Elements by their names.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtNames {
+    /// 1 to 1,000 members or fields.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// A page of elements.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtList {
+    /// The least name: empty, or the `next` of the last response.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub from: ::prost::bytes::Bytes,
+    /// Greatest number of elements, 1 to 1,000; 1,000 by default.
+    #[prost(uint32, optional, tag = "2")]
+    pub limit: ::core::option::Option<u32>,
+}
+/// All elements from a name on.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtRange {
+    /// The least name: empty, or the `next` of the last response.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub from: ::prost::bytes::Bytes,
+}
+/// An addition.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtAdd {
+    /// The field of a map; empty for a counter.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    /// A negative one subtracts.
+    #[prost(sint64, tag = "2")]
+    pub amount: i64,
+}
+/// Members to add, or fields to set.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CrdtPut {
+    /// 1 to 1,000. Of entries with the same name, the last one holds.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<CrdtEntry>,
+    /// Milliseconds until each expires; 0 means never. By default the ttl of the keyspace.
+    #[prost(uint64, optional, tag = "2")]
+    pub ttl_ms: ::core::option::Option<u64>,
+}
+/// A member, or a field with its bytes.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtEntry {
+    /// The member, or the name of the field.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    /// The bytes of the field; empty for a member.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+/// The response to a `CrdtRequest`.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CrdtResponse {
+    /// The elements that the action returns, in the order of their names.
+    #[prost(message, repeated, tag = "1")]
+    pub elements: ::prost::alloc::vec::Vec<CrdtElement>,
+    /// Number of elements that the action counts.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// The `from` with which a list, size or delete goes on; unset at the end.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub next: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The answer to `kinds`.
+    #[prost(string, repeated, tag = "4")]
+    pub kinds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A counter, member or field. A field has both a value and a number only after concurrent writes.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrdtElement {
+    /// The member, or the name of the field; empty for a counter.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    /// The bytes of a field.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The number of a counter, or of a field that is one.
+    #[prost(sint64, optional, tag = "3")]
+    pub number: ::core::option::Option<i64>,
+    /// When the member or the value expires, in milliseconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_ms: ::core::option::Option<u64>,
+}
 /// All that a key or an item has.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
@@ -4949,7 +5112,7 @@ pub struct Calls {
 }
 /// A request.
 #[non_exhaustive]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Call {
     /// Chosen by the client; the reply has the same id.
     #[prost(uint64, tag = "1")]
@@ -4961,14 +5124,14 @@ pub struct Call {
     #[prost(uint64, optional, tag = "2")]
     pub deadline_ms: ::core::option::Option<u64>,
     /// A node refuses an operation that it does not know, with `ERROR_KIND_INVALID`.
-    #[prost(oneof = "call::Operation", tags = "3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "call::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
     pub operation: ::core::option::Option<call::Operation>,
 }
 /// Nested message and enum types in `Call`.
 pub mod call {
     /// A node refuses an operation that it does not know, with `ERROR_KIND_INVALID`.
     #[non_exhaustive]
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Operation {
         /// Reads a key.
         #[prost(message, tag = "3")]
@@ -4991,6 +5154,9 @@ pub mod call {
         /// Lists one page of the partition keys that have items.
         #[prost(message, tag = "9")]
         ListPartitionKeys(super::ListKeysRequest),
+        /// Reads or changes a counter, set or map.
+        #[prost(message, tag = "10")]
+        Crdt(super::CrdtRequest),
     }
 }
 /// The replies of one message.
@@ -5024,7 +5190,7 @@ pub struct Reply {
     #[prost(uint64, optional, tag = "4")]
     pub clock_ms: ::core::option::Option<u64>,
     /// A failure, or the response that matches the operation.
-    #[prost(oneof = "reply::Outcome", tags = "5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "reply::Outcome", tags = "5, 6, 7, 8, 9, 10, 11, 12")]
     pub outcome: ::core::option::Option<reply::Outcome>,
 }
 /// Nested message and enum types in `Reply`.
@@ -5054,6 +5220,9 @@ pub mod reply {
         /// The keys or partition keys.
         #[prost(message, tag = "11")]
         ListKeys(super::ListKeysResponse),
+        /// What the counter, set or map has answered.
+        #[prost(message, tag = "12")]
+        Crdt(super::CrdtResponse),
     }
 }
 /// Generated client implementations.

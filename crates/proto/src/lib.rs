@@ -4,6 +4,7 @@ mod adapter;
 mod address;
 mod call;
 mod convert;
+mod crdt;
 mod deprecated;
 mod error;
 #[cfg(feature = "gossip")]

@@ -33,14 +33,10 @@ impl TryFrom<Request> for KvRequest {
     type Error = Failure;
 
     fn try_from(request: Request) -> Result<Self, Failure> {
+        let mode = mode_of(&request);
+        let timeout_ms = timeout_ms_of(&request);
         let keyspace = request.keyspace;
         let quorum = request.quorum;
-        let mode = match request.mode {
-            QuorumMode::Sloppy => pb::QuorumMode::Sloppy.into(),
-            QuorumMode::Strict => pb::QuorumMode::Strict.into(),
-        };
-        let timeout_ms = request.timeout.map(millis);
-        let timeout_ms = timeout_ms.map(|ms| ms.try_into().unwrap_or(u32::MAX));
         let (key, item) = match (request.key, request.sort) {
             (key, Some(sort)) => (Bytes::new(), Some(pb::ItemKey { key, sort })),
             (key, None) => (key, None),
@@ -224,8 +220,19 @@ fn unguard(context: Bytes, is_needed: bool) -> Bytes {
 /// No valid context begins with these bytes.
 const GUARD: &[u8] = b"if";
 
+pub(crate) fn mode_of(request: &Request) -> i32 {
+    match request.mode {
+        QuorumMode::Sloppy => pb::QuorumMode::Sloppy.into(),
+        QuorumMode::Strict => pb::QuorumMode::Strict.into(),
+    }
+}
+
+pub(crate) fn timeout_ms_of(request: &Request) -> Option<u32> {
+    Some(millis(request.timeout?).try_into().unwrap_or(u32::MAX))
+}
+
 /// Rounds up, since zero has a meaning of its own.
-fn millis(time: Duration) -> u64 {
+pub(crate) fn millis(time: Duration) -> u64 {
     let millis = time.as_nanos().div_ceil(1_000_000);
     millis.try_into().unwrap_or(u64::MAX)
 }
@@ -374,14 +381,18 @@ impl From<pb::DeleteRangeRequest> for Request {
     }
 }
 
-fn with_limits(mut request: Request, quorum: Option<u32>, timeout_ms: Option<u32>) -> Request {
+pub(crate) fn with_limits(
+    mut request: Request,
+    quorum: Option<u32>,
+    timeout_ms: Option<u32>,
+) -> Request {
     request.quorum = quorum;
     request.timeout = timeout_ms.map(|ms| Duration::from_millis(ms.into()));
     request
 }
 
 /// Adds the fields that only the requests for one key or item have.
-fn of_object(
+pub(crate) fn of_object(
     mut request: Request,
     item: Option<pb::ItemKey>,
     mode: i32,

@@ -1,5 +1,6 @@
 //! Values that expire.
 
+use crate::crdt;
 use crate::value::{State, Value};
 
 impl Value {
@@ -36,7 +37,13 @@ pub fn hide_expired(state: State, now_ms: u64) -> State {
         return state;
     }
     state.map(|_, value| match value.is_expired(now_ms) {
-        true => Value::tombstone(value.time),
+        true => Value {
+            // The additions that the value has replaced stay removed.
+            content_type: value
+                .content_type
+                .filter(|text| crdt::removed_in(text).is_some()),
+            ..Value::tombstone(value.time)
+        },
         false => value,
     })
 }

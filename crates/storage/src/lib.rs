@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 mod checksum;
+#[doc(hidden)]
+pub mod crdt;
 mod delta;
 mod deprecated;
 pub mod engine;

@@ -71,6 +71,14 @@ bugs! {
     ChangeNotVotedOn = "change-not-voted-on",
     /// A copy for an absent owner is given up without a hint.
     AbsentOwnerForgotten = "absent-owner-forgotten",
+    /// The remove of a counter does not keep the totals that it has seen.
+    RemovedTotalsDropped = "removed-totals-dropped",
+    /// All epochs of a node share one entry in the totals of a counter.
+    TotalsByNode = "totals-by-node",
+    /// An addition goes to the next owner although the last one may have it.
+    AdditionSentTwice = "addition-sent-twice",
+    /// Adding a member that is present writes nothing.
+    PresentMemberSkipped = "present-member-skipped",
     /// A node that gains a partition skips the last key of each page.
     MoveSkipsKey = "move-skips-key",
     /// A node that gains a partition considers it complete when its first page was requested.

@@ -9,6 +9,7 @@
 //! Several attempts may thus be applied. They share an idempotency key, and replicas merge their
 //! values into one by *marks*, which name the request of a value. Until all nodes know marks, this
 //! node issues no such key, and a write without one is passed on only after a certain failure.
+//! An addition to a counter never has one: no mark could take it out of the totals again.
 //!
 //! Invariant: where the last writer wins, no attempt begins after the answer, since it would undo
 //! later writes. Each attempt has a deadline, and the answer waits for those of all open attempts.
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_ring::{NodeId, Token};
+use dynamokv_storage::crdt;
 use dynamokv_storage::planted::{self, Bug};
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::FuturesUnordered;
@@ -48,11 +50,20 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         &self,
         view: Arc<View>,
         mut request: PutRequest,
-        admitted: AdmittedWrite,
+        mut admitted: AdmittedWrite,
     ) -> Verdict {
         let has_marks = self.shared.replica.store().has_marks();
-        if has_marks && request.idempotency_key.is_none() && !planted::is(Bug::ForwardedOnce) {
+        let is_addition = crdt::is_addition(&request.key, request.content_type.as_deref());
+        let is_repeatable = has_marks && !is_addition && !planted::is(Bug::ForwardedOnce);
+        if is_repeatable && request.idempotency_key.is_none() {
             request.idempotency_key = Some(self.issue_idempotency_key());
+        }
+
+        let mut owners = other_live_owners(&*self.shared.membership, &view, request.key.token());
+        match admitted.terms.coordinator.take() {
+            Some(node) if node == view.me => owners.clear(),
+            Some(node) => owners.make_contiguous().sort_by_key(|owner| *owner != node),
+            None => {}
         }
 
         let mut forwarding = Forwarding {
@@ -62,7 +73,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             time: admitted.time,
             terms: admitted.terms,
             has_marks,
-            owners: other_live_owners(&*self.shared.membership, &view, request.key.token()),
+            owners,
             permit: Some(admitted.permit),
             open: Vec::new(),
             answers: FuturesUnordered::new(),
@@ -252,7 +263,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         self.next_at = None;
 
         // Without an idempotency key, an attempt beside an open one could write the value twice.
-        let is_second_write = !self.open.is_empty() && self.request.idempotency_key.is_none();
+        let is_second_write = !self.open.is_empty()
+            && self.request.idempotency_key.is_none()
+            && !planted::is(Bug::AdditionSentTwice);
         if is_second_write || self.permit.is_none() {
             return;
         }

@@ -10,7 +10,7 @@ use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{ObjectKey, State};
 use futures_util::stream::{self, StreamExt};
 
-use super::items::{self, OnLoss};
+use super::items::{self, OnLoss, Scope};
 use super::time_left::TimeLeft;
 use crate::base::{keyspaces, lost};
 use crate::requests::data_path::DataPath;
@@ -40,7 +40,8 @@ pub(super) async fn run(
         let page = match deletion.time.limit(read.options) {
             Ok(options) => {
                 read.options = options;
-                items::page(core, read.clone(), keyspace, Degrade::Never, OnLoss::List).await
+                let scope = Scope::Items(OnLoss::List);
+                items::page(core, read.clone(), keyspace, Degrade::Never, scope).await
             }
             Err(late) => Err(late),
         };

@@ -17,7 +17,7 @@ use dynamokv_storage::Error as StorageError;
 use dynamokv_vclock::CausalContext;
 
 use super::time_left::TimeLeft;
-use super::{Gate, amend, delete_range, items, keys, programs, room};
+use super::{Gate, amend, crdt, delete_range, items, keys, programs, room};
 use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::cluster::quotas::Charge;
@@ -166,6 +166,7 @@ impl Gate {
 
         match call {
             Call::Run(run) => programs::admit(&self.core, keyspace, run.key.keyspace()),
+            Call::Crdt(call) => crdt::admit(&self.core, keyspace, call.key.keyspace()),
             Call::Write(write) => self.check_write(keyspace, write),
             _ => Ok(()),
         }
@@ -317,6 +318,9 @@ impl<'a> Admitted<'a> {
             Call::Get(request) => Reply::Get(read_visible(core, keyspace, request, degrade).await?),
             Call::Write(call) => write(core, keyspace, call, self.asked_quorum).await?,
             Call::Run(run) => Reply::Run(Box::pin(programs::run(core, *keyspace, run)).await?),
+            Call::Crdt(call) => {
+                Reply::Crdt(Box::pin(crdt::run(core, keyspace, *call, self.asked_quorum)).await?)
+            }
             Call::Range(request) => {
                 let read = Box::pin(items::range(core, request, keyspace, degrade)).await?;
                 Reply::Range(read.page).degraded_if(read.is_degraded)

@@ -16,6 +16,7 @@ use dynamokv_coordinator::{
 };
 use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_rpc::{ItemPage, ItemScan, ItemState, ItemStates, ItemsRequest};
+use dynamokv_storage::crdt::{SORT_END, SORT_PREFIX};
 use dynamokv_storage::planted::{self, Bug};
 use dynamokv_storage::{
     ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
@@ -51,7 +52,7 @@ pub(super) async fn range(
     settings: &KeyspaceSettings,
     degrade: Degrade,
 ) -> Result<PageRead, Error> {
-    page(core, request, settings, degrade, OnLoss::Fail).await
+    page(core, request, settings, degrade, Scope::Items(OnLoss::Fail)).await
 }
 
 /// What a page does with a [lost](crate::base::lost) item.
@@ -62,14 +63,24 @@ pub(super) enum OnLoss {
     List,
 }
 
-/// As [`range`], with a choice for lost items.
+/// Which items a page has.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// Those of clients. It skips the elements of counters, sets and maps.
+    Items(OnLoss),
+    /// All in a range of elements.
+    Elements(OnLoss),
+}
+
+/// As [`range`], with a choice of items.
 pub(super) async fn page(
     core: &DataPath,
     request: ItemsRequest,
     settings: &KeyspaceSettings,
     degrade: Degrade,
-    on_loss: OnLoss,
+    scope: Scope,
 ) -> Result<PageRead, Error> {
+    let (Scope::Items(on_loss) | Scope::Elements(on_loss)) = scope;
     let options = request.options;
     let began = Instant::now();
     let token = request.key.token();
@@ -99,11 +110,14 @@ pub(super) async fn page(
                 .filter_map(|answer| scanned.value.remove(&answer.node))
                 .collect()
         };
-        let merged = Merged::of(
+        let mut merged = Merged::of(
             &range,
             sent_by(AnswerKind::Replica),
             sent_by(AnswerKind::Empty),
         );
+        if matches!(scope, Scope::Items(_)) {
+            merged.skip_elements();
+        }
         page.rest = merged.rest;
 
         let mut unread = merged.items.len();
@@ -264,6 +278,23 @@ pub(crate) fn scan(
     Ok(found)
 }
 
+/// Returns whether this node's own copy has a live item near the beginning of a range.
+pub(super) fn has_live(core: &DataPath, key: &ObjectKey, range: &ItemRange) -> bool {
+    let now_ms = expiry::hidden_until_ms(&core.clock).unwrap_or(0);
+    let mut passed = 0;
+    let mut is_live = false;
+
+    let walked = core.store.walk_live_items(key, range, now_ms, |record| {
+        passed += 1;
+        is_live = lives_until(&record.state) > now_ms;
+        match is_live || passed >= DEAD_ITEMS_MAX {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    });
+    walked.is_ok() && is_live
+}
+
 /// Returns the sort keys of the items of a scan that the engine has lost.
 fn lost_items(core: &DataPath, scan: &ItemScan) -> Vec<Bytes> {
     let keys = core.store.lost_records().into_iter().map(|lost| lost.key);
@@ -370,6 +401,22 @@ impl Merged {
             items.reverse();
         }
         Self { items, rest }
+    }
+
+    /// Leaves out the elements of counters, sets and maps, and lets the rest begin beyond them.
+    fn skip_elements(&mut self) {
+        self.items
+            .retain(|(sort, _)| !sort.starts_with(SORT_PREFIX));
+
+        match &mut self.rest {
+            Some(rest) if rest.reverse && rest.to.starts_with(SORT_PREFIX) => {
+                rest.to = Bytes::from_static(SORT_PREFIX);
+            }
+            Some(rest) if !rest.reverse && rest.from.starts_with(SORT_PREFIX) => {
+                rest.from = Bytes::from_static(SORT_END);
+            }
+            _ => {}
+        }
     }
 }
 

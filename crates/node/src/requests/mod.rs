@@ -24,6 +24,7 @@
 
 mod amend;
 mod batch;
+mod crdt;
 pub(crate) mod data_path;
 mod delete_range;
 mod gate;

@@ -118,7 +118,7 @@ async fn run(service: &impl KvService, call: Call) -> Result<Reply, Error> {
             let page = list.page(|scan| service.list_keys(scan)).await;
             page.map(Reply::List)
         }
-        Call::List(_) | Call::DeleteRange { .. } => Err(Error::ItemsOff),
+        Call::List(_) | Call::DeleteRange { .. } | Call::Crdt(_) => Err(Error::ItemsOff),
     }
 }
 

@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
+use dynamokv_api::crdt::{self, Crdt, Kind};
 use dynamokv_api::{Action, Mutation, Operation, Put, Request};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -94,8 +95,40 @@ impl Forecast {
                 Ok(mutation) => self.of_mutation(key, &mutation),
                 Err(_) => nothing(),
             },
+            Operation::Crdt(crdt) => self.of_crdt(key, crdt),
             _ => self.of_page(key),
         }
+    }
+
+    fn of_crdt(&self, key: u64, crdt: &Crdt) -> Estimate {
+        let mut estimate = match &crdt.action {
+            crdt::Action::Get(names) if crdt.kind == Some(Kind::Map) => {
+                let subject = names
+                    .iter()
+                    .fold(key, |seed, name| xxh3_64_with_seed(name, seed));
+                self.of_value(self.size(subject), Some(subject))
+            }
+            crdt::Action::Put { entries, .. } => {
+                let written: usize = entries.iter().map(|entry| entry.bytes.len()).sum();
+                self.of_value(
+                    Some(if written > SMALL_BYTES {
+                        2 * written
+                    } else {
+                        0
+                    }),
+                    None,
+                )
+            }
+            crdt::Action::Get(_) | crdt::Action::Add { .. } | crdt::Action::Remove(_) => {
+                self.of_value(Some(0), None)
+            }
+            _ => self.of_page(key),
+        };
+
+        if crdt.action.method().is_write() {
+            estimate.purpose = Purpose::Reply;
+        }
+        estimate
     }
 
     fn of_mutation(&self, key: u64, mutation: &Mutation) -> Estimate {

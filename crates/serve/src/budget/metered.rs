@@ -276,6 +276,12 @@ fn size(response: &Response) -> usize {
                 .sum()
         }
         Response::Keys(page) => page.keys.iter().map(of).sum(),
+        Response::Elements(page) => {
+            let elements = page.elements.iter();
+            elements
+                .map(|element| of(&element.name) + element.bytes.as_ref().map_or(0, of))
+                .sum()
+        }
         _ => 0,
     }
 }
@@ -286,6 +292,7 @@ fn last_bytes(response: &mut Response) -> Option<&mut Bytes> {
         Response::Values(reply) => &mut reply.values,
         Response::Items(page) => &mut page.items.last_mut()?.values,
         Response::Keys(page) => return page.keys.last_mut(),
+        Response::Elements(page) => return Some(&mut page.elements.last_mut()?.name),
         _ => return None,
     };
     values.last_mut().map(|value| &mut value.bytes)

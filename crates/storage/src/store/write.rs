@@ -18,7 +18,7 @@ use crate::planted::{self, Bug};
 use crate::record::{self, Encoded, Stamped};
 use crate::sync::WriteSeq;
 use crate::value::{State, Value};
-use crate::{Error, Result, Usage, WriteOrder, join_states};
+use crate::{Error, Result, Usage, WriteOrder, crdt, join_states};
 
 /// Greatest length of a value's content type in bytes.
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
@@ -141,7 +141,14 @@ impl ObjectStore {
         } else {
             client
         };
-        self.check_value(&value)?;
+        let is_element = crdt::is_element(key);
+        let is_addition = crdt::is_addition(key, value.content_type.as_deref());
+        if is_element {
+            // Its content type is not a client's, and grows with the actors of a counter.
+            self.check_body(&value)?;
+        } else {
+            self.check_value(&value)?;
+        }
 
         // Load the record under the key's lock, and check the write against it.
         let engine_key = key.encode();
@@ -151,7 +158,9 @@ impl ObjectStore {
         let stored = self
             .load(key, &engine_key)
             .map_err(Error::before_the_write)?;
-        let placed = order.place(&stored.state, value, client, self.has_marks());
+        let widened = is_element.then(|| crdt::widen(&stored.state, &value, client, order));
+        let client = widened.as_ref().unwrap_or(client);
+        let mut placed = order.place(&stored.state, value, client, self.has_marks());
         self.check_siblings(key, &stored.state, &placed.value, &placed.seen)?;
 
         let previous = stored.hash(key);
@@ -178,14 +187,21 @@ impl ObjectStore {
                 drawn.map_err(Error::before_the_write)
             },
         )?;
+        if is_addition {
+            crdt::count(&stored.state, dot.actor, &mut placed.value)?;
+        }
 
         // Join the write into the state, and check the limits of the result.
-        let delta = placed.into_delta(dot);
+        let mut delta = placed.into_delta(dot);
         let removal = Removal::of(&stored.state, &delta);
         let mut state = stored.state;
         join_states(&mut state, &delta);
         self.check_context(key, entries_before, state.context())?;
         self.admit(&engine_key, engine_entries, &state)?;
+        if is_addition {
+            // The totals include all earlier additions, so their dots travel along.
+            delta = state.clone();
+        }
 
         // Stage the record and its markers. The delta shares the record's bytes if it is all of it.
         let mut batch = Batch::new();
@@ -434,19 +450,23 @@ impl ObjectStore {
     /// # Errors
     /// [`Error::ValueLength`] or [`Error::ContentTypeLength`].
     pub fn check_value(&self, value: &Value) -> Result<()> {
-        let bytes = body_bytes(value);
-        if bytes > self.options.value_bytes_max {
-            return Err(Error::ValueLength {
-                bytes,
-                limit: self.options.value_bytes_max,
-            });
-        }
+        self.check_body(value)?;
+
         let bytes = value.content_type.as_ref().map_or(0, |text| text.len());
         if bytes > CONTENT_TYPE_BYTES_MAX {
             return Err(Error::ContentTypeLength {
                 bytes,
                 limit: CONTENT_TYPE_BYTES_MAX,
             });
+        }
+        Ok(())
+    }
+
+    fn check_body(&self, value: &Value) -> Result<()> {
+        let bytes = body_bytes(value);
+        let limit = self.options.value_bytes_max;
+        if bytes > limit {
+            return Err(Error::ValueLength { bytes, limit });
         }
         Ok(())
     }

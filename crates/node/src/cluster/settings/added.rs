@@ -5,12 +5,21 @@ use dynamokv_gossip::AddedSetting;
 /// The switch that lets the cluster go on without members that are down or cut off.
 pub(crate) const ABSENT_MEMBERS: &str = "absent-members";
 
+/// The switch for counters, sets and maps. An earlier release would store an addition as a value.
+pub(crate) const CRDTS: &str = "crdts";
+
 /// The settings beyond the frozen [`Definition::KNOWN`](dynamokv_gossip::Definition::KNOWN).
 ///
 /// The node announces, checks and shows each of them, and turns a switch on once all members
 /// support it. [`InForce`](super::InForce) keeps the values that requests read.
-pub(crate) const ADDED: &[AddedSetting] = &[AddedSetting::switch(
-    ABSENT_MEMBERS,
-    "Whether membership changes and other work of the cluster go on without members that are down: \
+pub(crate) const ADDED: &[AddedSetting] = &[
+    AddedSetting::switch(
+        ABSENT_MEMBERS,
+        "Whether membership changes and other work of the cluster go on without members that are down: \
      on or off. It cannot be switched off again.",
-)];
+    ),
+    AddedSetting::switch(
+        CRDTS,
+        "Whether counters, sets and maps can be used: on or off. It cannot be switched off again.",
+    ),
+];

@@ -15,7 +15,7 @@ use dynamokv_storage::{Keyspace, ObjectStore};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::added::ABSENT_MEMBERS;
+use super::added::{ABSENT_MEMBERS, CRDTS};
 use super::late_keys;
 use super::names::{Name, ON};
 use super::restores::Restores;
@@ -33,6 +33,7 @@ pub(crate) struct InForce {
     write_order: AtomicBool,
     receipts: AtomicBool,
     absent_members: AtomicBool,
+    crdts: AtomicBool,
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
     /// The meters of the quotas of the keyspaces.
@@ -80,6 +81,7 @@ impl InForce {
             write_order: AtomicBool::default(),
             receipts: AtomicBool::default(),
             absent_members: AtomicBool::default(),
+            crdts: AtomicBool::default(),
             store,
             keyspaces,
             quotas,
@@ -101,6 +103,11 @@ impl InForce {
     /// Returns whether the switch [`ABSENT_MEMBERS`] is on.
     pub(crate) fn allows_absent_members(&self) -> bool {
         self.absent_members.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the switch [`CRDTS`] is on.
+    pub(crate) fn has_crdts(&self) -> bool {
+        self.crdts.load(Ordering::Acquire)
     }
 
     /// The serial numbers of the denied certificates.
@@ -230,6 +237,8 @@ impl InForce {
             self.cluster.tell_lag();
         }
         self.absent_members.store(allows_absence, Ordering::Release);
+        self.crdts
+            .store(record.get(CRDTS) == Some(ON), Ordering::Release);
 
         if let Err(error) = self
             .cluster

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dynamokv_coordinator::{Membership, Options, PutRequest, View};
 use dynamokv_ring::Token;
 use dynamokv_storage::planted::{self, Bug};
-use dynamokv_storage::{Cursor, ObjectKey, State, Value};
+use dynamokv_storage::{Cursor, ObjectKey, State, Value, crdt};
 use dynamokv_vclock::CausalContext;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
@@ -98,7 +98,7 @@ async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bo
     if age.is_ne() {
         return false;
     }
-    let request = PutRequest {
+    let mut request = PutRequest {
         value: None,
         content_type: None,
         context: context_of_expired(&state, now_ms, keyspace.last_writer),
@@ -110,6 +110,19 @@ async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bo
     if request.context.is_empty() {
         return false;
     }
+
+    // The additions that an expired field has replaced stay removed.
+    if crdt::is_element(&request.key) {
+        let gone = state
+            .values()
+            .filter(|(dot, _)| request.context.covers(dot));
+        let kept = crdt::replacing(None, gone.map(|(_, value)| value));
+        let Ok(content_type) = kept.inspect_err(|error| worker.note(error)) else {
+            return false;
+        };
+        request.content_type = content_type;
+    }
+
     let terms = keyspaces::in_place(&state, &request.context);
     let deleted = base.coordinator.write(request, terms).await;
     deleted.inspect_err(|error| worker.note(error)).is_ok()

@@ -5,10 +5,8 @@ use dynamokv_rpc::pb::RecordValue;
 use dynamokv_storage::{State, join_states};
 use futures_util::StreamExt;
 
-use super::read::values;
+use super::read::shown;
 use super::write::{Checked, Done, Mode, Outcomes, options};
-use crate::base::keyspaces;
-use crate::repair::expiry;
 use crate::requests::Gate;
 
 impl Gate {
@@ -52,10 +50,7 @@ impl Gate {
 
     /// Returns what becomes of a record whose key has the state `present`.
     fn foresee(&self, record: &Checked, mut present: State) -> Result<Done, Error> {
-        let shown = |state: &State| {
-            let resolved = keyspaces::resolve(&record.settings, state.clone());
-            expiry::visible(&self.core.clock, resolved).map(|state| values(&state))
-        };
+        let shown = |state: &State| shown(&self.core, &record.key, &record.settings, state.clone());
         let Some(saved) = &record.state else {
             return Ok(Done::Expired);
         };

@@ -3,6 +3,7 @@
 //! - [`read`] returns pages. Each is [`gather`]ed from the [`scan`]s of all live members.
 //! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
 
+mod elements;
 mod gather;
 #[cfg(test)]
 mod golden;

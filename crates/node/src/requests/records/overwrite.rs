@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use dynamokv_api::{Action, Failure, Put, Request};
 use dynamokv_coordinator::{Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, Terms};
-use dynamokv_objects::{TTL_MS_MAX, parse};
+use dynamokv_objects::{Call, TTL_MS_MAX, parse};
 use dynamokv_rpc::pb;
-use dynamokv_storage::{State, Value};
+use dynamokv_storage::{State, Value, crdt};
 use dynamokv_vclock::{CausalContext, HybridTime};
 use futures_util::StreamExt;
 
 use super::TIMEOUT;
-use super::read::values;
+use super::read::shown;
 use super::write::{Checked, Done, Outcomes, options};
 use crate::base::{keyspaces, lost};
 use crate::registers::programs;
 use crate::requests::Gate;
-use crate::requests::gate::visible_after_read;
 
 impl Gate {
     /// `ttl` is that of the values that name no expiry.
@@ -74,19 +73,19 @@ impl Gate {
         ttl: Option<Duration>,
     ) -> Result<(Done, Vec<(PutRequest, Terms)>), Failure> {
         let core = self.core.as_ref();
-        let (present, context) =
+        let (state, context) =
             match reply.map_err(|error| lost::explain(&core.cluster.view(), error)) {
                 Err(error) if error.kind() == ErrorKind::Damaged => {
                     (State::new(), lost::context(core.me))
                 }
                 reply => {
-                    let state = visible_after_read(core, &record.settings, reply?)?.state;
+                    let state = reply?.state;
                     let context = state.context().clone();
                     (state, context)
                 }
             };
 
-        let present = values(&present);
+        let present = shown(core, &record.key, &record.settings, state.clone())?;
         let lasts =
             keyspaces::ttl_or_default(&record.settings, ttl).is_none_or(|ttl| ttl.is_zero());
         let is_present = |wanted: &pb::RecordValue| {
@@ -101,10 +100,14 @@ impl Gate {
 
         let mut writes = Vec::new();
         for value in &record.values {
-            writes.push(
-                self.admit_value(record, value, ttl, context.clone())
-                    .await?,
-            );
+            let (mut put, terms) = self
+                .admit_value(record, value, ttl, context.clone())
+                .await?;
+            if crdt::is_element(&record.key) {
+                put.content_type =
+                    crdt::replacing(put.content_type.as_deref(), crdt::siblings(&state))?;
+            }
+            writes.push((put, terms));
         }
 
         let done = if present.is_empty() {
@@ -143,9 +146,13 @@ impl Gate {
 
         let mut request =
             Request::new(key.keyspace().as_str(), key.key().clone(), Action::Put(put));
-        request.sort = key.sort().cloned();
         request.timeout = Some(TIMEOUT);
-        let (call, _) = parse(request, core.config.value_bytes_max)?;
+        let (mut call, _) = parse(request, core.config.value_bytes_max)?;
+
+        // A client's put cannot have the sort key of an element, so it is added here.
+        if let (Call::Write(write), Some(sort)) = (&mut call, key.sort()) {
+            write.request.key = write.request.key.with_sort(sort.clone())?;
+        }
         let admitted = self.admit_with(&core.cluster.view(), call, |settings| {
             // The limits may have been lowered after the values of a backup were written.
             if record.is_of_backup {

@@ -11,7 +11,8 @@ use dynamokv_objects::resume_after;
 use dynamokv_ring::{NodeId, Token, TokenRange};
 use dynamokv_rpc::pb;
 use dynamokv_storage::{
-    Keyspace, ObjectKey, State, Value, decode_state, encode_state, join_states, visible_values,
+    Keyspace, ObjectKey, State, Value, crdt, decode_state, encode_state, join_states,
+    visible_values,
 };
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
@@ -321,7 +322,7 @@ impl Reading<'_> {
         states: Vec<Bytes>,
     ) -> Result<(), Error> {
         let mut record = named(&key);
-        self.given = Some(key);
+        let key = &*self.given.insert(key);
 
         let joined = || {
             let mut whole = State::new();
@@ -339,8 +340,7 @@ impl Reading<'_> {
             [only] if self.with_states => record.state = only.clone(),
             _ if self.with_states => record.state = encode_state(&joined()?).into(),
             _ => {
-                let state = keyspaces::resolve(settings, joined()?);
-                record.values = values(&expiry::visible(&self.core.clock, state)?);
+                record.values = shown(self.core, key, settings, joined()?)?;
             }
         }
         self.page.records.push(record);
@@ -402,10 +402,23 @@ fn named(key: &ObjectKey) -> pb::Record {
     }
 }
 
-/// Returns the values of a state that are no tombstones.
-pub(super) fn values(state: &State) -> Vec<pb::RecordValue> {
-    let values = visible_values(state).into_iter();
-    values.filter_map(record_value).collect()
+/// Returns the values that a reader gets of a stored state.
+pub(super) fn shown(
+    core: &DataPath,
+    key: &ObjectKey,
+    settings: &KeyspaceSettings,
+    state: State,
+) -> Result<Vec<pb::RecordValue>, Error> {
+    if crdt::is_element(key) {
+        return Ok(super::elements::values(&expiry::visible(
+            &core.clock,
+            state,
+        )?)?);
+    }
+
+    let state = expiry::visible(&core.clock, keyspaces::resolve(settings, state))?;
+    let values = visible_values(&state).into_iter();
+    Ok(values.filter_map(record_value).collect())
 }
 
 /// Returns `None` for a tombstone.

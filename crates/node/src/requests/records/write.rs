@@ -9,16 +9,16 @@ use dynamokv_gossip::{Feature, KeyspaceSettings};
 use dynamokv_register::Register;
 use dynamokv_register::functions::{Function, Recover, Restore};
 use dynamokv_rpc::pb;
+use dynamokv_storage::crdt::is_element;
 use dynamokv_storage::{Delta, ObjectKey, State, lives_until};
 use futures_util::stream::{self, StreamExt};
 
-use super::read::values;
-use super::{REGISTERS_AT_ONCE, TIMEOUT};
-use crate::base::keyspaces;
+use super::read::shown;
+use super::{REGISTERS_AT_ONCE, TIMEOUT, elements};
 use crate::cluster::settings::first_use;
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::repair::expiry;
-use crate::requests::Gate;
+use crate::requests::{Gate, crdt};
 
 const RECORDS_MAX: usize = 1_024;
 
@@ -191,9 +191,14 @@ impl Gate {
                 return Ok(checked);
             }
             Some(state) => {
-                checked.values = values(&keyspaces::resolve(&settings, State::clone(&state)));
+                checked.values = shown(core, &checked.key, &settings, State::clone(&state))?;
             }
             None => {}
+        }
+
+        if is_element(&checked.key) {
+            crdt::admit(core, &settings, checked.key.keyspace())?;
+            elements::check(&mut checked)?;
         }
 
         let end_ms = |value: &pb::RecordValue| value.expires_ms.filter(|end_ms| *end_ms > 0);

@@ -1,0 +1,98 @@
+//! Finds the types of a key, and refuses a request for another one.
+//!
+//! The check takes no lock, so concurrent writes can give a key several types. Each of them then
+//! works as if it were alone.
+
+use bytes::Bytes;
+use dynamokv_api::crdt::Kind;
+use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_coordinator::{Degrade, Error, Membership};
+use dynamokv_objects::ItemsRequest;
+use dynamokv_objects::crdt::{element_of, range_of};
+use dynamokv_storage::ItemRange;
+use dynamokv_storage::crdt::{SORT_END, SORT_PREFIX};
+
+use super::Run;
+use crate::requests::items::{self, OnLoss, Scope};
+
+impl Run<'_> {
+    pub(super) async fn kinds(&mut self) -> Result<(), Error> {
+        self.response.kinds = self.find_kinds(None).await?;
+        self.response.kinds.sort();
+        Ok(())
+    }
+
+    /// Checks once in a request that the key has this type, or none. `is_found` says whether the
+    /// request has read an element that exists.
+    pub(super) async fn check_kind(&mut self, kind: Kind, is_found: bool) -> Result<(), Error> {
+        if std::mem::replace(&mut self.has_checked_kind, true) || is_found {
+            return Ok(());
+        }
+
+        let core = self.core;
+        let view = core.cluster.view();
+        if view.answers(self.key.token()) {
+            let own = async { items::has_live(core, &self.key, &range_of(kind, b"")) };
+            if core.blocking.run(own).await {
+                return Ok(());
+            }
+        }
+
+        // Only a type that is seen is refused: a failure here must not make the key unwritable.
+        let found = Box::pin(self.find_kinds(Some(kind)))
+            .await
+            .unwrap_or_default();
+        match found.first() {
+            Some(other) if !found.contains(&kind) => {
+                let message = format!(
+                    "not applied: the key is a {other}, not a {kind}; use it as a {other}, or \
+                     delete the {other} first"
+                );
+                Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the first element of each type, until it meets the `wanted` one.
+    async fn find_kinds(&mut self, wanted: Option<Kind>) -> Result<Vec<Kind>, Error> {
+        let mut kinds = Vec::new();
+        let mut from = Bytes::from_static(SORT_PREFIX);
+
+        loop {
+            let request = ItemsRequest {
+                key: self.key.clone(),
+                range: ItemRange {
+                    from,
+                    to: Bytes::from_static(SORT_END),
+                    reverse: false,
+                },
+                limit: 1,
+                // A check leaves most of the time to the write after it.
+                options: self.read_options(if wanted.is_some() { 3 } else { 1 })?,
+            };
+            let scope = Scope::Elements(OnLoss::List);
+            let read = items::page(
+                self.core,
+                request,
+                self.keyspace,
+                Degrade::IfInformed,
+                scope,
+            )
+            .await?;
+            self.response.degraded |= read.is_degraded;
+
+            let first = read.page.items.first();
+            let kind = first
+                .and_then(|(key, _)| element_of(key.sort()?))
+                .map(|(kind, _)| kind);
+            kinds.extend(kind);
+            from = match (kind, read.page.rest) {
+                (Some(kind), Some(_)) if Some(kind) != wanted => range_of(kind, b"").to,
+                (None, Some(rest)) if wanted.is_none() => rest.from,
+                (None, Some(_)) => return Err(Error::TooLate),
+                _ => return Ok(kinds),
+            };
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Changes elements. Each write replaces what the read before it has seen, and no more.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Entry, Kind};
+use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
+use dynamokv_storage::Usage;
+use dynamokv_storage::crdt::{self, ADDITION};
+use dynamokv_storage::planted::{self, Bug};
+use dynamokv_vclock::CausalContext;
+use futures_util::StreamExt;
+
+use super::read::{Purpose, Seen, count_present};
+use super::{AT_ONCE, Run};
+use crate::base::{keyspaces, lost};
+use crate::repair::expiry;
+use crate::requests::room;
+
+impl Run<'_> {
+    pub(super) async fn put(&mut self, kind: Kind, entries: Vec<Entry>) -> Result<(), Error> {
+        let entries = entries.into_iter().map(|entry| (entry.name, entry.bytes));
+        let (names, values): (Vec<_>, Vec<_>) = BTreeMap::from_iter(entries).into_iter().unzip();
+
+        for (names, values) in names.chunks(AT_ONCE).zip(values.chunks(AT_ONCE)) {
+            let seen = self.read(kind, names, Purpose::Write).await?;
+            self.response.count += names.len() as u64 - count_present(&seen);
+
+            let mut writes = Vec::new();
+            for (seen, value) in seen.iter().zip(values) {
+                let is_member = kind == Kind::Set;
+                if planted::is(Bug::PresentMemberSkipped) && is_member && seen.content.is_present()
+                {
+                    continue;
+                }
+
+                let mut write = self.replacement(seen, Some(value.clone()))?;
+                // A remove that has seen the first attempt removes a repeat too. With it would go
+                // the adds that the repeat had replaced, which that remove has not seen.
+                if is_member && self.attempt.repeated {
+                    write.context = write.context.only([]);
+                }
+
+                keyspaces::complete_ttl(self.keyspace, &mut write)?;
+                expiry::admit(&self.core.clock, &self.core.metadata, &mut write)?;
+                self.check_room(seen, &write)?;
+                writes.push(write);
+            }
+            self.write_all(writes).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remove(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Result<(), Error> {
+        names.sort();
+        names.dedup();
+
+        for names in names.chunks(AT_ONCE) {
+            let seen = self.read(kind, names, Purpose::Remove).await?;
+            self.remove_seen(&seen).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete(&mut self, kind: Kind, from: Bytes) -> Result<(), Error> {
+        if kind == Kind::Counter {
+            return self.remove(kind, vec![Bytes::new()]).await;
+        }
+
+        let mut next = Some(from);
+        while let Some(from) = next {
+            let seen = self.page(kind, &from, AT_ONCE, Purpose::Remove).await?;
+            self.remove_seen(&seen).await?;
+            next = self.next_in_time();
+        }
+        Ok(())
+    }
+
+    /// The read only checks the addition and gives its answer. The coordinator counts it.
+    pub(super) async fn add(&mut self, kind: Kind, name: Bytes, amount: i64) -> Result<(), Error> {
+        let ttl = keyspaces::ttl_or_default(self.keyspace, None);
+        if ttl.unwrap_or_default() > Duration::ZERO {
+            let message = "keyspace: it has a ttl, but counters cannot expire; use a keyspace \
+                           without one, or `increment` in a linearizable keyspace";
+            return Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message));
+        }
+
+        for mut seen in self.read(kind, &[name], Purpose::Write).await? {
+            self.foresee(&mut seen, amount)?;
+            let write = PutRequest {
+                key: seen.key.clone(),
+                value: Some(amount.to_string().into()),
+                content_type: Some(ADDITION.into()),
+                context: CausalContext::new(),
+                return_values: false,
+                idempotency_key: None,
+                options: self.time.limit(self.options)?,
+            };
+            self.check_room(&seen, &write)?;
+
+            // A silent owner would leave the outcome unknown, so only one that has answered is asked.
+            let mut terms = Terms::default();
+            let view = self.core.cluster.view();
+            if !view.takes_writes(view.me, self.key.token()) {
+                terms.coordinator = Some(seen.owner.unwrap_or(view.me));
+            }
+
+            self.core.coordinator.write(write, terms).await?;
+            self.response.elements.extend(seen.element());
+        }
+        Ok(())
+    }
+
+    /// Checks that an element can take an amount, and adds that to what was seen.
+    fn foresee(&self, seen: &mut Seen, amount: i64) -> Result<(), Error> {
+        if seen.is_lost {
+            let message = "not applied: all copies of the counter are damaged; remove it first";
+            return Err(self.refusal(ErrorKind::Precondition, Reason::Other, message));
+        }
+
+        let content = &mut seen.content;
+        if content.number.is_none()
+            && let Some(bytes) = content.bytes.take()
+        {
+            content.number = Some(crdt::parse_number(&bytes).ok_or(Error::NotANumber)?.into());
+            if content.expires_ms.is_some() {
+                let message = "not applied: the field has a ttl, but counters cannot expire; set \
+                               it without one first";
+                return Err(self.refusal(ErrorKind::Precondition, Reason::Ttl, message));
+            }
+        }
+
+        let sum = content.number.unwrap_or(0).saturating_add(amount.into());
+        if i64::try_from(sum).is_err() && sum.signum() == amount.signum().into() {
+            return Err(Error::OutOfBounds {
+                present: content.clamped_number().unwrap_or(0),
+                by: amount,
+                bound: if amount < 0 { i64::MIN } else { i64::MAX },
+            });
+        }
+
+        content.number = Some(sum);
+        Ok(())
+    }
+
+    /// A tombstone that was read is written again, since it may be on fewer than W nodes.
+    async fn remove_seen(&mut self, seen: &[Seen]) -> Result<(), Error> {
+        self.response.count += count_present(seen);
+
+        let known = seen
+            .iter()
+            .filter(|seen| seen.is_lost || !seen.state.is_unknown());
+        let writes = known.map(|seen| self.replacement(seen, None));
+        let writes = writes.collect::<Result<_, _>>()?;
+        self.write_all(writes).await
+    }
+
+    /// Returns the write of a value, or of a tombstone, in place of all that was seen.
+    fn replacement(&self, seen: &Seen, value: Option<Bytes>) -> Result<PutRequest, Error> {
+        let content_type = crdt::replacing(None, crdt::siblings(&seen.state))?;
+
+        Ok(PutRequest {
+            key: seen.key.clone(),
+            value,
+            context: match seen.is_lost {
+                true => lost::context(self.core.me),
+                false => seen.state.context().clone(),
+            },
+            return_values: false,
+            // A write that replaces one attempt removes the others unseen, and would lose their totals.
+            idempotency_key: self.attempt.key().filter(|_| content_type.is_none()),
+            content_type,
+            options: self.time.limit(self.options)?,
+        })
+    }
+
+    fn check_room(&self, seen: &Seen, write: &PutRequest) -> Result<(), Error> {
+        if !room::is_limited(self.keyspace) {
+            return Ok(());
+        }
+
+        let growth = Usage::of_values(&seen.key, &write.value) - Usage::of(&seen.key, &seen.state);
+        let quotas = &self.core.metadata.quotas;
+        quotas.check_room(self.keyspace, self.key.keyspace(), growth)
+    }
+
+    /// Writes one batch. Of several failures it returns one whose outcome is unknown.
+    async fn write_all(&mut self, writes: Vec<PutRequest>) -> Result<(), Error> {
+        let mut terms = Terms::default();
+        terms.repeated = self.attempt.repeated;
+        let writes = Vec::from_iter(writes.into_iter().map(|write| (write, terms)));
+
+        let mut outcome = Ok(());
+        let mut replies = self.core.coordinator.write_all(writes.into_iter());
+        while let Some((_, reply)) = replies.next().await {
+            match reply {
+                Ok(_) => self.has_written = true,
+                Err(error) if outcome.is_ok() || error.kind() == ErrorKind::Unknown => {
+                    outcome = Err(error)
+                }
+                Err(_) => {}
+            }
+        }
+        outcome
+    }
+}

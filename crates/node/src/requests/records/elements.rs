@@ -1,0 +1,62 @@
+//! The elements of counters, sets and maps as records of plain values, for export and import.
+//!
+//! A member or the bytes of a field are a value without a content type. A counter is its decimal
+//! number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be repeated.
+
+use dynamokv_api::Failure;
+use dynamokv_api::crdt::Kind;
+use dynamokv_objects::crdt::element_of;
+use dynamokv_rpc::pb::RecordValue;
+use dynamokv_storage::crdt::{self, Content, NUMBER};
+use dynamokv_storage::{Error, State};
+
+use super::write::Checked;
+
+/// Returns the values of an element whose expired siblings are hidden.
+pub(super) fn values(state: &State) -> Result<Vec<RecordValue>, Error> {
+    let content = Content::of(state)?;
+    let times = crdt::siblings(state).map(|value| value.time.millis());
+    let time_ms = times.max().unwrap_or(0);
+
+    let number = content.clamped_number().map(|number| RecordValue {
+        value: number.to_string().into(),
+        content_type: Some(NUMBER.to_owned()),
+        expires_ms: Some(0),
+        time_ms,
+    });
+    let bytes = content.bytes.map(|value| RecordValue {
+        value,
+        content_type: None,
+        expires_ms: Some(content.expires_ms.unwrap_or(0)),
+        time_ms,
+    });
+    Ok(bytes.into_iter().chain(number).collect())
+}
+
+/// Checks that the values of a record suit its type, and gives its numbers no ttl.
+pub(super) fn check(record: &mut Checked) -> Result<(), Failure> {
+    let kind = record
+        .key
+        .sort()
+        .and_then(element_of)
+        .and_then(|(kind, name)| (kind != Kind::Counter || name.is_empty()).then_some(kind));
+
+    for value in &mut record.values {
+        let is_valid = match (kind, value.content_type.as_deref()) {
+            (Some(Kind::Set), None) => value.value.is_empty(),
+            (Some(Kind::Map), None) => true,
+            (Some(Kind::Counter | Kind::Map), Some(NUMBER)) => {
+                *value.expires_ms.get_or_insert(0) == 0
+                    && crdt::parse_number(&value.value).is_some()
+            }
+            _ => false,
+        };
+        if !is_valid {
+            return Err(Failure::malformed(
+                "value: a counter has a number of 64 bits and no expiry, a member has no value, \
+                 and a field has no content type",
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! Counters, sets and maps as items: the sort keys of their elements, and their checked requests.
+//!
+//! The sort key of an element is [`SORT_PREFIX`], the first letter of its type, and its name.
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Action, Crdt, Kind};
+use dynamokv_api::{Failure, Reason};
+use dynamokv_coordinator::Options;
+use dynamokv_storage::crdt::SORT_PREFIX;
+use dynamokv_storage::{Error as StorageError, ItemRange, KEY_BYTES_MAX, ObjectKey};
+
+/// A well-formed request for a counter, set or map.
+#[derive(Debug)]
+pub struct CrdtCall {
+    /// The key, without a sort key.
+    pub key: ObjectKey,
+    /// The type and the action.
+    pub crdt: Crdt,
+    /// Quorum, mode, timeout and ttl.
+    pub options: Options,
+}
+
+impl CrdtCall {
+    /// Checks the form of a request.
+    ///
+    /// # Errors
+    /// The field that is malformed or beyond its limit.
+    pub fn new(key: ObjectKey, crdt: Crdt, mut options: Options) -> Result<Self, Failure> {
+        crdt.check()?;
+        crate::parse::check_idempotency_key(&crdt.attempt)?;
+        if let Action::Put { ttl, .. } = crdt.action {
+            options.ttl = ttl.map(crate::parse::ttl).transpose()?;
+        }
+
+        let longest = crdt.action.names().iter().map(|name| name.len()).max();
+        let bytes = key.key().len() + longest.unwrap_or(0);
+        let limit = KEY_BYTES_MAX - SORT_PREFIX.len() - 1;
+        if bytes > limit {
+            let message =
+                format!("key with its member or field: {bytes} bytes; the limit is {limit}");
+            return Err(Failure::beyond(Reason::Length, limit as u64, message));
+        }
+        Ok(Self { key, crdt, options })
+    }
+
+    /// Checks the bytes of all fields, so that none is written if one is too long.
+    ///
+    /// # Errors
+    /// [`ValueLength`](StorageError::ValueLength).
+    pub fn check_values(&self, limit: usize) -> Result<(), StorageError> {
+        let Action::Put { entries, .. } = &self.crdt.action else {
+            return Ok(());
+        };
+
+        match entries.iter().map(|entry| entry.bytes.len()).max() {
+            Some(bytes) if bytes > limit => Err(StorageError::ValueLength { bytes, limit }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the sort key of an element.
+pub fn sort_key(kind: Kind, name: &[u8]) -> Bytes {
+    [SORT_PREFIX, &[letter(kind)], name].concat().into()
+}
+
+/// Returns the type and the name of the element with this sort key; `None` for any other item.
+pub fn element_of(sort: &Bytes) -> Option<(Kind, Bytes)> {
+    let (first, name) = sort.strip_prefix(SORT_PREFIX)?.split_first()?;
+    let kind = Kind::ALL.iter().find(|kind| letter(**kind) == *first)?;
+    Some((*kind, sort.slice_ref(name)))
+}
+
+/// Returns the range of the elements of one type, from a name on.
+pub fn range_of(kind: Kind, from: &[u8]) -> ItemRange {
+    ItemRange {
+        from: sort_key(kind, from),
+        to: [SORT_PREFIX, &[letter(kind) + 1]].concat().into(),
+        reverse: false,
+    }
+}
+
+fn letter(kind: Kind) -> u8 {
+    kind.name().as_bytes()[0]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sort_keys_are_stable_and_keep_the_types_apart() {
+        let sorts = Vec::from_iter(Kind::ALL.iter().map(|kind| sort_key(*kind, b"\xff")));
+        let stored: [&[u8]; 3] = [
+            b"\xffcrdt\x01c\xff",
+            b"\xffcrdt\x01s\xff",
+            b"\xffcrdt\x01m\xff",
+        ];
+        assert_eq!(sorts, stored);
+
+        for (kind, own) in Kind::ALL.iter().zip(&sorts) {
+            assert_eq!(element_of(own), Some((*kind, Bytes::from_static(b"\xff"))));
+            for sort in &sorts {
+                assert_eq!(range_of(*kind, b"").contains(sort), sort == own);
+            }
+        }
+    }
+}

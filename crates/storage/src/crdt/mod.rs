@@ -1,0 +1,167 @@
+//! The rules of counters, sets and maps, as pure functions of a state.
+//!
+//! An *element* is a counter, a member of a set, or a field of a map. Each is one item, and replicas
+//! merge it like any other. Its siblings say what it holds:
+//!
+//! - A member is present while it has a value. So an add wins over a remove that has not seen it.
+//! - Of the bytes of a field, the last ones win.
+//! - A counter is the sum of the additions that no remove has seen. The coordinator of an addition
+//!   raises the totals of its own actor, under the lock by which it issues the dot.
+//!
+//! Invariant: a write carries on the totals of all siblings that it replaces; any write but an
+//! addition as [removed](replacing). A state thus has the totals of each dot in its context, and an
+//! actor finds its own for as long as it keeps its epoch.
+
+mod sibling;
+#[cfg(test)]
+mod tests;
+mod totals;
+
+use bytes::Bytes;
+use dynamokv_vclock::{ActorId, CausalContext};
+
+pub(crate) use self::sibling::removed_in;
+pub use self::sibling::{ADDITION, NUMBER, parse_number, replacing};
+use self::sibling::{Form, TOTALS, totals_of};
+use crate::planted::{self, Bug};
+use crate::{Error, ObjectKey, Result, State, Value, WriteOrder};
+
+/// The sort keys of all elements begin with this, and those of other items do not.
+pub const SORT_PREFIX: &[u8] = b"\xffcrdt\x01";
+/// The least sort key after all elements.
+pub const SORT_END: &[u8] = b"\xffcrdt\x02";
+
+/// From this number of siblings on, a write also replaces those of its kind that it has not read.
+const CROWDED: usize = 8;
+
+/// Returns whether the key is that of an element.
+#[inline]
+#[must_use]
+pub fn is_element(key: &ObjectKey) -> bool {
+    key.sort().is_some_and(|sort| sort.starts_with(SORT_PREFIX))
+}
+
+/// Returns whether a write with this key and content type is an addition, which counts once for
+/// each node that coordinates it.
+#[inline]
+#[must_use]
+pub fn is_addition(key: &ObjectKey, content_type: Option<&str>) -> bool {
+    is_element(key) && content_type == Some(ADDITION)
+}
+
+/// What an element holds. It has both bytes and a number only after concurrent writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Content {
+    /// The bytes of a field; empty for a member.
+    pub bytes: Option<Bytes>,
+    /// When the bytes expire, in milliseconds since the Unix epoch.
+    pub expires_ms: Option<u64>,
+    /// The number of a counter. Concurrent additions can take it beyond 64 bits.
+    pub number: Option<i128>,
+}
+
+impl Content {
+    /// Reads a state whose expired values are [hidden](crate::hide_expired). O(siblings × actors).
+    ///
+    /// # Errors
+    /// [`Error::InvalidState`] if a sibling has unreadable totals.
+    pub fn of(state: &State) -> Result<Self> {
+        let sum = totals_of(siblings(state))?.sum();
+        let mut bytes = last(state, Form::Bytes);
+        let mut start = last(state, Form::Number).and_then(|body| parse_number(body));
+
+        // Additions count on from bytes that are a number. They leave those bytes in place, so that
+        // the number counts once however many sides of a partition add to it.
+        if sum.is_some() && start.is_none() {
+            start = bytes.and_then(|body| parse_number(body));
+            bytes = bytes.filter(|_| start.is_none());
+        }
+
+        let expires_ms = siblings(state)
+            .filter(|value| bytes.is_some() && value.body.as_ref() == bytes)
+            .map(|value| value.expires_ms.unwrap_or(u64::MAX))
+            .max();
+        let terms = sum.into_iter().chain(start.map(i128::from));
+        Ok(Self {
+            bytes: bytes.cloned(),
+            expires_ms: expires_ms.filter(|end_ms| *end_ms < u64::MAX),
+            number: terms.reduce(i128::saturating_add),
+        })
+    }
+
+    /// Returns whether the element exists.
+    #[must_use]
+    pub fn is_present(&self) -> bool {
+        self.bytes.is_some() || self.number.is_some()
+    }
+
+    /// Returns the number as clients get it: the nearest one of 64 bits.
+    #[must_use]
+    pub fn clamped_number(&self) -> Option<i64> {
+        let clamp = |number: i128| number.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
+        self.number.map(clamp)
+    }
+}
+
+/// Returns all values and tombstones of a state.
+pub fn siblings(state: &State) -> impl Iterator<Item = &Value> {
+    state.values().map(|(_, value)| value)
+}
+
+/// Returns the body of the last sibling of a form.
+fn last(state: &State, form: Form) -> Option<&Bytes> {
+    let of_form = state.values().filter(|(_, value)| Form::of(value) == form);
+    let (_, value) = of_form.max_by_key(|(dot, value)| (value.time, **dot))?;
+    value.body.as_ref()
+}
+
+/// Returns the context of a write, with the siblings of its coordinator's `record` that it replaces
+/// beyond those that it has read. No caller merges an element, so these must not pile up.
+pub(crate) fn widen(
+    record: &State,
+    write: &Value,
+    read: &CausalContext,
+    order: &WriteOrder,
+) -> CausalContext {
+    let is_repeat = order.attempt.is_some_and(|attempt| attempt.is_repeat);
+    let is_replaced = |sibling: &Value| {
+        if write.content_type.as_deref() == Some(ADDITION) {
+            return matches!(Form::of(sibling), Form::Totals | Form::Tombstone);
+        }
+
+        // An equal content type has the same removed totals.
+        let is_alike =
+            Form::of(sibling) == Form::of(write) && sibling.content_type == write.content_type;
+        is_alike && record.len() >= CROWDED && !is_repeat
+    };
+
+    let mut context = read.clone();
+    let mut replaced = record
+        .values()
+        .filter(|(_, value)| is_replaced(value))
+        .peekable();
+    if replaced.peek().is_some() {
+        context.merge(&record.context().only(replaced.map(|(dot, _)| *dot)));
+    }
+    context
+}
+
+/// Turns an addition into the totals that `actor` stores for it.
+pub(crate) fn count(record: &State, actor: ActorId, addition: &mut Value) -> Result<()> {
+    let amount = addition.body.as_deref().and_then(parse_number);
+    let amount = amount.ok_or_else(|| Error::InvalidState {
+        reason: "the amount of an addition is no decimal number".into(),
+    })?;
+    let actor = match planted::is(Bug::TotalsByNode) {
+        true => ActorId::new(actor.node, dynamokv_vclock::Epoch(0)),
+        false => actor,
+    };
+
+    let mut totals = totals_of(siblings(record))?;
+    totals.add(actor, amount);
+
+    addition.body = Some(totals.encode().into());
+    addition.content_type = Some(TOTALS.into());
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! The state of a counter: what each actor has added, and how much of that was removed.
+//!
+//! Invariant: every total only rises, and only its actor raises `added`. So two copies merge by
+//! maximum, in any order and any number of times.
+
+use std::collections::BTreeMap;
+
+use dynamokv_vclock::{ActorId, Epoch, Error, varint};
+
+/// The totals of all actors that have added to a counter.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Totals(BTreeMap<ActorId, Entry>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Entry {
+    added: Sums,
+    /// The greatest `added` that a remove has seen.
+    removed: Sums,
+}
+
+/// No actor lives to make the 2^64 additions that would fill these.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Sums {
+    increments: u128,
+    decrements: u128,
+}
+
+impl Totals {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn add(&mut self, actor: ActorId, amount: i64) {
+        // Zero raises both sums by one, so that it creates the counter like any other amount.
+        let step = u128::from(amount.unsigned_abs().max(1));
+        let added = &mut self.0.entry(actor).or_default().added;
+        if amount >= 0 {
+            added.increments = added.increments.saturating_add(step);
+        }
+        if amount <= 0 {
+            added.decrements = added.decrements.saturating_add(step);
+        }
+    }
+
+    pub(super) fn remove_all(&mut self) {
+        for entry in self.0.values_mut() {
+            entry.removed = entry.added;
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        for (actor, theirs) in &other.0 {
+            let ours = self.0.entry(*actor).or_default();
+            ours.added.merge(theirs.added);
+            ours.removed.merge(theirs.removed);
+        }
+    }
+
+    /// Returns the sum of the additions that are not removed; `None` if there are none.
+    pub(super) fn sum(&self) -> Option<i128> {
+        self.0
+            .values()
+            .filter(|entry| entry.added != entry.removed)
+            .map(|entry| entry.added.net().saturating_sub(entry.removed.net()))
+            .reduce(i128::saturating_add)
+    }
+
+    /// Ten varints for each actor: its node XOR the node before it, its epoch, and the low and high
+    /// halves of the added increments and decrements, and of the removed ones.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        let mut last_node = 0;
+
+        for (actor, entry) in &self.0 {
+            varint::put(&mut out, actor.node ^ last_node);
+            varint::put(&mut out, actor.epoch.0);
+            entry.added.encode(&mut out);
+            entry.removed.encode(&mut out);
+            last_node = actor.node;
+        }
+        out
+    }
+
+    pub(super) fn decode(mut input: &[u8]) -> Result<Self, Error> {
+        let mut entries = BTreeMap::new();
+        let mut node = 0;
+
+        while !input.is_empty() {
+            node ^= varint::take(&mut input, "counter node")?;
+            let epoch = Epoch(varint::take(&mut input, "counter epoch")?);
+            let entry = Entry {
+                added: Sums::decode(&mut input)?,
+                removed: Sums::decode(&mut input)?,
+            };
+            entries.insert(ActorId::new(node, epoch), entry);
+        }
+        Ok(Self(entries))
+    }
+}
+
+impl Sums {
+    fn merge(&mut self, other: Self) {
+        self.increments = self.increments.max(other.increments);
+        self.decrements = self.decrements.max(other.decrements);
+    }
+
+    fn net(self) -> i128 {
+        self.increments.wrapping_sub(self.decrements).cast_signed()
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        for sum in [self.increments, self.decrements] {
+            varint::put(out, sum as u64);
+            varint::put(out, (sum >> 64) as u64);
+        }
+    }
+
+    fn decode(input: &mut &[u8]) -> Result<Self, Error> {
+        let mut half = || varint::take(input, "counter total").map(u128::from);
+        Ok(Self {
+            increments: half()? | half()? << 64,
+            decrements: half()? | half()? << 64,
+        })
+    }
+}
