@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv::storage::engine::{Entries, KeyRange};
 use dynamokv::storage::{
-    Batch, Engine, Error, Family, FaultEngine, LogEngine, Loss, ObjectStore, Result, ScrubPage,
-    Snapshot,
+    Batch, Claim, Engine, Error, Family, FaultEngine, LogEngine, Loss, ObjectStore, Result,
+    ScrubPage, Snapshot,
 };
 use dynamokv_storage::testing::SimDisk;
 use parking_lot::Mutex;
@@ -215,6 +215,10 @@ impl Engine for Plug {
 
     fn check_room(&self) -> Result<()> {
         self.engine.check_room()
+    }
+
+    fn check_room_for(&self, claim: Claim) -> Result<()> {
+        self.engine.check_room_for(claim)
     }
 
     fn losses(&self) -> Vec<Loss> {

@@ -71,7 +71,9 @@ impl RefillProgress {
         if !complete.is_empty() {
             self.finish(base, &complete);
         }
-        if self.unsaved {
+
+        // A list of many partitions must not use up the room that deletes need.
+        if self.unsaved && base.store.engine().check_room().is_ok() {
             self.save(base, &base.cluster.view().forgotten);
         }
     }
