@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_client::{
-    Client, ClientConfig, ClientSettings, Context, Done, Error, Increment, ItemRange, LastWriter,
-    Lock, NewValue, Operation, Options, Reason, Result, Token, Value, Versions, Written,
+    Client, ClientConfig, ClientSettings, Context, Done, Element, ElementPage, Error, Increment,
+    ItemRange, LastWriter, Lock, NewValue, Operation, Options, Reason, Result, Token, Value,
+    Versions, Written,
 };
 use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
@@ -117,8 +118,7 @@ impl Driver {
             ("delete", _) => written(client.delete(key).await?),
             ("touch", _) => written(client.touch(key).await?),
             ("increment", _) => {
-                let by = step["by"].as_i64().or(text(&step["by"]).parse().ok());
-                let mut increment = Increment::by(by.unwrap_or(1));
+                let mut increment = Increment::by(integer(&step["by"]).unwrap_or(1));
                 increment.min = step["min"].as_i64();
                 increment.max = step["max"].as_i64();
                 json!({"number": client.increment(key, increment).await?.value})
@@ -158,6 +158,11 @@ impl Driver {
             ("delete_range", _) => {
                 json!({"number": client.items_of(key).delete_range(range).await?})
             }
+            ("counter" | "set" | "map", _) => crdt(&client, key, step).await?,
+            ("types", _) => {
+                let kinds = client.types(key).await?;
+                json!({"types": Vec::from_iter(kinds.iter().map(|kind| kind.name()))})
+            }
             ("lock", _) => {
                 let ttl = millis(&step["ttl_ms"]).unwrap_or_default();
                 let wait = millis(&step["wait_ms"]).unwrap_or(Duration::MAX);
@@ -182,6 +187,61 @@ impl Driver {
             (other, _) => json!({"error": format!("no such step: {other}")}),
         })
     }
+}
+
+async fn crdt(client: &Client, key: Bytes, step: &Json) -> Result<Json> {
+    let counter = client.counter(key.clone());
+    let set = client.set(key.clone());
+    let map = client.map(key);
+
+    let name = bytes(&step["name"]);
+    let names = Vec::from_iter(step["names"].as_array().into_iter().flatten().map(bytes));
+    let amount = integer(&step["amount"]).unwrap_or(1);
+    let from = bytes(&step["from"]);
+    let limit = step["limit"].as_u64().map_or(1_000, |limit| limit as u32);
+
+    Ok(match (text(&step["do"]), text(&step["call"])) {
+        ("counter", "add") => json!({"number": counter.add(amount).await?}),
+        ("counter", "get") => json!({"number": counter.get().await?}),
+        ("counter", "delete") => json!({"changed": counter.delete().await?}),
+
+        ("set", "add") => json!({"changed": set.add(names).await?}),
+        ("set", "remove") => json!({"changed": set.remove(names).await?}),
+        ("set", "contains") => json!({"present": set.contains(name).await?}),
+        ("set", "size") => json!({"number": set.size().await?}),
+        ("set", "members") => {
+            let members = set.members().map_ok(|name| json!({"name": hex(&name)}));
+            json!({"elements": members.try_collect::<Vec<_>>().await?})
+        }
+        ("set", "page") => page(set.page(from, limit).await?),
+        ("set", "delete") => json!({"changed": set.delete().await?}),
+
+        ("map", "set") => json!({"changed": map.set(name, bytes(&step["value"])).await?}),
+        ("map", "add") => json!({"number": map.add(name, amount).await?}),
+        ("map", "remove") => json!({"changed": map.remove(names).await?}),
+        ("map", "get") => map
+            .get(name)
+            .await?
+            .map_or(json!({"missing": true}), element),
+        ("map", "size") => json!({"number": map.size().await?}),
+        ("map", "fields") => {
+            json!({"elements": map.fields().map_ok(element).try_collect::<Vec<_>>().await?})
+        }
+        ("map", "page") => page(map.page(from, limit).await?),
+        ("map", "delete") => json!({"changed": map.delete().await?}),
+
+        (_, other) => json!({"error": format!("no such call: {other}")}),
+    })
+}
+
+fn page(page: ElementPage) -> Json {
+    let elements = Vec::from_iter(page.elements.into_iter().map(element));
+    json!({"elements": elements, "next": page.next.as_deref().map(hex)})
+}
+
+fn element(element: Element) -> Json {
+    let value = element.bytes.as_deref().map(hex);
+    json!({"name": hex(&element.name), "value": value, "number": element.number})
 }
 
 async fn connected(connect: &Json) -> Result<Client> {
@@ -280,6 +340,11 @@ fn bytes(field: &Json) -> Bytes {
 
 fn text(field: &Json) -> &str {
     field.as_str().unwrap_or_default()
+}
+
+/// A number beyond 53 bits is a string.
+fn integer(field: &Json) -> Option<i64> {
+    field.as_i64().or(text(field).parse().ok())
 }
 
 fn millis(field: &Json) -> Option<Duration> {

@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
 use crate::transport::{Answered, AttemptError, Cause, Reply, Request, Transport};
 use crate::wire::{Marks, Received, Stamped};
-use crate::{Error, Options, QuorumMode, Result, Topology, route};
+use crate::{Error, Options, QuorumMode, Result, Topology, crdt, route};
 
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
@@ -43,7 +43,8 @@ pub(crate) struct Started {
     deadlines: Deadlines,
     age: Age,
     kind: Kind,
-    mode: QuorumMode,
+    /// A write that has succeeded is never sent again, even if the read before it was degraded.
+    is_strict_read: bool,
     start: Instant,
 }
 
@@ -127,7 +128,12 @@ impl<T: Transport> Shared<T> {
         let size = (kind, prepared.request.bytes());
         let mut operation =
             RetryState::new(size, &self.config, now.into(), timeout, hedge_after, seed);
-        if let Request::DeleteRange(_) = prepared.request {
+        let is_long = match &prepared.request {
+            Request::DeleteRange(_) => true,
+            Request::Crdt(request) => crdt::needs_long_attempts(request),
+            _ => false,
+        };
+        if is_long {
             operation.prolong_attempts();
         }
         let mut deadlines = Deadlines::default();
@@ -145,7 +151,7 @@ impl<T: Transport> Shared<T> {
             deadlines,
             age,
             kind,
-            mode: options.mode,
+            is_strict_read: kind == Kind::Read && options.mode == QuorumMode::Strict,
             start: now,
         }
     }
@@ -226,7 +232,7 @@ impl<T: Transport> Shared<T> {
             awaited.take_if(|(awaited, _)| *awaited == node);
             match result {
                 // The message of a range has no mode. The next node may reach more owners.
-                Ok(received) if received.marks.degraded && started.mode == QuorumMode::Strict => {
+                Ok(received) if received.marks.degraded && started.is_strict_read => {
                     let failure = too_few_replicas("and the range is strict");
                     self.failed(started, node, AttemptError::said(failure, None));
                 }

@@ -41,7 +41,7 @@ pub enum Error {
     NotApplied(Details),
     /// The write may be applied now or later, since some replicas may have it. Repeat it by
     /// [`Client::repeat_of`](crate::Client::repeat_of). A write to a linearizable key can also be
-    /// [settled](crate::Client::settle).
+    /// [settled](crate::Client::settle). An [addition](crate::Counter::add) allows neither.
     #[error("{0}")]
     Unknown(Details),
     /// The nodes are overloaded. Nothing was done: retry later, with backoff.
@@ -156,6 +156,22 @@ impl Error {
     /// Returns whether a linearizable key has refused all attempts of the write.
     pub(crate) fn is_final(&self) -> bool {
         Failure::from(self.clone()).is_final()
+    }
+
+    /// Returns the error of a call whose earlier requests have `done` something `count` times. It
+    /// must not claim that nothing was done.
+    pub(crate) fn after_part(self, count: u64, done: &str) -> Self {
+        if count == 0 {
+            return self;
+        }
+
+        let message = format!("{count} {done}, but not the rest: {self}");
+        let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
+        let last = self.details();
+        Self::Unknown(Details {
+            unresolved: last.and_then(|last| last.unresolved.clone()),
+            ..Details::of(failure, last.map_or(0, |last| last.attempts))
+        })
     }
 
     pub(crate) fn of(kind: ErrorKind, details: Details) -> Self {

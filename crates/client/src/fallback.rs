@@ -108,6 +108,7 @@ fn request(message: pb::Calls) -> Request {
         Some(Operation::DeleteRange(range)) => Request::DeleteRange(range),
         Some(Operation::ListKeys(list)) => Request::ListKeys(list),
         Some(Operation::ListPartitionKeys(list)) => Request::ListPartitionKeys(list),
+        Some(Operation::Crdt(crdt)) => Request::Crdt(crdt),
         // The node refuses it as unknown.
         _ => batch(vec![pb::Operation::default()]),
     }
@@ -123,6 +124,7 @@ fn replies(reply: Reply) -> Vec<pb::Reply> {
         Reply::Range(range) => Outcome::Range(range),
         Reply::DeleteRange(deleted) => Outcome::DeleteRange(deleted),
         Reply::ListKeys(keys) => Outcome::ListKeys(keys),
+        Reply::Crdt(crdt) => Outcome::Crdt(crdt),
         Reply::Topology(_) => Outcome::Failure(Failure::mismatch().into()),
     };
     vec![pb::Reply::plain(0, outcome)]

@@ -16,6 +16,7 @@ use tokio::sync::mpsc::Receiver;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Response, Status};
 
+use crate::crdt;
 use crate::fallback::{self, Fallback};
 use crate::lone::{LoneCalls, LoneStream};
 use crate::mutex::Mutex;
@@ -195,11 +196,7 @@ impl Transport for Grpc {
         let connection = self.connection(address)?;
         let call = request.clone().into_call();
         if let Some(answer) = self.over_stream(&connection, &call, timeout).await {
-            let replies = answer?;
-            return Ok(Answered {
-                topology: replies.topology,
-                reply: Received::of_single(replies)?.reply,
-            });
+            return answered_alone(answer?);
         }
 
         let progress = Progress::new();
@@ -242,6 +239,18 @@ impl Transport for Grpc {
                         items(channel).delete_range(request).await,
                         Reply::DeleteRange,
                     )
+                }
+                // Only `Store` has this operation.
+                Request::Crdt(_) => {
+                    let mut store = StoreClient::new(channel).max_decoding_message_size(bytes_max);
+                    let calls = pb::Calls::from(vec![call]);
+                    match store.batch(self.request(calls, timeout)).await {
+                        Ok(response) => answered_alone(response.into_inner()),
+                        Err(status) if status.code() == Code::Unimplemented => {
+                            Err(crdt::unsupported())
+                        }
+                        Err(status) => Err(failed(&status)),
+                    }
                 }
                 Request::ListPartitionKeys(message) => {
                     let request = self.request(message, timeout);
@@ -378,6 +387,14 @@ fn answered<M>(
         }),
         Err(status) => Err(failed(&status)),
     }
+}
+
+/// Converts the response to a message with one call.
+fn answered_alone(replies: pb::Replies) -> Result<Answered, AttemptError> {
+    Ok(Answered {
+        topology: replies.topology,
+        reply: Received::of_single(replies)?.reply,
+    })
 }
 
 /// Distinguishes errors that a node reported from those made on the way.

@@ -1,7 +1,6 @@
 //! Reads and deletes ranges of items.
 
 use bytes::Bytes;
-use dynamokv_api::Failure;
 use dynamokv_proto::pb;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
@@ -9,7 +8,7 @@ use crate::prepare::{Prepared, mismatched_response};
 use crate::resolver::resolve_siblings;
 use crate::retry::Kind;
 use crate::transport::{Reply, Request};
-use crate::{Client, Context, Details, Error, ErrorKind, Reason, Result, Transport, Value};
+use crate::{Client, Context, Result, Transport, Value};
 
 /// A range of sort keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -82,7 +81,7 @@ impl<T: Transport> Client<T> {
     /// a handle from [`items_of`](Self::items_of).
     ///
     /// # Errors
-    /// See [`Error`]. A read has no effect.
+    /// See [`Error`](crate::Error). A read has no effect.
     pub async fn range_page(&self, range: &ItemRange, limit: u32) -> Result<ItemPage> {
         let key = self.partition_key.clone().unwrap_or_default();
         let prepared = Prepared {
@@ -165,8 +164,8 @@ impl<T: Transport> Client<T> {
     /// number lacks the items of an attempt whose response was lost.
     ///
     /// # Errors
-    /// See [`Error`]. The outcome is *unknown* if some items may be deleted. The call
-    /// can be repeated.
+    /// See [`Error`](crate::Error). The outcome is *unknown* if some items may be deleted. The
+    /// call can be repeated.
     pub async fn delete_range(&self, range: ItemRange) -> Result<u64> {
         let key = self.partition_key.clone().unwrap_or_default();
         let mut from = range.from;
@@ -186,7 +185,8 @@ impl<T: Transport> Client<T> {
                 }),
             };
             let completed = self.shared.call(prepared, &self.options).await;
-            let completed = completed.map_err(|error| after_deletes(count, error))?;
+            let completed =
+                completed.map_err(|error| error.after_part(count, "items were deleted"))?;
             let Reply::DeleteRange(done) = completed.reply else {
                 return Err(mismatched_response(completed.attempts));
             };
@@ -197,17 +197,6 @@ impl<T: Transport> Client<T> {
             }
         }
     }
-}
-
-/// The error of a later request must not claim that nothing was done.
-fn after_deletes(count: u64, error: Error) -> Error {
-    if count == 0 {
-        return error;
-    }
-    let message = format!("{count} items were deleted, but not the rest: {error}");
-    let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
-    let attempts = error.details().map_or(0, |details| details.attempts);
-    Error::Unknown(Details::of(failure, attempts))
 }
 
 const PAGE_ITEMS: u32 = 1_000;

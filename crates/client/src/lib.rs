@@ -8,6 +8,7 @@ mod call;
 mod client;
 mod conditional;
 mod config;
+mod crdt;
 mod deadline;
 mod degraded;
 mod deprecated;
@@ -48,6 +49,7 @@ mod wire;
 pub use batch::{Done, Operation};
 pub use client::Client;
 pub use config::ClientConfig;
+pub use crdt::{Counter, ElementPage, Map, Set};
 pub use error::{Details, Error, Outcome, Result};
 pub use grpc::Grpc;
 pub use increment::Incremented;
@@ -63,6 +65,7 @@ pub use transport::{Answered, AttemptError, Cause, Failed, Reply, Request, Trans
 pub use update::Updated;
 pub use value::{Context, NewValue, Seen, Versions, Written};
 
+pub use dynamokv_api::crdt::{Element, Kind as CrdtKind};
 pub use dynamokv_api::{Increment, Reason, Value};
 pub use dynamokv_quorum::{Answer, AnswerKind, ErrorKind, QuorumMode};
 pub use dynamokv_ring::NodeId;

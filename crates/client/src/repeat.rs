@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::prepare::{millis, written};
-use crate::{Client, Error, Idempotency, Request, Result, Transport, Written};
+use crate::{Client, Error, Idempotency, Request, Result, Transport, Written, crdt};
 
 impl<T: Transport> Client<T> {
     /// Returns a handle whose writes are repeats of a first attempt that was sent `age` ago. The
@@ -144,7 +144,8 @@ impl Unresolved {
 pub(crate) struct Identity<'a> {
     pub(crate) idempotency_key: &'a mut Bytes,
     repeated: &'a mut bool,
-    age_ms: &'a mut Option<u64>,
+    /// `None` if the request has no such field.
+    age_ms: Option<&'a mut Option<u64>>,
     settles: bool,
 }
 
@@ -162,29 +163,39 @@ impl Identity<'_> {
 
     /// The age of the first attempt, which is this one unless it is a repeat.
     pub(crate) fn age(&self, now: Instant) -> Age {
-        let told = self.age_ms.map(Duration::from_millis);
+        let told = self.told_age_ms().map(Duration::from_millis);
         Age::new(told.or((!self.is_repeat()).then_some(Duration::ZERO)), now)
     }
 
     fn names_an_attempt(&self) -> bool {
-        self.settles || self.age_ms.is_some()
+        self.settles || self.told_age_ms().is_some()
+    }
+
+    fn told_age_ms(&self) -> Option<u64> {
+        *self.age_ms.as_deref()?
     }
 }
 
 impl Request {
-    /// Returns `None` unless the request is a put or a delete.
+    /// Returns `None` unless the request takes an idempotency key.
     pub(crate) fn identity(&mut self) -> Option<Identity<'_>> {
         match self {
             Self::Put(put) => Some(Identity {
                 idempotency_key: &mut put.idempotency_key,
                 repeated: &mut put.repeated,
-                age_ms: &mut put.age_ms,
+                age_ms: Some(&mut put.age_ms),
                 settles: put.settle.is_some(),
             }),
             Self::Delete(delete) => Some(Identity {
                 idempotency_key: &mut delete.idempotency_key,
                 repeated: &mut delete.repeated,
-                age_ms: &mut delete.age_ms,
+                age_ms: Some(&mut delete.age_ms),
+                settles: false,
+            }),
+            Self::Crdt(request) if crdt::is_repeatable_write(request) => Some(Identity {
+                idempotency_key: &mut request.idempotency_key,
+                repeated: &mut request.repeated,
+                age_ms: None,
                 settles: false,
             }),
             _ => None,
@@ -195,7 +206,9 @@ impl Request {
     pub(crate) fn mark_repeated(&mut self, age: Age) {
         if let Some(identity) = self.identity() {
             *identity.repeated = true;
-            *identity.age_ms = age.now().map(millis);
+            if let Some(age_ms) = identity.age_ms {
+                *age_ms = age.now().map(millis);
+            }
         }
     }
 }

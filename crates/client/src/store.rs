@@ -20,6 +20,8 @@ use crate::{Client, Options};
 /// own. A write without an idempotency key gets one, so that it can be repeated. The age of a
 /// repeat grows by the time that it spends here. No attempt has a later
 /// [deadline](dynamokv_api::Attempt::deadline_ms) than the request.
+///
+/// An addition to a counter gets no key, and is never sent again once it may have arrived.
 impl<T: Transport> Store for Client<T> {
     fn call<'a>(
         &'a self,
@@ -50,6 +52,13 @@ impl<T: Transport> Client<T> {
             mode: request.mode,
             ..Options::default()
         };
+        if let Operation::Crdt(_) = request.operation {
+            // Boxed, so that it does not enlarge the future of each get and put.
+            return Ok(Box::pin(self.shared.call_crdt(request, options))
+                .await?
+                .into());
+        }
+
         let token = Token::of(request.keyspace().as_bytes(), &request.key);
 
         let kind = match request.method().is_write() {

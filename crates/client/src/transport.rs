@@ -12,7 +12,7 @@ use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use tokio::sync::mpsc::Receiver;
 
-use crate::fallback;
+use crate::{crdt, fallback};
 
 /// A request to a node. Cheap to clone: keys and values are shared.
 #[derive(Debug, Clone, PartialEq)]
@@ -36,6 +36,8 @@ pub enum Request {
     DeleteRange(pb::DeleteRangeRequest),
     /// Returns a page of partition keys; answered by [`Reply::ListKeys`].
     ListPartitionKeys(pb::ListKeysRequest),
+    /// Reads or changes a counter, set or map. A transport must send it at most once.
+    Crdt(pb::CrdtRequest),
 }
 
 /// The response to a request, of the matching variant.
@@ -58,6 +60,8 @@ pub enum Reply {
     Range(pb::RangeResponse),
     /// How far the delete of items has come.
     DeleteRange(pb::DeleteRangeResponse),
+    /// What a counter, set or map returns.
+    Crdt(pb::CrdtResponse),
 }
 
 /// A response.
@@ -197,6 +201,7 @@ impl Request {
             Self::Get(get) => self.key().len() + get.after.len() + get.program.len(),
             Self::Put(put) => self.key().len() + put.value.len() + put.context.len(),
             Self::Delete(delete) => self.key().len() + delete.context.len(),
+            Self::Crdt(request) => crdt::bytes_of(request),
             _ => 0,
         }
     }

@@ -46,6 +46,7 @@ impl Request {
             Self::DeleteRange(range) => Operation::DeleteRange(range),
             Self::ListKeys(list) => Operation::ListKeys(list),
             Self::ListPartitionKeys(list) => Operation::ListPartitionKeys(list),
+            Self::Crdt(crdt) => Operation::Crdt(crdt),
             Self::Topology(_) | Self::Batch(_) => return pb::Call::default(),
         })
     }
@@ -93,6 +94,7 @@ impl Received {
             Some(Outcome::Range(range)) => Reply::Range(range),
             Some(Outcome::DeleteRange(deleted)) => Reply::DeleteRange(deleted),
             Some(Outcome::ListKeys(keys)) => Reply::ListKeys(keys),
+            Some(Outcome::Crdt(crdt)) => Reply::Crdt(crdt),
             Some(Outcome::Failure(failure)) => {
                 let mut error = AttemptError::said(failure, None);
                 error.failure.clock_ms = message.clock_ms;

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::Receiver;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Loss {
+    Connection,
     Request,
     Response,
 }
@@ -56,10 +57,14 @@ impl Transport for Lossy {
         request: Request,
         timeout: Duration,
     ) -> Result<Answered, AttemptError> {
-        let is_write = matches!(request, Request::Put(_) | Request::Delete(_));
+        let is_write = matches!(
+            request,
+            Request::Put(_) | Request::Delete(_) | Request::Crdt(_)
+        );
         match is_write.then(|| self.1.take()).flatten() {
             None => return self.0.attempt(address, request, timeout).await,
             Some(Loss::Response) => drop(self.0.attempt(address, request, timeout).await),
+            Some(Loss::Connection) => return Err(AttemptError::new(Cause::NotSent, "refused")),
             Some(Loss::Request) => {}
         }
         Err(AttemptError::new(Cause::Lost, "lost by the test"))
@@ -78,10 +83,8 @@ impl Transport for Lossy {
     }
 }
 
-/// Starts three nodes, and returns a patient client of a linearizable keyspace.
-pub(crate) async fn linearizable() -> (Vec<TestNode>, Client<Lossy>, Losses) {
-    let nodes = cluster(3).await;
-    set_keyspace(&nodes, "locks", "linearizable").await;
+/// Returns a patient client.
+pub(crate) async fn connect(nodes: &[TestNode]) -> (Client<Lossy>, Losses) {
     let config = ClientConfig {
         timeout: PATIENCE,
         attempt_timeout: PATIENCE / 4,
@@ -90,7 +93,15 @@ pub(crate) async fn linearizable() -> (Vec<TestNode>, Client<Lossy>, Losses) {
     let losses = Losses::default();
     let transport = Lossy(Grpc::new(PATIENCE, 1 << 20), losses.clone());
     let client = Client::over(transport, config, nodes.iter().map(TestNode::address));
-    let client = client.await.unwrap().in_keyspace("locks");
+    (client.await.unwrap(), losses)
+}
+
+/// Starts three nodes, and returns a patient client of a linearizable keyspace.
+pub(crate) async fn linearizable() -> (Vec<TestNode>, Client<Lossy>, Losses) {
+    let nodes = cluster(3).await;
+    set_keyspace(&nodes, "locks", "linearizable").await;
+    let (client, losses) = connect(&nodes).await;
+    let client = client.in_keyspace("locks");
     eventually("receipts are on", async || {
         client.settle("first", "none", None).await == Ok(None)
     })

@@ -1,6 +1,7 @@
 //! The client before real nodes, over loopback.
 #![allow(clippy::unwrap_used)]
 
+mod crdts;
 mod late_answers;
 mod linearizable;
 mod lock;

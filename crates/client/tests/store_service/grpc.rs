@@ -5,7 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use dynamokv::rpc::prost::Message;
 use dynamokv::rpc::{RunningServer, ServerBuilder, ServerConfig};
-use dynamokv_client::{Client, ClientConfig, Context, Done, ItemRange, Operation};
+use dynamokv_api::crdt::{Element, Elements};
+use dynamokv_api::{Caller, Outcomes, concurrently};
+use dynamokv_client::{
+    Client, ClientConfig, Context, Done, ItemRange, Operation, Options, QuorumMode, Reason,
+};
 use dynamokv_proto::pb::{self, call, reply::Outcome};
 use dynamokv_testkit::{PATIENCE, eventually};
 use futures_util::future::join_all;
@@ -89,6 +93,50 @@ async fn each_kind_of_read_is_marked_as_degraded_also_through_a_gateway() {
         let room = client.items_of("room");
         let page = room.range_page(&ItemRange::default(), 1).await.unwrap();
         assert!(page.degraded && page.items[0].degraded);
+    }
+}
+
+#[tokio::test]
+async fn a_node_of_an_earlier_release_is_said_to_lack_counters() {
+    let (_node, client) = Node::start().await;
+
+    let error = client.counter("likes").add(1).await.unwrap_err();
+    assert_eq!(error.details().unwrap().reason, Reason::FeatureOff);
+    assert!(error.to_string().contains("upgrade all nodes"), "{error}");
+}
+
+/// Answers each request for a counter with 1, after a degraded read.
+struct DegradedCounter;
+
+impl dynamokv_api::Store for DegradedCounter {
+    fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<dynamokv_api::Request>) -> Outcomes<'a> {
+        concurrently(requests, |_| async {
+            let mut counter = Element::default();
+            counter.number = Some(1);
+
+            let mut response = Elements::default();
+            response.elements.push(counter);
+            response.degraded = true;
+            Ok(response.into())
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_degraded_addition_is_marked_and_has_succeeded_even_if_it_is_strict() {
+    let (direct, _node) = serve(DegradedCounter).await;
+    let (indirect, _gateway) = serve(direct.clone()).await;
+
+    for client in [direct, indirect] {
+        let strict = Options {
+            mode: QuorumMode::Strict,
+            ..Options::default()
+        };
+        let likes = client.with(strict).counter("likes");
+
+        assert!(likes.get().await.is_err());
+        assert_eq!(likes.add(1).await, Ok(1));
+        assert!(likes.degraded());
     }
 }
 

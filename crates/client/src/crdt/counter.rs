@@ -1,0 +1,49 @@
+//! A counter that merges itself.
+
+use bytes::Bytes;
+
+use super::Handle;
+use crate::{Grpc, Result, Transport};
+
+/// The sum of all additions that no delete has seen. Made by
+/// [`Client::counter`](crate::Client::counter).
+#[derive(Debug)]
+pub struct Counter<T = Grpc>(pub(super) Handle<T>);
+
+impl<T: Transport> Counter<T> {
+    /// Adds an amount, which may be negative. Returns the number that a read has seen, plus the
+    /// amount: concurrent callers can get the same one.
+    ///
+    /// # Errors
+    /// After [`Error::Unknown`](crate::Error::Unknown) the addition counts once or not at all, and
+    /// another call could count it twice; [`increment`](crate::Client::increment) can be repeated.
+    /// A client with a ttl or an idempotency key is refused. Also those of [`get`](Self::get).
+    pub async fn add(&self, amount: i64) -> Result<i64> {
+        self.0.add(Bytes::new(), amount).await
+    }
+
+    /// Returns the number; 0 if the counter does not exist.
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error). The [reason](crate::Reason) is `WrongType` for a key of another
+    /// type, `KeyspaceKind` unless the keyspace keeps siblings, and `FeatureOff` until all nodes
+    /// are upgraded.
+    pub async fn get(&self) -> Result<i64> {
+        let counter = self.0.get(Bytes::new()).await?;
+        Ok(counter.and_then(|counter| counter.number).unwrap_or(0))
+    }
+
+    /// Takes away the additions that a read finds, and returns whether there were any.
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn delete(&self) -> Result<bool> {
+        Ok(self.0.delete().await? > 0)
+    }
+
+    /// Returns whether any call of this handle had a [degraded](crate::Versions::degraded) read, so
+    /// that it may have missed writes. To learn it for one call, take a new handle for that.
+    pub fn degraded(&self) -> bool {
+        self.0.degraded()
+    }
+}

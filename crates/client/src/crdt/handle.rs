@@ -1,0 +1,203 @@
+//! What counters, sets and maps share: their calls, in as many requests as they need.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Action, Crdt, ELEMENTS_MAX, Element, Elements, Entry, Kind};
+use dynamokv_api::{Failure, Request};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+
+use super::ElementPage;
+use super::request::invalid;
+use crate::{Client, Details, Error, ErrorKind, Idempotency, Reason, Result, Transport};
+
+/// Bytes of names after which the next request begins.
+const REQUEST_BYTES: usize = 512 << 10;
+
+#[derive(Debug)]
+pub(super) struct Handle<T> {
+    client: Client<T>,
+    key: Bytes,
+    kind: Option<Kind>,
+    /// Shared with the streams of this handle.
+    degraded: Arc<AtomicBool>,
+}
+
+impl<T: Transport> Handle<T> {
+    pub(super) fn new(client: &Client<T>, key: Bytes, kind: Option<Kind>) -> Self {
+        Self {
+            client: client.clone(),
+            key,
+            kind,
+            degraded: Arc::default(),
+        }
+    }
+
+    pub(super) fn degraded(&self) -> bool {
+        self.degraded.load(Relaxed)
+    }
+
+    pub(super) async fn get(&self, name: Bytes) -> Result<Option<Element>> {
+        Ok(self.call(Action::Get(vec![name])).await?.elements.pop())
+    }
+
+    pub(super) async fn add(&self, name: Bytes, amount: i64) -> Result<i64> {
+        let added = self.call(Action::Add { name, amount }).await?;
+        let number = added.elements.first().and_then(|element| element.number);
+
+        number.ok_or_else(|| {
+            // Any other error would claim that nothing was applied.
+            let message = "the addition was acknowledged, but the response has no number";
+            let failure = Failure::new(ErrorKind::Unknown, Reason::Other, message);
+            Error::Unknown(Details::of(failure, 1))
+        })
+    }
+
+    /// Returns the action that writes entries with the ttl of the client.
+    pub(super) fn put(&self, entries: Vec<Entry>) -> Action {
+        Action::Put {
+            entries,
+            ttl: self.client.ttl,
+        }
+    }
+
+    /// Changes any number of elements, and adds up the counts of the requests.
+    pub(super) async fn change(
+        &self,
+        names: BTreeSet<Bytes>,
+        action: impl Fn(Vec<Bytes>) -> Action,
+    ) -> Result<u64> {
+        let mut names = names.into_iter();
+        let mut changed = 0;
+        let mut count = 0;
+
+        while let Some(part) = next_part(&mut names) {
+            let length = part.len() as u64;
+            let done = self.call(action(part)).await;
+            count += done.map_err(|error| after_changes(changed, error))?.count;
+            changed += length;
+        }
+        Ok(count)
+    }
+
+    pub(super) async fn size(&self) -> Result<u64> {
+        let mut next = Some(Bytes::new());
+        let mut count = 0;
+
+        while let Some(from) = next {
+            let counted = self.call(Action::Size { from }).await?;
+            count += counted.count;
+            next = counted.next;
+        }
+        Ok(count)
+    }
+
+    pub(super) async fn delete(&self) -> Result<u64> {
+        let mut next = Some(Bytes::new());
+        let mut count = 0;
+
+        while let Some(from) = next {
+            let deleted = self.call(Action::Delete { from }).await;
+            let deleted = deleted.map_err(|error| after_changes(count, error))?;
+            count += deleted.count;
+            next = deleted.next;
+        }
+        Ok(count)
+    }
+
+    pub(super) async fn page(&self, from: Bytes, limit: Option<u32>) -> Result<ElementPage> {
+        let listed = self.call(Action::List { from, limit }).await?;
+        Ok(ElementPage {
+            elements: listed.elements,
+            next: listed.next,
+            degraded: listed.degraded,
+        })
+    }
+
+    pub(super) fn elements(&self) -> impl Stream<Item = Result<Element>> + Send + use<T> {
+        let handle = Self {
+            degraded: Arc::clone(&self.degraded),
+            ..Self::new(&self.client, self.key.clone(), self.kind)
+        };
+
+        let pages = stream::try_unfold(Some((handle, Bytes::new())), |state| async move {
+            let Some((handle, from)) = state else {
+                return Ok(None);
+            };
+            let page = handle.page(from, None).await?;
+            let next = page.next.map(|from| (handle, from));
+            Ok(Some((stream::iter(page.elements).map(Ok), next)))
+        });
+        pages.try_flatten()
+    }
+
+    /// Sends one request.
+    pub(super) async fn call(&self, action: Action) -> Result<Elements> {
+        let client = &self.client;
+        let request = self.request(action).map_err(invalid)?;
+
+        let response = client
+            .shared
+            .call_crdt(request, client.options.clone())
+            .await?;
+        self.degraded.fetch_or(response.degraded, Relaxed);
+        Ok(response)
+    }
+
+    fn request(&self, action: Action) -> Result<Request, Failure> {
+        self.check_client(&action)?;
+        let options = &self.client.options;
+        let is_write = action.method().is_write();
+
+        let mut crdt = Crdt::new(self.kind, action);
+        crdt.attempt.repeated = is_write && self.client.repeats.is_some();
+        if is_write && let Idempotency::Key(key) = &options.idempotency {
+            crdt.attempt.idempotency_key = key.clone();
+        }
+        crdt.check()?;
+
+        let mut request = Request::new(self.client.keyspace(), self.key.clone(), crdt);
+        request.quorum = if is_write { options.w } else { options.r };
+        request.mode = options.mode;
+        Ok(request)
+    }
+
+    /// Refuses the properties of the client that an action would otherwise ignore.
+    fn check_client(&self, action: &Action) -> Result<(), Failure> {
+        let client = &self.client;
+        let message = match action {
+            _ if client.partition_key.is_some() => {
+                "sort: an item cannot be a counter, set or map; use a handle without `items_of`"
+            }
+            Action::Add { .. } if client.ttl.is_some_and(|ttl| !ttl.is_zero()) => {
+                "ttl: counters cannot expire; add through a handle without `expiring_after`"
+            }
+            Action::Put { .. } if client.keeps_ttl => {
+                "keep_ttl: a member or field cannot keep its ttl; use `expiring_after` alone"
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::malformed(message))
+    }
+}
+
+/// Takes the names of one request; `None` at the end.
+fn next_part(names: &mut impl Iterator<Item = Bytes>) -> Option<Vec<Bytes>> {
+    let mut part = Vec::new();
+    let mut bytes = 0;
+
+    while part.len() < ELEMENTS_MAX
+        && bytes < REQUEST_BYTES
+        && let Some(name) = names.next()
+    {
+        bytes += name.len();
+        part.push(name);
+    }
+    (!part.is_empty()).then_some(part)
+}
+
+fn after_changes(count: u64, error: Error) -> Error {
+    error.after_part(count, "members or fields were changed")
+}

@@ -1,0 +1,86 @@
+//! A map that merges itself.
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Action, Element, Entry};
+use futures_util::Stream;
+
+use super::{ElementPage, Handle};
+use crate::{Grpc, Result, Transport};
+
+/// Fields that have bytes or are counters. Made by [`Client::map`](crate::Client::map). Calls for
+/// many fields work like those of a [`Set`](crate::Set).
+#[derive(Debug)]
+pub struct Map<T = Grpc>(pub(super) Handle<T>);
+
+impl<T: Transport> Map<T> {
+    /// Sets a field with the ttl of [`expiring_after`](crate::Client::expiring_after), and returns
+    /// whether it is new. Of concurrent bytes, the last ones win.
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn set(&self, field: impl Into<Bytes>, bytes: impl Into<Bytes>) -> Result<bool> {
+        let put = self.0.put(vec![Entry::field(field, bytes)]);
+        Ok(self.0.call(put).await?.count > 0)
+    }
+
+    /// Adds to a field, as [`Counter::add`](crate::Counter::add) does to a counter.
+    ///
+    /// # Errors
+    /// Those of that call, and [`NotANumber`](crate::Reason::NotANumber) if the field has other
+    /// bytes than a decimal number.
+    pub async fn add(&self, field: impl Into<Bytes>, amount: i64) -> Result<i64> {
+        self.0.add(field.into(), amount).await
+    }
+
+    /// Returns a field; `None` if it does not exist.
+    ///
+    /// # Errors
+    /// As for [`Counter::get`](crate::Counter::get).
+    pub async fn get(&self, field: impl Into<Bytes>) -> Result<Option<Element>> {
+        self.0.get(field.into()).await
+    }
+
+    /// Streams the fields in their order, page by page. The stream ends after an error.
+    pub fn fields(&self) -> impl Stream<Item = Result<Element>> + Send + use<T> {
+        self.0.elements()
+    }
+
+    /// Removes what a read of these fields finds, and returns how many existed.
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn remove(&self, fields: impl IntoIterator<Item: Into<Bytes>>) -> Result<u64> {
+        let fields = fields.into_iter().map(Into::into).collect();
+        self.0.change(fields, Action::Remove).await
+    }
+
+    /// Counts the fields. O(fields).
+    ///
+    /// # Errors
+    /// As for [`Counter::get`](crate::Counter::get).
+    pub async fn size(&self) -> Result<u64> {
+        self.0.size().await
+    }
+
+    /// Returns at most `limit` fields (1 to 1,000), from the name `from` on.
+    ///
+    /// # Errors
+    /// As for [`Counter::get`](crate::Counter::get).
+    pub async fn page(&self, from: impl Into<Bytes>, limit: u32) -> Result<ElementPage> {
+        self.0.page(from.into(), Some(limit)).await
+    }
+
+    /// Removes all fields that a read finds, and returns their number. O(fields).
+    ///
+    /// # Errors
+    /// As for [`Set::add`](crate::Set::add).
+    pub async fn delete(&self) -> Result<u64> {
+        self.0.delete().await
+    }
+
+    /// Returns whether any call of this handle had a [degraded](crate::Versions::degraded) read, so
+    /// that it may have missed writes. To learn it for one call, take a new handle for that.
+    pub fn degraded(&self) -> bool {
+        self.0.degraded()
+    }
+}
