@@ -83,6 +83,7 @@ impl Columns {
             ),
         };
         Ok(Record {
+            element: None,
             key,
             sort,
             values: vec![value],
@@ -138,6 +139,12 @@ pub(crate) fn find(names: &[String], wanted: &str) -> Option<usize> {
             .iter()
             .position(|name| name.trim().to_lowercase() == wanted)
     })
+}
+
+/// Returns whether each name that is not empty is one of the known ones.
+pub(crate) fn are_among(names: &[String], known: &[&str]) -> bool {
+    let found = known.iter().filter_map(|name| find(names, name)).count();
+    found == names.iter().filter(|name| !name.is_empty()).count()
 }
 
 pub(crate) fn check_distinct(names: &[String]) -> Result<(), String> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::{
     BOM, Error, Options, Row, Value, cell,
     columns::{self, Columns, Field},
+    element_csv::ElementColumns,
     header::{HEADER_REACH, Header},
     own_csv::{self, OwnColumns},
     source::{MAX_ROW_BYTES, Source, too_long},
@@ -34,6 +35,7 @@ pub(crate) struct Table {
 
 enum Layout {
     Own(OwnColumns),
+    Elements(ElementColumns),
     Named(Columns),
 }
 
@@ -136,6 +138,7 @@ impl Table {
             }
             None => OwnColumns::new(&header.cells)
                 .map(Layout::Own)
+                .or_else(|| ElementColumns::new(&header.cells).map(Layout::Elements))
                 .ok_or_else(|| columns::not_an_export(&header.names))?,
         };
 
@@ -171,6 +174,7 @@ impl Table {
                 Some(fault) => Err(fault),
                 None => columns.record(&self.header.columns, &split.cells),
             },
+            Layout::Elements(columns) => columns.record(split),
             Layout::Own(columns) => {
                 let mut siblings = vec![split];
                 while let Some(next) = self.next_cells(source).transpose() {
@@ -250,11 +254,12 @@ impl Table {
             .unnamed()
             .filter(|&column| !cells[column].trim().is_empty());
         match &self.layout {
-            Layout::Own(_) => {
+            Layout::Own(_) | Layout::Elements(_) => {
                 if unnamed.next().is_some() {
                     warn(warning::UNNAMED_LEFT_OUT);
                 }
-                if !self.is_export && cells.iter().any(|text| cell::is_escaped(text)) {
+                let may_be_text = !self.is_export && matches!(self.layout, Layout::Own(_));
+                if may_be_text && cells.iter().any(|text| cell::is_escaped(text)) {
                     warn(warning::UNESCAPED);
                 }
             }

@@ -4,6 +4,8 @@ mod cell;
 mod columns;
 mod csv;
 mod decoder;
+mod element;
+mod element_csv;
 mod error;
 mod header;
 mod json;
@@ -17,6 +19,7 @@ mod split;
 mod warning;
 mod writer;
 
+pub use element::{Element, Kind};
 pub use error::Error;
 pub use options::{Format, Options};
 pub use reader::Reader;

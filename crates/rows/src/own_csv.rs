@@ -1,14 +1,18 @@
 //! The CSV of an export.
 
 use std::{
+    fmt::Display,
     io::{self, Write},
     time::{Duration, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
+
 use crate::{
-    Expiry, Record, Value,
+    Element, Expiry, Kind, Record, Value,
     cell::{escape, unescape},
-    columns::find,
+    columns::{are_among, find},
+    element_csv,
     split::Split,
 };
 
@@ -22,14 +26,38 @@ pub(crate) fn write(
     values: &[&Value],
     delimiter: char,
 ) -> io::Result<()> {
+    let rows = (1u64..).zip(values.iter().copied());
+    write_rows(out, &record.key, record.sort.as_deref(), rows, delimiter)
+}
+
+pub(crate) fn write_element(
+    out: &mut impl Write,
+    key: &[u8],
+    element: &Element,
+    delimiter: char,
+) -> io::Result<()> {
+    let name = (element.kind != Kind::Counter).then_some(&element.name[..]);
+    let rows = element_csv::labelled_rows(element);
+    let rows = rows.iter().map(|(label, value)| (label, value));
+    write_rows(out, key, name, rows, delimiter)
+}
+
+/// Each value comes with its cell for the column `sibling`.
+fn write_rows<'a>(
+    out: &mut impl Write,
+    key: &[u8],
+    sort: Option<&[u8]>,
+    rows: impl Iterator<Item = (impl Display, &'a Value)>,
+    delimiter: char,
+) -> io::Result<()> {
     let optional = |bytes: Option<&[u8]>| {
         bytes
             .map(|bytes| escape(bytes, delimiter).into_owned())
             .unwrap_or_default()
     };
-    let key = escape(&record.key, delimiter);
-    let sort = optional(record.sort.as_deref());
-    for (sibling, value) in (1u64..).zip(values) {
+    let key = escape(key, delimiter);
+    let sort = optional(sort);
+    for (sibling, value) in rows {
         let content = if value.bytes.is_empty() {
             "".into()
         } else {
@@ -65,9 +93,7 @@ pub(crate) struct OwnColumns {
 impl OwnColumns {
     /// Returns `None` if a required column is missing, or one is unknown.
     pub(crate) fn new(names: &[String]) -> Option<Self> {
-        let known = HEADER.iter().filter_map(|name| find(names, name)).count();
-        let named = names.iter().filter(|name| !name.is_empty()).count();
-        (known == named).then_some(Self {
+        are_among(names, &HEADER).then_some(Self {
             key: find(names, "key")?,
             sort: find(names, "sort"),
             value: find(names, "value")?,
@@ -84,36 +110,38 @@ impl OwnColumns {
     /// Returns whether a row belongs to the record that `first` begins.
     pub(crate) fn is_sibling(&self, first: &Split, row: &Split) -> bool {
         let same = |column| first.cells.get(column) == row.cells.get(column);
-        self.number(row) != "1" && same(self.key) && self.sort.is_none_or(same)
+        let follows = match self.number(row) {
+            "1" => false,
+            label if element_csv::is_label(label) => {
+                element_csv::are_halves(self.number(first), label)
+            }
+            _ => !element_csv::is_label(self.number(first)),
+        };
+        follows && same(self.key) && self.sort.is_none_or(same)
     }
 
     pub(crate) fn record(&self, siblings: Vec<Split>) -> Result<Record, String> {
         let mut record = Record::default();
+        let mut labels = Vec::new();
         for (expected, mut row) in (1u64..).zip(siblings) {
             if let Some(fault) = row.fault {
                 return Err(fault);
             }
             let number = self.number(&row);
-            if number.parse() != Ok(expected) {
+            if element_csv::is_label(number) {
+                labels.push(number.to_owned());
+            } else if number.parse() != Ok(expected) {
                 return Err(format!(
                     "the sibling is {number:?} where {expected} is due; \
                      keep the rows of a key together, numbered from 1"
                 ));
             }
 
-            let mut optional = |column: Option<usize>, name| {
-                let cell = column
-                    .map(|column| row.take(column))
-                    .filter(|cell| !cell.is_empty());
-                cell.map(|cell| unescape(cell, name)).transpose()
-            };
-            record.key = optional(Some(self.key), "key")?
-                .filter(|key| !key.is_empty())
-                .ok_or("the key is empty; fill it in")?;
-            record.sort = optional(self.sort, "sort key")?;
+            record.key = key(&mut row, self.key)?;
+            record.sort = optional(&mut row, self.sort, "sort key")?;
             record.values.push(Value {
-                bytes: optional(Some(self.value), "value")?.unwrap_or_default(),
-                content_type: optional(self.content_type, "content type")?
+                bytes: optional(&mut row, Some(self.value), "value")?.unwrap_or_default(),
+                content_type: optional(&mut row, self.content_type, "content type")?
                     .map(|bytes| String::from_utf8(bytes.into()))
                     .transpose()
                     .map_err(|_| "the content type is not UTF-8; write it as text")?,
@@ -122,7 +150,11 @@ impl OwnColumns {
                     .map_or(Ok(Expiry::Unstated), |column| expiry(&row.take(column)))?,
             });
         }
-        Ok(record)
+
+        match labels.is_empty() {
+            true => Ok(record),
+            false => element_csv::from_labelled(&labels, record),
+        }
     }
 
     fn number<'a>(&self, row: &'a Split) -> &'a str {
@@ -133,11 +165,28 @@ impl OwnColumns {
     }
 }
 
-fn bare(cell: &str) -> &str {
+pub(crate) fn key(row: &mut Split, column: usize) -> Result<Bytes, String> {
+    let key = optional(row, Some(column), "key")?.filter(|key| !key.is_empty());
+    key.ok_or_else(|| "the key is empty; fill it in".into())
+}
+
+/// Takes the bytes of a cell; `None` if it is empty, or the file lacks its column.
+pub(crate) fn optional(
+    row: &mut Split,
+    column: Option<usize>,
+    name: &str,
+) -> Result<Option<Bytes>, String> {
+    let cell = column
+        .map(|column| row.take(column))
+        .filter(|cell| !cell.is_empty());
+    cell.map(|cell| unescape(cell, name)).transpose()
+}
+
+pub(crate) fn bare(cell: &str) -> &str {
     cell.trim().trim_start_matches('\'')
 }
 
-fn expiry(cell: &str) -> Result<Expiry, String> {
+pub(crate) fn expiry(cell: &str) -> Result<Expiry, String> {
     let text = bare(cell);
     if text.is_empty() {
         return Ok(Expiry::Never);

@@ -6,7 +6,11 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
 
-use crate::{Expiry, Record, Value, json::describe};
+use crate::{
+    Element, Expiry, Kind, Record, Value,
+    element::{NOT_PLAIN, Parts},
+    json::describe,
+};
 
 pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) -> io::Result<()> {
     write_field(out, "{", "key", &record.key)?;
@@ -19,14 +23,37 @@ pub(crate) fn write(out: &mut impl Write, record: &Record, values: &[&Value]) ->
         if let Some(content_type) = &value.content_type {
             write_field(out, ",", "content_type", content_type.as_bytes())?;
         }
-        match value.expiry {
-            Expiry::Unstated => {}
-            Expiry::Never => out.write_all(b",\"expires_ms\":null")?,
-            Expiry::At(ms) => write!(out, ",\"expires_ms\":{ms}")?,
-        }
+        write_expiry(out, value.expiry)?;
         before = "},{";
     }
     out.write_all(b"}]}\n")
+}
+
+pub(crate) fn write_element(out: &mut impl Write, key: &[u8], element: &Element) -> io::Result<()> {
+    write_field(out, "{", "key", key)?;
+    write_field(out, ",", "type", element.kind.name().as_bytes())?;
+    match element.kind {
+        Kind::Counter => {}
+        Kind::Set => write_field(out, ",", "member", &element.name)?,
+        Kind::Map => write_field(out, ",", "field", &element.name)?,
+    }
+
+    if let Some(number) = element.number {
+        write!(out, ",\"number\":{number}")?;
+    }
+    if let Some(value) = &element.value {
+        write_field(out, ",", "value", value)?;
+    }
+    write_expiry(out, element.expiry)?;
+    out.write_all(b"}\n")
+}
+
+fn write_expiry(out: &mut impl Write, expiry: Expiry) -> io::Result<()> {
+    match expiry {
+        Expiry::Unstated => Ok(()),
+        Expiry::Never => out.write_all(b",\"expires_ms\":null"),
+        Expiry::At(ms) => write!(out, ",\"expires_ms\":{ms}"),
+    }
 }
 
 fn write_field(out: &mut impl Write, before: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
@@ -55,6 +82,13 @@ struct Line {
     content_type: Option<String>,
     #[serde(default, deserialize_with = "expiry")]
     expires_ms: Expiry,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    member: Option<String>,
+    member_base64: Option<String>,
+    field: Option<String>,
+    field_base64: Option<String>,
+    number: Option<i64>,
 }
 
 #[derive(Default, Deserialize, PartialEq)]
@@ -67,14 +101,43 @@ struct Sibling {
     expires_ms: Expiry,
 }
 
-/// Returns whether the fields have a key and a value, as a line of an export has.
+/// Returns whether the fields have a key and a value or element, as a line of an export has.
 pub(crate) fn resembles(names: &[String]) -> bool {
     let has = |wanted: &[&str]| names.iter().any(|name| wanted.contains(&name.as_str()));
-    has(&["key", "key_base64"]) && has(&["values", "value", "value_base64"])
+    let is_element =
+        has(&["type"]) && has(&["member", "member_base64", "field", "field_base64", "number"]);
+    has(&["key", "key_base64"]) && (is_element || has(&["values", "value", "value_base64"]))
 }
 
 pub(crate) fn record(text: &str) -> Result<Record, String> {
     let line: Line = serde_json::from_str(text).map_err(describe)?;
+    let key = either(line.key, line.key_base64, "key")?
+        .filter(|key| !key.is_empty())
+        .ok_or("the key is empty; fill it in")?;
+    let sort = either(line.sort, line.sort_base64, "sort")?;
+
+    let mut parts = Parts {
+        kind: line.kind,
+        member: either(line.member, line.member_base64, "member")?,
+        field: either(line.field, line.field_base64, "field")?,
+        number: line.number,
+        ..Parts::default()
+    };
+    if parts != Parts::default() {
+        parts.value = either(line.value, line.value_base64, "value")?;
+        parts.expiry = line.expires_ms;
+        let element = Some(parts.element()?);
+
+        if sort.is_some() || line.values.is_some() || line.content_type.is_some() {
+            return Err(NOT_PLAIN.into());
+        }
+        return Ok(Record {
+            key,
+            element,
+            ..Record::default()
+        });
+    }
+
     let short = Sibling {
         value: line.value,
         value_base64: line.value_base64,
@@ -90,10 +153,9 @@ pub(crate) fn record(text: &str) -> Result<Record, String> {
         Some(values) => values,
     };
     Ok(Record {
-        key: either(line.key, line.key_base64, "key")?
-            .filter(|key| !key.is_empty())
-            .ok_or("the key is empty; fill it in")?,
-        sort: either(line.sort, line.sort_base64, "sort")?,
+        key,
+        sort,
+        element: None,
         values: siblings.into_iter().map(value).collect::<Result<_, _>>()?,
     })
 }

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::Element;
+
 /// A key with its values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -10,8 +12,10 @@ pub struct Record {
     pub key: Bytes,
     /// The sort key, if there is one.
     pub sort: Option<Bytes>,
-    /// The siblings. A reader returns at least one.
+    /// The siblings. A reader returns at least one, unless the record is an element.
     pub values: Vec<Value>,
+    /// The counter, member or field that the record has in place of a sort key and values.
+    pub element: Option<Element>,
 }
 
 /// One sibling of a key.

@@ -32,10 +32,18 @@ impl<W: Write> Writer<W> {
         Ok(Self { out, delimiter })
     }
 
-    /// Writes a record, or nothing if it has no values. Fails if the output does.
+    /// Writes a record, or nothing if it is empty. Fails if the output does.
     ///
     /// The values are sorted, so that equal data gives equal files.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
+        if let Some(element) = &record.element {
+            let out = &mut self.out;
+            return match self.delimiter {
+                None => own_json::write_element(out, &record.key, element),
+                Some(delimiter) => own_csv::write_element(out, &record.key, element, delimiter),
+            };
+        }
+
         let mut values: Vec<_> = record.values.iter().collect();
         values.sort_unstable();
         match self.delimiter {

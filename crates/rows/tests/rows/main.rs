@@ -1,6 +1,7 @@
 //! Tests of reading and writing, through the public API.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod elements;
 mod exports;
 mod programs;
 mod properties;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use dynamokv_rows::{Expiry, Format, Options, Reader, Record, Value, Writer};
+use dynamokv_rows::{Element, Expiry, Format, Kind, Options, Reader, Record, Value, Writer};
 use proptest::{collection::vec, option, prelude::*, sample::select, test_runner::RngSeed};
 
 use crate::{keyed, read, records, utf16, write};
@@ -68,6 +68,38 @@ fn record() -> impl Strategy<Value = Record> {
     })
 }
 
+fn element() -> impl Strategy<Value = Record> {
+    // The type, and whether it has a value and a number.
+    let forms = vec![
+        (Kind::Counter, false, true),
+        (Kind::Set, false, false),
+        (Kind::Map, true, false),
+        (Kind::Map, false, true),
+        (Kind::Map, true, true),
+    ];
+
+    let parts = (select(forms), record(), any::<i64>());
+    parts.prop_map(|((kind, has_value, has_number), item, number)| {
+        let value = &item.values[0];
+        let mut element = Element::default();
+        element.kind = kind;
+        element.name = item
+            .sort
+            .filter(|_| kind != Kind::Counter)
+            .unwrap_or_default();
+        element.value = has_value.then(|| value.bytes.clone());
+        element.number = has_number.then_some(number);
+        if has_value || !has_number {
+            element.expiry = value.expiry;
+        }
+
+        let mut record = Record::default();
+        record.key = item.key;
+        record.element = Some(element);
+        record
+    })
+}
+
 struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {
@@ -85,7 +117,7 @@ proptest! {
     })]
 
     #[test]
-    fn an_export_returns_every_byte(mut all in vec(record(), 0..4)) {
+    fn an_export_returns_every_byte(mut all in vec(prop_oneof![3 => record(), 1 => element()], 0..4)) {
         let files = [Format::JsonLines, Format::Csv].map(|format| write(&all, format));
         let mut tabs = Writer::tab_separated(Vec::new()).unwrap();
         all.iter().for_each(|record| tabs.write(record).unwrap());
