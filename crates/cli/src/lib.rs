@@ -6,6 +6,7 @@ mod args;
 mod bulk;
 mod command;
 mod content;
+mod element;
 mod error;
 mod escape;
 mod log;

@@ -221,7 +221,7 @@ pub(crate) struct KeysArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
-    /// List the keys that have items, instead of those that have a value
+    /// List the keys that have items, a counter, a set or a map, instead of those that have a value
     #[arg(long)]
     pub(crate) items: bool,
     /// List only keys that start with this text

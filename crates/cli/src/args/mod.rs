@@ -5,6 +5,7 @@ mod bench;
 mod certs;
 mod change;
 mod console;
+pub(crate) mod crdt;
 mod data;
 mod folder;
 mod key;
@@ -88,6 +89,8 @@ pub(crate) enum Command {
     Touch(TouchArgs),
     /// Deletes the values that a key has now, or its items
     Delete(DeleteArgs),
+    #[command(flatten)]
+    Crdt(crdt::Command),
     #[command(flatten)]
     Linearizable(linearizable::Command),
     /// Lists the keys of a keyspace

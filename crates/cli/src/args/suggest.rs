@@ -9,11 +9,17 @@ use super::parse::{levels, option};
 
 /// Words that users try, and the commands that they may mean. The first that exists is suggested.
 const COMMANDS: &[(&[&str], &[&str])] = &[
-    (&["set", "write", "insert"], &["put"]),
+    (&["write", "insert"], &["put"]),
     (&["read", "cat"], &["get", "show"]),
     (&["del", "rm", "delete"], &["delete", "drop", "revoke"]),
-    (&["incr", "incrby", "decr", "decrement"], &["increment"]),
-    (&["ls", "list", "scan"], &["keys", "list"]),
+    (
+        &["incr", "incrby", "decr", "decrement"],
+        &["increment", "add"],
+    ),
+    (
+        &["ls", "list", "scan"],
+        &["keys", "list", "members", "fields"],
+    ),
     (&["start", "run"], &["serve"]),
     (&["nodes"], &["members"]),
     (&["backup"], &["snapshot"]),
@@ -53,6 +59,14 @@ pub(super) fn with_suggestion(
     if let Some(name) = commands.find(|name| command.find_subcommand(name).is_some()) {
         let name = ContextValue::String(name.to_owned());
         error.insert(ContextKind::SuggestedSubcommand, name);
+    } else if command.get_name() == "set"
+        && error.kind() == clap::error::ErrorKind::InvalidSubcommand
+    {
+        let tip = "'set' is for sets of members; 'put' writes the value of a key";
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
     }
     if error.kind() == clap::error::ErrorKind::UnknownArgument
         && let Some(long) = options.find(|long| option(command, long).is_some())

@@ -17,6 +17,7 @@ pub(crate) use waits::QUIET;
 use dynamokv_rpc::pb::Record;
 
 use crate::content::Content;
+use crate::element;
 use crate::error::{Error, Result};
 
 /// Names the key of a record in a message.
@@ -24,6 +25,10 @@ pub(crate) fn key_of(record: &Record) -> String {
     let text = |bytes| Content::of(bytes).on_one_line();
     let key = text(&record.key);
     let keyspace = &record.keyspace;
+    if let Some(element) = element::describe(&record.sort) {
+        return format!("{element} of key \"{key}\" of {keyspace}");
+    }
+
     match record.sort.is_empty() {
         true => format!("key \"{key}\" of {keyspace}"),
         false => format!(

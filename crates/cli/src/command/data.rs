@@ -1,5 +1,6 @@
 //! Commands that read and write keys.
 
+use std::ffi::OsStr;
 use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use dynamokv_client::{
 use futures_util::StreamExt;
 
 use super::attempt::Attempt;
-use super::{delete_items, printed};
+use super::{crdt, delete_items, printed};
 use crate::args::{
     DeleteArgs, GetArgs, Key, KeyBytes, KeysArgs, PutArgs, Quorum, RangeArgs, TouchArgs,
 };
@@ -32,12 +33,15 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let versions = client.get_after(key.to_owned(), &after).await;
     let versions = versions.map_err(|error| failed(&client, &args.quorum, key, &error))?;
     if versions.is_empty() && versions.degraded {
+        if screen.format == Format::Table && args.key.sort.is_none() {
+            crdt::mention(&client, key).await;
+        }
         return Err(Error::NotSeen(format!(
             "{key}: no value was found, but the read is degraded: too few replicas have answered"
         )));
     }
     if versions.is_empty() {
-        return Err(not_found(&args.key, &args.quorum));
+        return Err(not_found(&client, &args.key).await);
     }
 
     let is_raw = args.raw || args.sibling.is_some();
@@ -142,7 +146,9 @@ pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
         None => writer.touch(key.to_owned()).await,
     };
     let written = written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
-    let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
+    let Some(written) = written else {
+        return Err(not_found(&client, &args.key).await);
+    };
     show_write(screen, &client, ("renewed", &args.key), None, &written)
 }
 
@@ -169,7 +175,9 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
                 let written = writer.delete(key.to_owned()).await;
                 let written =
                     written.map_err(|error| advise(failed(&client, &args.quorum, key, &error)))?;
-                let written = written.ok_or_else(|| not_found(&args.key, &args.quorum))?;
+                let Some(written) = written else {
+                    return Err(not_found(&client, &args.key).await);
+                };
                 return show_write(screen, &client, ("deleted", &args.key), None, &written);
             };
             // The first attempt may have deleted the value.
@@ -179,7 +187,7 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
                 return Err(Error::NotFound(message).with_hint(ITEMS_LEFT));
             }
             if is_missing {
-                return Err(not_found(&args.key, &args.quorum));
+                return Err(not_found(&client, &args.key).await);
             }
             is_degraded = seen.degraded;
             (seen.context, Some(seen.values))
@@ -196,6 +204,9 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
 
     if written.version.is_none() && has_items(&client, &args.key).await {
         note(ITEMS_LEFT);
+    }
+    if written.version.is_none() && args.key.sort.is_none() {
+        crdt::mention(&client, key).await;
     }
     show_write(screen, &client, ("deleted", &args.key), replaced, &written)
 }
@@ -268,7 +279,9 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         && let Ok(page) = client.partition_keys_page(None, 1).await
         && !page.keys.is_empty()
     {
-        note("the keyspace has items: `dynamokv keys --items` lists their keys");
+        note(
+            "the keyspace has items, counters, sets or maps: `dynamokv keys --items` lists their keys",
+        );
     }
     match screen.format {
         Format::Table => Ok(()),
@@ -278,7 +291,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
 
 pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
     let client = client(&args.connect, &args.quorum).await?;
-    let client = client.items_of(args.key.clone());
+    let partition = client.items_of(args.key.clone());
 
     let mut rest = Some(ItemRange {
         from: args.from.clone().into(),
@@ -287,14 +300,16 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
     });
     let mut missing = args.limit.unwrap_or(usize::MAX);
     let mut items = Vec::new();
+    let mut is_empty = true;
     let mut is_degraded = false;
 
     while let Some(range) = rest.take_if(|_| missing > 0) {
         let limit = u32::try_from(missing).unwrap_or(u32::MAX).min(PAGE_ITEMS);
-        let page = client.range_page(&range, limit).await;
+        let page = partition.range_page(&range, limit).await;
         let page = page.map_err(|error| failed(&client, &args.quorum, &args.key, &error))?;
         missing -= page.items.len();
         rest = page.rest;
+        is_empty &= page.items.is_empty();
         is_degraded |= page.degraded;
 
         let page = page.items.into_iter().map(Item::from);
@@ -308,6 +323,9 @@ pub(super) async fn range(args: &RangeArgs, screen: &Screen) -> Result<()> {
         }
     }
 
+    if is_empty {
+        crdt::mention(&client, &args.key).await;
+    }
     match screen.format {
         Format::Table => {
             if is_degraded {
@@ -497,8 +515,15 @@ pub(super) fn failure(what: &str, error: &dynamokv_client::Error) -> Error {
     }
 }
 
-fn not_found(Key { key, sort }: &Key, quorum: &Quorum) -> Error {
-    let keyspace = &quorum.keyspace.name;
+async fn not_found(client: &Client, Key { key, sort }: &Key) -> Error {
+    if sort.is_none()
+        && let Some((kind, commands)) = crdt::advice(client, key).await
+    {
+        let message = format!("key {key:?} is a {kind}, and has no plain value");
+        return Error::NotFound(message).with_hint(commands);
+    }
+
+    let keyspace = client.keyspace();
     let error = Error::NotFound(match sort {
         Some(sort) => format!("key {key:?} has no item {sort:?} in keyspace {keyspace:?}"),
         None => format!("key {key:?} does not exist in keyspace {keyspace:?}"),
@@ -535,22 +560,30 @@ fn selected(args: &GetArgs, versions: &Versions) -> Result<bytes::Bytes> {
 }
 
 /// Reads the value from the argument, the file, or standard input.
-fn value(args: &PutArgs) -> Result<NewValue> {
-    let bytes = match (&args.value, &args.file) {
-        (Some(text), _) => text.clone().into_encoded_bytes(),
+pub(super) fn read_value(
+    argument: Option<&OsStr>,
+    file: Option<&Path>,
+    empty_input_warning: &str,
+) -> Result<Vec<u8>> {
+    match (argument, file) {
+        (Some(text), _) => Ok(text.as_encoded_bytes().to_vec()),
         (None, Some(path)) if path != Path::new("-") => {
-            std::fs::read(path).map_err(Error::io(path.display()))?
+            std::fs::read(path).map_err(Error::io(path.display()))
         }
         (None, _) => {
             let mut bytes = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut bytes);
             read.map_err(Error::io("standard input"))?;
             if bytes.is_empty() {
-                note(NO_INPUT);
+                note(empty_input_warning);
             }
-            bytes
+            Ok(bytes)
         }
-    };
+    }
+}
+
+fn value(args: &PutArgs) -> Result<NewValue> {
+    let bytes = read_value(args.value.as_deref(), args.file.as_deref(), NO_INPUT)?;
     let value = NewValue::new(bytes);
     Ok(match &args.content_type {
         Some(name) => value.with_content_type(name),

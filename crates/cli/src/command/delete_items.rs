@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dynamokv_client::ItemRange;
 
 use super::data::{client, failed};
-use super::printed;
+use super::{crdt, printed};
 use crate::args::DeleteArgs;
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
@@ -32,6 +32,10 @@ pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     {
         note("the key still has a value: `dynamokv delete KEY` deletes it");
     }
+    if is_whole {
+        crdt::mention(&client, key).await;
+    }
+
     let keyspace = &args.quorum.keyspace.name;
     printed(screen.show(&DeletedItems::new(keyspace, key.as_bytes(), deleted)))
 }

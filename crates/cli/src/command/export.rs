@@ -15,6 +15,7 @@ use super::console::stop_signal;
 use super::{late_keys, printed};
 use crate::args::ExportArgs;
 use crate::bulk::{Nodes, Pace, Pages, Progress, check_empty_keyspace};
+use crate::element;
 use crate::error::{Error, Result};
 use crate::output::{Destination, Screen, note};
 use crate::view::Exported;
@@ -190,7 +191,7 @@ fn row_of(record: pb::Record) -> Record {
     row.key = record.key;
     row.sort = Some(record.sort).filter(|sort| !sort.is_empty());
     row.values = record.values.into_iter().map(value_of).collect();
-    row
+    element::from_item(row)
 }
 
 /// The file in which an export grows, so that one that fails never passes for complete. Dropping

@@ -6,6 +6,7 @@ mod bench;
 mod certs;
 mod change;
 mod console;
+mod crdt;
 mod data;
 mod delete_items;
 mod drop_keyspace;
@@ -37,6 +38,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Put(args) => data::put(&args, screen).await,
         Command::Touch(args) => data::touch(&args, screen).await,
         Command::Delete(args) => data::delete(&args, screen).await,
+        Command::Crdt(command) => Box::pin(crdt::run(&command, screen)).await,
         Command::Linearizable(command) => linearizable::run(&command, screen).await,
         Command::Keys(args) => data::keys(&args, screen).await,
         Command::Range(args) => data::range(&args, screen).await,

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::{Unreachable, bytes, span, unreachable_lines, utc};
 use crate::content::Content;
+use crate::element;
 use crate::output::{Ink, Tone, View, lines};
 
 /// What causes the load and the data of the cluster.
@@ -32,6 +33,8 @@ struct LargeKey {
     keyspace: String,
     key: Content,
     sort: Option<Content>,
+    #[serde(skip)]
+    is_element: bool,
     bytes: u64,
 }
 
@@ -44,7 +47,8 @@ impl ShownTop {
         };
         let large = |of: RankedKey| LargeKey {
             key: Content::of(&of.key),
-            sort: (!of.sort.is_empty()).then(|| Content::of(&of.sort)),
+            sort: (!of.sort.is_empty()).then(|| element::shown_sort(&of.sort)),
+            is_element: element::describe(&of.sort).is_some(),
             keyspace: of.keyspace,
             bytes: of.amount as u64,
         };
@@ -105,10 +109,11 @@ impl View for ShownTop {
 
         let mut largest = ink.table(&["SIZE", "KEYSPACE", "LARGEST KEYS"]);
         for of in &self.largest {
+            let before = if of.is_element { "," } else { " --sort" };
             let sort = of
                 .sort
                 .as_ref()
-                .map(|sort| format!(" --sort {}", short(sort)));
+                .map(|sort| format!("{before} {}", short(sort)));
             let key = short(&of.key) + &sort.unwrap_or_default();
             largest.add_row([bytes(of.bytes), of.keyspace.clone(), key]);
         }

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{bytes, counted};
 use crate::content::Content;
+use crate::element::shown_sort;
 use crate::output::{Ink, Tone, View};
 
 /// A data directory created from a snapshot.
@@ -107,7 +108,7 @@ impl Lost {
             family: entry.map(|(family, _)| family.to_string()),
             keyspace: object.map(|object| object.keyspace().to_string()),
             key: key.or_else(|| entry.map(|(_, key)| Content::of(key))),
-            sort: object.and_then(|object| object.sort().map(|sort| Content::of(sort))),
+            sort: object.and_then(|object| object.sort().map(shown_sort)),
         }
     }
 
@@ -192,7 +193,7 @@ impl Damaged {
         Self {
             keyspace: key.map(|key| key.keyspace().to_string()),
             key: key.map(|key| Content::of(key.key())),
-            sort: key.and_then(|key| key.sort().map(|sort| Content::of(sort))),
+            sort: key.and_then(|key| key.sort().map(shown_sort)),
             engine_key: Content::of(&record.engine_key),
             reason: record.reason.to_string(),
         }

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::counted;
 use crate::content::Content;
+use crate::element::shown_sort;
 use crate::output::{Ink, Tone, View, lines};
 
 const RECORDS_SHOWN: usize = 10;
@@ -50,7 +51,7 @@ impl ImportPreview {
             self.first.push(ShownRecord {
                 line,
                 key: Content::of(&record.key),
-                sort: (!record.sort.is_empty()).then(|| Content::of(&record.sort)),
+                sort: (!record.sort.is_empty()).then(|| shown_sort(&record.sort)),
                 values: record
                     .values
                     .iter()

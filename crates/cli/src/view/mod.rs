@@ -3,6 +3,7 @@
 mod activity;
 mod backup;
 mod change;
+pub(crate) mod crdt;
 mod dropped;
 mod exchanges;
 mod folder;

@@ -500,6 +500,12 @@ fn examples() -> Vec<(String, String)> {
     let incremented = super::linearizable::Incremented::new("counters", b"visits", 42, 7);
     examples.extend(both("increment", &incremented));
     examples.extend(both("settle", &super::linearizable::Settled::example()));
+    for (command, answered) in super::crdt::Answered::examples() {
+        // The page has the other texts in a table.
+        let is_shown = |name: &str| name.ends_with(", json") || command == "map fields";
+        let forms = both(command, &answered).into_iter();
+        examples.extend(forms.filter(|(name, _)| is_shown(name)));
+    }
     examples.extend(both("bench", &load()));
     examples.extend(both("status", &Statuses::one(status(0))));
     examples.extend(both("status --all", &Statuses::all(answers(status))));

@@ -4,6 +4,7 @@
 mod activity;
 mod backups;
 mod certs;
+mod crdts;
 mod degraded;
 mod disasters;
 mod escapes;

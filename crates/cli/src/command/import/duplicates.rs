@@ -7,6 +7,7 @@ use dynamokv_rpc::pb::Record;
 
 use super::{KEY_CHARACTERS_SHOWN, NAMED_MAX};
 use crate::content::Content;
+use crate::element;
 use crate::output::note;
 
 /// The hashes of so many keys fill a table of 36 MiB.
@@ -62,6 +63,12 @@ fn name_of(record: &Record) -> String {
     let key = format!("key \"{}\"", text(&record.key));
     if record.sort.is_empty() {
         return key;
+    }
+    if let Some(element) = element::describe(&record.sort) {
+        return format!(
+            "{} of {key}",
+            Content::Text(element).abridged(KEY_CHARACTERS_SHOWN)
+        );
     }
     format!("item \"{}\" of {key}", text(&record.sort))
 }

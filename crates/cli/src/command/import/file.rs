@@ -3,13 +3,16 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use dynamokv_client::Reason;
+use dynamokv_objects::crdt::element_of;
 use dynamokv_rows::Format;
+use dynamokv_rpc::pb::Record;
 
 use super::input::Input;
 use super::rejects::Rejects;
 use crate::args::ImportArgs;
 use crate::bulk::{Loader, Nodes, Pace, Progress};
-use crate::command::printed;
+use crate::command::{connected, printed};
 use crate::error::{Error, Result};
 use crate::output::Screen;
 use crate::view::{Imported, Tally};
@@ -28,9 +31,18 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
     let method = super::method(args);
     let mut loader = Loader::new(nodes, Pace::new(args.rate));
     let progress = Progress::new("importing", screen);
+    let mut has_elements = false;
     while let Some(rows) = input.next().await {
         progress.advance(rows.len(), None);
         for row in rows {
+            if !has_elements
+                && let Ok(record) = &row.record
+                && element_of(&record.sort).is_some()
+            {
+                has_elements = true;
+                check_release(args, record).await?;
+            }
+
             let source = (row.line, row.text);
             match row.record {
                 Ok(record) => loader.add(method, record, source).await.map_err(advise)?,
@@ -59,6 +71,24 @@ pub(super) async fn import(path: &Path, args: &ImportArgs, screen: &Screen) -> R
             "correct them in {file}, and import that with the same options"
         ))),
         (None, None) => Ok(()),
+    }
+}
+
+/// Fails for a node of an earlier release, which would store an element as an ordinary item.
+async fn check_release(args: &ImportArgs, element: &Record) -> Result<()> {
+    let client = connected(&args.connect)
+        .await?
+        .in_keyspace(&element.keyspace);
+
+    match client.types(element.key.clone()).await {
+        Err(dynamokv_client::Error::Precondition(refusal))
+            if refusal.reason == Reason::FeatureOff =>
+        {
+            let hint = "earlier rows may be written; repeat the command after the upgrade";
+            Err(Error::Refused(refusal.message).with_hint(hint))
+        }
+        // The import needs no role to read, and reports other failures itself.
+        _ => Ok(()),
     }
 }
 

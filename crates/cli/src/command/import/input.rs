@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::ROW_BYTES_MAX;
 use super::duplicates::Duplicates;
 use crate::args::ImportArgs;
+use crate::element;
 use crate::error::{Error, Result};
 use crate::output::note;
 
@@ -152,7 +153,7 @@ fn record_of(
     keyspace: &str,
     row: Result<dynamokv_rows::Record, String>,
 ) -> Result<pb::Record, String> {
-    let row = row?;
+    let row = element::into_item(row?)?;
     let bytes: usize = row.values.iter().map(|value| value.bytes.len()).sum();
     if bytes + row.key.len() > ROW_BYTES_MAX {
         return Err(format!(

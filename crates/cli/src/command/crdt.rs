@@ -1,0 +1,245 @@
+//! Commands for counters, sets and maps.
+
+use bytes::Bytes;
+use dynamokv::api::crdt::ELEMENTS_MAX;
+use dynamokv_client::{Client, CrdtKind, Element, ElementPage, Reason};
+
+use super::data::{client, failed, read_value};
+use super::printed;
+use crate::args::KeyBytes;
+use crate::args::crdt::{Command, CounterCommand, ListArgs, MapCommand, SetCommand, Target};
+use crate::content::Content;
+use crate::error::{Error, Result};
+use crate::output::{Format, Screen, note};
+use crate::view::crdt::{Answer, Answered, ShownElement};
+
+const DEGRADED: &str = "warning: the read is degraded: too few replicas have answered, so the \
+    command may have missed some writes";
+const BOTH_HALVES: &str = "warning: concurrent writes have given the field a number and a value; \
+    `dynamokv map set` or `dynamokv map remove` replaces both";
+const UNKNOWN_ADDITION: &str = "the addition counts once or not at all, and may appear later, so a \
+    repeat could count it twice; `dynamokv increment` in a linearizable keyspace can be repeated";
+
+pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
+    let target = command.target();
+    let mut client = client(&target.connect, &target.quorum).await?;
+    if let Some(ttl) = command.ttl() {
+        client = client.expiring_after(ttl);
+    }
+
+    let run = Run {
+        client,
+        target,
+        screen,
+        is_addition: command.is_addition(),
+    };
+    match command {
+        Command::Counter(command) => run.counter(command).await,
+        Command::Set(command) => run.set(command).await,
+        Command::Map(command) => run.map(command).await,
+    }
+}
+
+/// Returns the type of a key that is known to be a counter, set or map, and the commands for it.
+pub(super) async fn advice(client: &Client, key: &KeyBytes) -> Option<(CrdtKind, String)> {
+    let kind = *client.types(key.clone()).await.ok()?.first()?;
+    let read = match kind {
+        CrdtKind::Set => "members",
+        CrdtKind::Map => "fields",
+        _ => "get",
+    };
+
+    let commands =
+        format!("`dynamokv {kind} {read} KEY` shows it, `dynamokv {kind} delete KEY` deletes it");
+    Some((kind, commands))
+}
+
+/// Tells of a counter, set or map that a command for values or items has left out.
+pub(super) async fn mention(client: &Client, key: &KeyBytes) {
+    if let Some((kind, commands)) = advice(client, key).await {
+        note(&format!("the key has a {kind}: {commands}"));
+    }
+}
+
+/// One command in progress.
+struct Run<'a> {
+    client: Client,
+    target: &'a Target,
+    screen: &'a Screen,
+    is_addition: bool,
+}
+
+impl Run<'_> {
+    async fn counter(&self, command: &CounterCommand) -> Result<()> {
+        let counter = self.client.counter(self.target.key.clone());
+
+        let answer = match command {
+            CounterCommand::Add { amount, .. } => counter.add(*amount).await.map(Answer::Number),
+            CounterCommand::Get(_) => counter.get().await.map(Answer::Number),
+            CounterCommand::Delete(_) => counter.delete().await.map(u64::from).map(Answer::Removed),
+        };
+        self.show(self.advised(answer)?, counter.degraded())
+    }
+
+    async fn set(&self, command: &SetCommand) -> Result<()> {
+        let set = self.client.set(self.target.key.clone());
+
+        let answer = match command {
+            SetCommand::Add { members, .. } => set.add(members.clone()).await.map(Answer::Added),
+            SetCommand::Remove { members, .. } => {
+                set.remove(members.clone()).await.map(Answer::Removed)
+            }
+            SetCommand::Contains { member, .. } => match set.contains(member.clone()).await {
+                Ok(false) => {
+                    return Err(self.missing(&format!("member {member:?}"), set.degraded()));
+                }
+                found => found.map(Answer::Contains),
+            },
+            SetCommand::Size(_) => set.size().await.map(Answer::Size),
+            SetCommand::Members(args) => {
+                let members = self.list(args, |from, limit| set.page(from, limit)).await?;
+                Ok(Answer::Members(members))
+            }
+            SetCommand::Delete(_) => set.delete().await.map(Answer::Removed),
+        };
+        self.show(self.advised(answer)?, set.degraded())
+    }
+
+    async fn map(&self, command: &MapCommand) -> Result<()> {
+        let map = self.client.map(self.target.key.clone());
+
+        let answer = match command {
+            MapCommand::Set {
+                field, value, file, ..
+            } => {
+                let if_empty = "warning: standard input is empty, so the value is too";
+                let value = read_value(value.as_deref(), file.as_deref(), if_empty)?;
+                let is_new = map.set(field.name.clone(), value).await;
+                is_new.map(u64::from).map(Answer::Added)
+            }
+            MapCommand::Add { field, amount } => map
+                .add(field.name.clone(), *amount)
+                .await
+                .map(Answer::Number),
+            MapCommand::Remove { fields, .. } => {
+                map.remove(fields.clone()).await.map(Answer::Removed)
+            }
+            MapCommand::Get { field, raw } => {
+                return match self.advised(map.get(field.name.clone()).await)? {
+                    Some(found) => self.show_field(found, *raw, map.degraded()),
+                    None => Err(self.missing(&format!("field {:?}", field.name), map.degraded())),
+                };
+            }
+            MapCommand::Size(_) => map.size().await.map(Answer::Size),
+            MapCommand::Fields(args) => {
+                let fields = self.list(args, |from, limit| map.page(from, limit)).await?;
+                Ok(Answer::Fields(fields))
+            }
+            MapCommand::Delete(_) => map.delete().await.map(Answer::Removed),
+        };
+        self.show(self.advised(answer)?, map.degraded())
+    }
+
+    /// Returns the elements for JSON. Text is printed as it arrives: it may not fit into memory.
+    async fn list<F>(
+        &self,
+        args: &ListArgs,
+        page: impl Fn(Bytes, u32) -> F,
+    ) -> Result<Vec<ShownElement>>
+    where
+        F: Future<Output = dynamokv_client::Result<ElementPage>>,
+    {
+        let mut next = Some(args.from.clone().unwrap_or_default().into());
+        let mut missing = args.limit.unwrap_or(usize::MAX);
+        let mut kept = Vec::new();
+
+        while let Some(from) = next.take_if(|_| missing > 0) {
+            let page = self.advised(page(from, missing.min(ELEMENTS_MAX) as u32).await)?;
+            missing = missing.saturating_sub(page.elements.len());
+            next = page.next;
+
+            let elements = page.elements.into_iter().map(ShownElement::from);
+            match self.screen.format {
+                Format::Table => {
+                    let lines: String = elements.map(|element| element.lines()).collect();
+                    printed(self.screen.write(lines.as_bytes()))?;
+                }
+                Format::Json => kept.extend(elements),
+            }
+        }
+        Ok(kept)
+    }
+
+    fn show_field(&self, field: Element, is_raw: bool, degraded: bool) -> Result<()> {
+        if field.bytes.is_some() && field.number.is_some() {
+            note(BOTH_HALVES);
+        }
+        if !is_raw {
+            return self.show(Answer::Field(field.into()), degraded);
+        }
+
+        if degraded {
+            note(DEGRADED);
+        }
+        let digits = field.number.map(|number| number.to_string().into());
+        printed(
+            self.screen
+                .write(&field.bytes.or(digits).unwrap_or_default()),
+        )
+    }
+
+    fn show(&self, answer: Answer, degraded: bool) -> Result<()> {
+        if degraded && self.screen.format == Format::Table {
+            note(DEGRADED);
+        }
+
+        printed(self.screen.show(&Answered {
+            keyspace: self.client.keyspace().to_owned(),
+            key: Content::of(self.target.key.as_bytes()),
+            answer,
+            degraded,
+        }))
+    }
+
+    fn missing(&self, element: &str, degraded: bool) -> Error {
+        let key = &self.target.key;
+        if degraded {
+            return Error::NotSeen(format!(
+                "{key}: no {element} was found, but the read is degraded: too few replicas have \
+                 answered"
+            ));
+        }
+
+        let keyspace = self.client.keyspace();
+        Error::NotFound(format!(
+            "key {key:?} has no {element} in keyspace {keyspace:?}"
+        ))
+        .with_hint("`dynamokv set members KEY` lists a set, `dynamokv map fields KEY` a map")
+    }
+
+    /// Converts an error of the client, and replaces the advice that suits only plain values.
+    fn advised<A>(&self, result: dynamokv_client::Result<A>) -> Result<A> {
+        use dynamokv_client::Error as Cause;
+
+        result.map_err(|cause| {
+            let error = failed(&self.client, &self.target.quorum, &self.target.key, &cause);
+            let hint = match cause {
+                Cause::Unknown(_) if self.is_addition => UNKNOWN_ADDITION,
+                Cause::Unknown(_) => "repeat the command to complete it",
+                Cause::Precondition(details) => hint_for_refusal(details.reason),
+                _ => return error,
+            };
+            error.with_hint(hint)
+        })
+    }
+}
+
+fn hint_for_refusal(reason: Reason) -> &'static str {
+    match reason {
+        Reason::WrongType => "use the command of that type: `dynamokv counter`, `set` or `map`",
+        Reason::NotANumber => "`dynamokv map get` shows the field, `dynamokv map set` replaces it",
+        Reason::OutOfBounds => "use an amount that keeps the number within 64 bits",
+        Reason::FeatureOff => "`dynamokv status --all` shows the release of each node",
+        _ => "do what the message says; `dynamokv keyspace list` shows the limits of the keyspace",
+    }
+}

@@ -1,0 +1,77 @@
+//! The records of counters, sets and maps as rows and in messages, without their reserved sort keys.
+
+use bytes::Bytes;
+use dynamokv::api::crdt::Kind;
+use dynamokv::storage::crdt::{NUMBER, parse_number};
+use dynamokv_objects::crdt::{element_of, sort_key};
+use dynamokv_rows::{Element, Expiry, Record, Value};
+
+use crate::content::Content;
+
+/// Names the element that has this sort key; `None` for an item.
+pub(crate) fn describe(sort: &Bytes) -> Option<String> {
+    let (kind, name) = element_of(sort)?;
+    let name = Content::of(&name).on_one_line();
+
+    Some(match kind {
+        Kind::Set => format!("set member \"{name}\""),
+        Kind::Map => format!("map field \"{name}\""),
+        _ => kind.to_string(),
+    })
+}
+
+/// Returns the sort key of an item, or the description of an element.
+pub(crate) fn shown_sort(sort: &Bytes) -> Content {
+    describe(sort).map_or_else(|| Content::of(sort), Content::Text)
+}
+
+/// Turns an item that stores an element into that element. Other records stay as they are.
+pub(crate) fn from_item(mut record: Record) -> Record {
+    let Some((kind, name)) = record.sort.as_ref().and_then(element_of) else {
+        return record;
+    };
+    let Some(kind) = dynamokv_rows::Kind::named(kind.name()) else {
+        return record;
+    };
+
+    let mut element = Element::default();
+    element.kind = kind;
+    element.name = name;
+    for value in record.values.drain(..) {
+        if value.content_type.as_deref() == Some(NUMBER) {
+            element.number = parse_number(&value.bytes);
+        } else {
+            element.value = (kind == dynamokv_rows::Kind::Map).then_some(value.bytes);
+            element.expiry = value.expiry;
+        }
+    }
+
+    record.sort = None;
+    record.element = Some(element);
+    record
+}
+
+/// Reverses [`from_item`].
+pub(crate) fn into_item(mut record: Record) -> Result<Record, String> {
+    let Some(element) = record.element.take() else {
+        return Ok(record);
+    };
+    let kind = Kind::named(element.kind.name()).ok_or("the type is unknown to this program")?;
+    record.sort = Some(sort_key(kind, &element.name));
+
+    if kind == Kind::Set || element.value.is_some() {
+        let mut value = Value::default();
+        value.bytes = element.value.unwrap_or_default();
+        value.expiry = element.expiry;
+        record.values.push(value);
+    }
+
+    if let Some(number) = element.number {
+        let mut value = Value::default();
+        value.bytes = number.to_string().into();
+        value.content_type = Some(NUMBER.to_owned());
+        value.expiry = Expiry::Never;
+        record.values.push(value);
+    }
+    Ok(record)
+}
