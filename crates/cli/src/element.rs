@@ -1,4 +1,4 @@
-//! The records of counters, sets and maps as rows and in messages, without their reserved sort keys.
+//! Counters, sets and maps as rows and in messages, without their reserved sort keys.
 
 use bytes::Bytes;
 use dynamokv::api::crdt::Kind;

@@ -279,9 +279,7 @@ pub(super) async fn keys(args: &KeysArgs, screen: &Screen) -> Result<()> {
         && let Ok(page) = client.partition_keys_page(None, 1).await
         && !page.keys.is_empty()
     {
-        note(
-            "the keyspace has items, counters, sets or maps: `dynamokv keys --items` lists their keys",
-        );
+        note("the keyspace has items, counters, sets or maps: `dynamokv keys --items` lists them");
     }
     match screen.format {
         Format::Table => Ok(()),

@@ -117,7 +117,9 @@ proptest! {
     })]
 
     #[test]
-    fn an_export_returns_every_byte(mut all in vec(prop_oneof![3 => record(), 1 => element()], 0..4)) {
+    fn an_export_returns_every_byte(
+        mut all in vec(prop_oneof![3 => record(), 1 => element()], 0..4),
+    ) {
         let files = [Format::JsonLines, Format::Csv].map(|format| write(&all, format));
         let mut tabs = Writer::tab_separated(Vec::new()).unwrap();
         all.iter().for_each(|record| tabs.write(record).unwrap());
