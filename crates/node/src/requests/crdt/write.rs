@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Entry, Kind};
-use dynamokv_api::{ErrorKind, Reason};
+use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
 use dynamokv_storage::Usage;
 use dynamokv_storage::crdt::{self, ADDITION};
@@ -15,6 +15,7 @@ use futures_util::StreamExt;
 
 use super::read::{Purpose, Seen, count_present};
 use super::{AT_ONCE, Run};
+use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 use crate::requests::room;
@@ -107,10 +108,25 @@ impl Run<'_> {
                 terms.coordinator = Some(seen.owner.unwrap_or(view.me));
             }
 
-            self.core.coordinator.write(write, terms).await?;
+            let written = self.core.coordinator.write(write, terms).await;
+            written.map_err(|error| self.failure_of_addition(error))?;
             self.response.elements.extend(seen.element());
         }
         Ok(())
+    }
+
+    /// Replaces the advice to repeat an unknown write, by which an addition could count twice.
+    fn failure_of_addition(&self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Unknown {
+            return error;
+        }
+
+        let mut failure = Failure::from(error);
+        if let Some(advice) = failure.message.rfind("; repeat it") {
+            failure.message.truncate(advice);
+        }
+        failure.message += "; sending the addition again could count it twice";
+        reported(self.core.me, failure)
     }
 
     /// Checks that an element can take an amount, and adds that to what was seen.
