@@ -66,8 +66,10 @@ class Api:
             f"http://{address}", raise_on_unexpected_status=True
         )
 
-    def call(self, operation: str, *path: str, **options: object) -> Any:
-        module = importlib.import_module(f"{PACKAGE}.api.keys.{operation}")
+    def call(
+        self, operation: str, *path: str, tag: object = "keys", **options: object
+    ) -> Any:
+        module = importlib.import_module(f"{PACKAGE}.api.{tag}.{operation}")
         return module.sync_detailed(*path, client=self.client, **options)
 
     def put(self, keyspace: str, key: str, value: bytes, **options: object) -> Any:
@@ -222,6 +224,29 @@ def items(api: Api) -> None:
     assert api.call("list_partition_keys", "chat").parsed.keys == []
 
 
+def crdts(api: Api) -> None:
+    def call(operation: str, *key: str, **options: object) -> Any:
+        return api.call(operation, "shop", *key, tag="crdts", **options).parsed
+
+    assert call("add_to_counter", "likes", add=2**63 - 1).number == str(2**63 - 1)
+    assert call("add_to_field", "cart", field="milk", add=2).number == "2"
+    assert call("get_counter", "cart").reason == "wrong_type"
+
+    assert call("add_members", "tags", member=["", "a+b", "c d"]).count == 3
+    first = call("get_members", "tags", limit=2)
+    rest = call("get_members", "tags", cursor=first.cursor)
+    assert [found.name for found in first.elements + rest.elements] == [
+        "",
+        "a+b",
+        "c d",
+    ]
+    assert call("remove_members", "tags", member=[]).status == 400
+    assert call("remove_members", "tags", all_=True).count == 3
+
+    request = api.models.CrdtRequest(op=api.models.CrdtOp.TYPES, key="cart")
+    assert call("crdt_request", body=request).types == ["map"]
+
+
 def wrong_port(address: str) -> None:
     try:
         urllib.request.urlopen(f"http://{address}/openapi.json")
@@ -244,7 +269,7 @@ def main() -> None:
         create = ["keyspace", "create", "locks", "--kind", "linearizable"]
         subprocess.run([program, *create, "--node", grpc], check=True)
         of_one_key = (values_and_siblings, replacing, expiry, conditions, counters)
-        for check in (*of_one_key, batches_and_pages, items):
+        for check in (*of_one_key, batches_and_pages, items, crdts):
             check(api)
         wrong_port(grpc)
     print("The generated client works.")

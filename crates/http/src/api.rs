@@ -15,6 +15,7 @@ use dynamokv_serve::Limit;
 use crate::backend::Shared;
 use crate::batch::batch;
 use crate::codec::admit;
+use crate::crdt;
 use crate::items::{delete_range, range};
 use crate::key::{delete_key, get_key, put_key, touch_key};
 use crate::keys::{list_keys, list_partition_keys};
@@ -60,6 +61,8 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
         .route("/v1/keyspaces/{keyspace}/items", get(list_partition_keys))
         .route("/v1/keyspaces/{keyspace}/items/", items.clone())
         .route("/v1/keyspaces/{keyspace}/items/{*key}", items)
+        .route("/v1/keyspaces/{keyspace}/crdts", post(crdt::json::serve))
+        .merge(crdt::url::routes())
         .route_layer(middleware::from_fn(unsupported::refuse_conditions))
         .route("/v1/keyspaces/{keyspace}/keys/", key.clone())
         .route("/v1/keyspaces/{keyspace}/keys/{*key}", key)

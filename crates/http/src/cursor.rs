@@ -28,6 +28,16 @@ pub(crate) fn of_range(next: &[u8], reverse: bool) -> String {
     text(&[&[DIRECTIONS[usize::from(reverse)]], next].concat())
 }
 
+/// Returns the member or field at which a cursor continues. Unlike a sort key, it may be empty.
+pub(crate) fn next_name(cursor: &str) -> Result<Bytes, Problem> {
+    if cursor == of_range(b"", false) {
+        return Ok(Bytes::new());
+    }
+
+    let (from, _) = rest_of_range(Default::default(), false, cursor)?;
+    Ok(from)
+}
+
 /// Returns the bounds of the rest of a range. A cursor never widens them.
 pub(crate) fn rest_of_range(
     (from, to): (Bytes, Bytes),

@@ -80,11 +80,36 @@ pub(crate) fn query_bytes(uri: &Uri, name: &str) -> Bytes {
 }
 
 pub(crate) fn query_value(uri: &Uri, name: &str) -> Option<Bytes> {
-    let decoded = |text: &str| decoded(&text.replace('+', " "));
+    query_values(uri, name).next()
+}
+
+/// Returns each value of a query parameter that may be repeated.
+pub(crate) fn query_values(uri: &Uri, name: &str) -> impl Iterator<Item = Bytes> {
+    let found = query_pairs(uri).filter(move |(of, _)| form_decoded(of) == name.as_bytes());
+    found.map(|(_, value)| form_decoded(value))
+}
+
+/// Refuses a query parameter that is not `known`.
+pub(crate) fn check_parameters(uri: &Uri, known: &[&str]) -> Result<(), Problem> {
+    let is_known = |name: Bytes| known.iter().any(|known| name == known.as_bytes());
+
+    match query_pairs(uri).find(|(name, _)| !is_known(form_decoded(name))) {
+        Some((name, _)) => Err(Problem::bad_request(format!(
+            "{name}: unknown parameter, expected one of `{}`",
+            known.join("`, `")
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn query_pairs(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
     let pairs = uri.query().unwrap_or_default().split('&');
-    let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    let found = pairs.find(|(of, _)| decoded(of) == name.as_bytes());
-    found.map(|(_, value)| decoded(value))
+    let pairs = pairs.filter(|pair| !pair.is_empty());
+    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
+fn form_decoded(text: &str) -> Bytes {
+    decoded(&text.replace('+', " "))
 }
 
 fn decoded(text: &str) -> Bytes {

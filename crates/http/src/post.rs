@@ -131,7 +131,7 @@ impl PostOptions {
     }
 }
 
-fn integer(name: &str, text: Option<&str>) -> Result<Option<i64>, Failure> {
+pub(crate) fn integer(name: &str, text: Option<&str>) -> Result<Option<i64>, Failure> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {
             Failure::malformed(if text.starts_with(' ') {

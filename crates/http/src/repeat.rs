@@ -37,15 +37,19 @@ pub(crate) fn identify(
     attempt.repeated = repeated;
     attempt.age = age_ms.map(Duration::from_millis);
     attempt.deadline_ms = deadline_ms(headers)?;
-
-    match headers.get("idempotency-key") {
-        Some(key) if key.is_empty() => return Err(Failure::malformed("idempotency-key: empty")),
-        Some(key) => attempt.idempotency_key = Bytes::copy_from_slice(key.as_bytes()),
-        None => {}
-    }
+    attempt.idempotency_key = idempotency_key(headers)?;
 
     check_key("idempotency-key", &mutation)?;
     Ok(mutation)
+}
+
+/// Returns the idempotency key of a request; empty if it has none.
+pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Bytes, Failure> {
+    match headers.get("idempotency-key") {
+        Some(key) if key.is_empty() => Err(Failure::malformed("idempotency-key: empty")),
+        Some(key) => Ok(Bytes::copy_from_slice(key.as_bytes())),
+        None => Ok(Bytes::new()),
+    }
 }
 
 /// Returns the deadline of the writes of a request.

@@ -6,7 +6,7 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use serde_json::{Map, Value as Json, json};
 
-use crate::{batch, items, keys, post, problem, siblings};
+use crate::{batch, crdt, items, keys, post, problem, siblings};
 
 /// A context is base64url without padding.
 pub(crate) const CONTEXT_PATTERN: &str = "^[A-Za-z0-9_-]*$";
@@ -45,9 +45,11 @@ fn generate() -> Json {
 
     let mut requests = settings.clone().for_deserialize().into_generator();
     requests.subschema_for::<batch::operation::Batch>();
+    requests.subschema_for::<crdt::json::CrdtRequest>();
 
     let mut responses = settings.for_serialize().into_generator();
     responses.subschema_for::<batch::outcome::Outcomes>();
+    responses.subschema_for::<crdt::result::CrdtResult>();
     responses.subschema_for::<items::DeletedItems>();
     responses.subschema_for::<items::ItemPage>();
     responses.subschema_for::<keys::Page>();

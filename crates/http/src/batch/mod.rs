@@ -55,21 +55,10 @@ pub(crate) async fn batch(
     check_origin(&headers)?;
     check_unused(&headers)?;
     let deadline_ms = repeat::deadline_ms(&headers)?;
-    // Room for the largest value in base64.
-    let bytes_max = backend.limits().value_bytes_max.saturating_mul(2);
-    let bytes_max = bytes_max.max(BODY_BYTES_MIN);
-    let mut charge = backend.charge(Purpose::Request);
-    let body = body::read(body, &uri, "a batch", bytes_max, &mut charge).await?;
-    let bytes = body.len();
-    if let Some(charge) = &mut charge {
-        let objects = body.iter().filter(|byte| **byte == b'{');
-        let decoded = objects.take(OPERATIONS_MAX).count() * Charge::OPERATION_BYTES;
-        charge
-            .reserve(bytes.max(decoded))
-            .await
-            .map_err(Failure::from)?;
-    }
 
+    let mut charge = backend.charge(Purpose::Request);
+    let body = read_json(&backend, &uri, body, "a batch", &mut charge).await?;
+    let bytes = body.len();
     let parse = move || operation::parse_all(&body, &keyspace, &options);
     let operations = body::decode(bytes, parse).await??;
     let run = Run {
@@ -86,8 +75,31 @@ pub(crate) async fn batch(
     .await
 }
 
+/// As [`body::read`], for JSON with many operations. The charge covers their decoded form too.
+pub(crate) async fn read_json(
+    backend: &Backend,
+    uri: &Uri,
+    body: Body,
+    what: &str,
+    charge: &mut Option<Charge>,
+) -> Result<Bytes, Problem> {
+    // Room for the largest value in base64.
+    let bytes_max = backend.limits().value_bytes_max.saturating_mul(2);
+    let body = body::read(body, uri, what, bytes_max.max(BODY_BYTES_MIN), charge).await?;
+
+    if let Some(charge) = charge {
+        let objects = body.iter().filter(|byte| **byte == b'{');
+        let decoded = objects.take(OPERATIONS_MAX).count() * Charge::OPERATION_BYTES;
+        charge
+            .reserve(body.len().max(decoded))
+            .await
+            .map_err(Failure::from)?;
+    }
+    Ok(body)
+}
+
 /// A browser sends a form to any host, with the certificate of its user. For JSON it asks first.
-fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     let media_type = headers.get(CONTENT_TYPE);
     let is_json = media_type.is_some_and(|media| media.as_bytes().starts_with(b"application/json"));
     if headers.contains_key(ORIGIN) && !is_json {

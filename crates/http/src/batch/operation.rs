@@ -1,20 +1,17 @@
 //! The body of a batch: its operations.
 
-use std::fmt;
 use std::time::Duration;
 
 use axum::Json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use dynamokv_api::{
-    self as api, Action, Delete, Failure, Get, Increment, Mutation, Put, Reason, Request,
-};
-use serde::de::{IgnoredAny, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use dynamokv_api::{self as api, Action, Delete, Failure, Get, Increment, Mutation, Put, Request};
+use serde::Deserialize;
 
 use super::{BatchOptions, OPERATIONS_MAX};
 use crate::condition::Conditions;
+use crate::listed::Listed;
 use crate::path::KeyPath;
 use crate::{context, repeat};
 
@@ -62,13 +59,8 @@ pub(super) fn parse_all(
 ) -> Result<Vec<Operation>, Failure> {
     let parsed = Json::<Batch>::from_bytes(body);
     let Json(batch) = parsed.map_err(|rejection| Failure::malformed(rejection.body_text()))?;
-    let Listed { first, count } = batch.operations;
-    if count > OPERATIONS_MAX {
-        let message = format!("operations: {count} in one batch; the limit is {OPERATIONS_MAX}");
-        let limit = OPERATIONS_MAX as u64;
-        return Err(Failure::beyond(Reason::Count, limit, message));
-    }
-    let operations = first.into_iter().enumerate().map(|(index, fields)| {
+    let listed = batch.operations.within_limit("operations", "batch")?;
+    let operations = listed.into_iter().enumerate().map(|(index, fields)| {
         let operation = fields.into_operation(keyspace, options);
         operation.map_err(|failure| Failure::malformed(format!("operations[{index}].{failure}")))
     });
@@ -80,42 +72,8 @@ pub(super) fn parse_all(
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, expecting = "an object with `operations`")]
 pub(crate) struct Batch {
-    #[serde(deserialize_with = "listed")]
     #[cfg_attr(test, schemars(with = "Vec<Fields>", length(max = OPERATIONS_MAX)))]
-    operations: Listed,
-}
-
-/// Operations beyond the limit are only counted: each takes far more memory than JSON.
-#[derive(Default)]
-struct Listed {
-    first: Vec<Fields>,
-    count: usize,
-}
-
-fn listed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Listed, D::Error> {
-    deserializer.deserialize_seq(Listed::default())
-}
-
-impl<'de> Visitor<'de> for Listed {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of operations")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
-        while self.count < OPERATIONS_MAX {
-            let Some(fields) = list.next_element()? else {
-                return Ok(self);
-            };
-            self.first.push(fields);
-            self.count += 1;
-        }
-        while list.next_element::<IgnoredAny>()?.is_some() {
-            self.count += 1;
-        }
-        Ok(self)
-    }
+    operations: Listed<Fields, OPERATIONS_MAX>,
 }
 
 /// What an operation does.
@@ -305,7 +263,7 @@ impl Fields {
 }
 
 /// Returns bytes that are given as text, or in base64 by the field `name`.
-fn bytes(
+pub(crate) fn bytes(
     text: Option<String>,
     (name, base64): (&str, Option<String>),
 ) -> Result<Option<Bytes>, Failure> {

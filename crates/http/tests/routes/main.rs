@@ -8,6 +8,7 @@ mod batches;
 mod browsers;
 mod conditions;
 mod connections;
+mod crdts;
 mod description;
 mod limits;
 mod linearizable;

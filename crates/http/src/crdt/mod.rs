@@ -1,0 +1,170 @@
+//! Counters, sets and maps. A request is spelled as a [`url`], or as [`json`] if it is too long for
+//! one. Both become a [`Call`], and have the same [`result`].
+
+pub(crate) mod json;
+pub(crate) mod result;
+pub(crate) mod url;
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::{HeaderMap, Uri};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use dynamokv_api::Failure;
+use dynamokv_api::crdt::{Action, Crdt, Elements, Entry, Kind};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use self::result::CrdtResult;
+use crate::backend::Backend;
+use crate::key::Mode;
+use crate::notes::Notes;
+use crate::path::KeyPath;
+use crate::problem::Problem;
+use crate::{CONTEXT_HEADER, body, cursor, repeat};
+
+/// What a request for a counter, set or map does.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "CrdtOp"))]
+#[serde(rename_all = "lowercase")]
+enum Op {
+    Types,
+    Get,
+    List,
+    Size,
+    Add,
+    Put,
+    Remove,
+    Delete,
+}
+
+/// The query parameters of both spellings. Each route refuses those that it does not take.
+#[derive(Deserialize)]
+struct Options {
+    r: Option<u32>,
+    w: Option<u32>,
+    #[serde(default)]
+    mode: Mode,
+    timeout_ms: Option<u32>,
+    #[serde(default, deserialize_with = "crate::flag::parse")]
+    repeated: bool,
+}
+
+/// A request whose fields are decoded, but not yet checked against its `op`.
+struct Call {
+    path: KeyPath,
+    kind: Option<Kind>,
+    op: Op,
+    entries: Vec<Entry>,
+    amount: Option<i64>,
+    from: Option<Bytes>,
+    cursor: Option<String>,
+    limit: Option<u32>,
+    ttl_ms: Option<u64>,
+}
+
+impl Call {
+    async fn run(
+        mut self,
+        backend: &Backend,
+        uri: &Uri,
+        headers: &HeaderMap,
+        options: Options,
+        received: Instant,
+    ) -> Result<Response, Problem> {
+        self.check_unused(headers)?;
+        let mut crdt = Crdt::new(self.kind, self.take_action()?);
+        crdt.attempt.idempotency_key = repeat::idempotency_key(headers)?;
+        crdt.attempt.repeated = options.repeated;
+        crdt.check()?;
+        if options.repeated && crdt.attempt.idempotency_key.is_empty() {
+            let detail = "idempotency-key: missing; send that of the write to repeat";
+            return Err(Problem::bad_request(detail));
+        }
+
+        let quorum = match self.op {
+            Op::Types | Op::Get | Op::List | Op::Size => options.r,
+            Op::Add | Op::Put | Op::Remove | Op::Delete => options.w,
+        };
+        let mut request = self.path.request(crdt, quorum, options.timeout_ms);
+        request.mode = options.mode.into();
+        request.charge(received.elapsed())?;
+        let found: Elements = backend.send(request).await?;
+
+        let notes = Notes {
+            degraded: found.degraded,
+            ..Notes::default()
+        };
+        body::encode(backend, uri, result::bytes_of(&found), move || {
+            notes.add_to(Json(CrdtResult::new(self.kind, self.op, found)).into_response())
+        })
+        .await
+    }
+
+    /// Refuses a field that the request would ignore.
+    fn check_unused(&self, headers: &HeaderMap) -> Result<(), Failure> {
+        let is_range = matches!(self.op, Op::List | Op::Size | Op::Delete);
+        let takes_names = !is_range && self.op != Op::Types;
+        let fields = [
+            ("members or fields", !self.entries.is_empty(), takes_names),
+            ("type", self.kind.is_some(), self.op != Op::Types),
+            ("amount", self.amount.is_some(), self.op == Op::Add),
+            ("from", self.from.is_some(), is_range),
+            ("cursor", self.cursor.is_some(), is_range),
+            ("limit", self.limit.is_some(), self.op == Op::List),
+            ("ttl_ms", self.ttl_ms.is_some(), self.op == Op::Put),
+            (CONTEXT_HEADER, headers.contains_key(CONTEXT_HEADER), false),
+        ];
+
+        match fields.iter().find(|(_, given, used)| *given && !used) {
+            Some((name, ..)) => Err(Failure::malformed(format!(
+                "{name}: this request takes none; see /openapi.json"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn take_action(&mut self) -> Result<Action, Problem> {
+        let next = cursor::next_name(self.cursor.as_deref().unwrap_or_default())?;
+        let from = self.from.take().unwrap_or_default().max(next);
+
+        let mut names = Vec::from_iter(self.entries.iter().map(|entry| entry.name.clone()));
+        if self.kind == Some(Kind::Counter) && names.is_empty() {
+            names.push(Bytes::new());
+        }
+
+        Ok(match self.op {
+            Op::Types => Action::Kinds,
+            Op::Get => Action::Get(names),
+            Op::List => Action::List {
+                from,
+                limit: self.limit,
+            },
+            Op::Size => Action::Size { from },
+            Op::Add => Action::Add {
+                name: only_field(&names)?,
+                amount: self.amount.ok_or_else(|| Failure::malformed(NO_AMOUNT))?,
+            },
+            Op::Put => Action::Put {
+                entries: std::mem::take(&mut self.entries),
+                ttl: self.ttl_ms.map(Duration::from_millis),
+            },
+            Op::Remove => Action::Remove(names),
+            Op::Delete => Action::Delete { from },
+        })
+    }
+}
+
+fn only_field(names: &[Bytes]) -> Result<Bytes, Failure> {
+    match names {
+        [name] => Ok(name.clone()),
+        _ => Err(Failure::malformed(format!(
+            "field: {} are named, but this request needs exactly one",
+            names.len()
+        ))),
+    }
+}
+
+const NO_AMOUNT: &str = "amount: missing; write `?add=1`, or `\"amount\": \"1\"` in JSON";
