@@ -14,12 +14,14 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from itertools import count, product
 from pathlib import Path
+from typing import TypeVar
 
 import dynamokv as kv
 from network import Site, isolate, partitioned, site
 from processes import PATIENCE_S, await_that
 
 Side = frozenset[int]
+Handle = TypeVar("Handle", kv.Counter, kv.Set, kv.Map)
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/failures.md"
 ZONES = ["a", "a", "b", "b", "c"]
@@ -49,6 +51,8 @@ class Call:
     has_value: bool = True
     sort: str | None = None
     reads: list[str] | None = None
+    # Stores a counter, set or map before the fault, in place of a value.
+    prepare: Callable[[kv.Client, str], object] | None = None
 
 
 def get(client: kv.Client, key: str) -> kv.Entry:
@@ -79,6 +83,47 @@ def get_after_put(client: kv.Client, key: str) -> None:
     await_that(f"{key} has its new value", lambda: NEW in texts(client.get(key)))
 
 
+def add_to_counter(client: kv.Client, key: str) -> None:
+    client.counter(key).add(int(OLD))
+
+
+def add_member(client: kv.Client, key: str) -> None:
+    client.set(key).add(OLD)
+
+
+def add_to_field(client: kv.Client, key: str) -> None:
+    client.map(key).add(OLD, 1)
+
+
+def of_counter(make: Callable[[kv.Counter], object], reads: object = None) -> Call:
+    return of_handle(kv.Client.counter, add_to_counter, make, reads)
+
+
+def of_set(make: Callable[[kv.Set], object], reads: object = None) -> Call:
+    return of_handle(kv.Client.set, add_member, make, reads)
+
+
+def of_map(make: Callable[[kv.Map], object], reads: object = None) -> Call:
+    return of_handle(kv.Client.map, add_to_field, make, reads)
+
+
+def of_handle(
+    handle_of: Callable[[kv.Client, str], Handle],
+    prepare: Callable[[kv.Client, str], object],
+    make: Callable[[Handle], object],
+    reads: object,
+) -> Call:
+    """Returns a call whose result is an entry, so that it is checked as a `get` is."""
+
+    def as_entry(client: kv.Client, key: str) -> kv.Entry:
+        handle = handle_of(client, key)
+        value = kv.Value(repr(make(handle)).encode())
+        return kv.Entry([value], "", 0, degraded=handle.degraded)
+
+    expected = None if reads is None else [repr(reads)]
+    return Call(as_entry, reads=expected, prepare=prepare)
+
+
 def texts(entry: kv.Entry) -> list[str]:
     return [value.text for value in entry.values]
 
@@ -96,6 +141,17 @@ CALLS = {
     "delete_range": Call(lambda client, key: client.delete_range(key), sort="item"),
     "touch": Call(lambda client, key: client.touch(key, 3600)),
     "put with keep_ttl": Call(lambda client, key: client.put(key, NEW, keep_ttl=True)),
+    "counter add": of_counter(lambda counter: counter.add(1)),
+    "counter get": of_counter(lambda counter: counter.get(), int(OLD)),
+    "counter delete": of_counter(lambda counter: counter.delete()),
+    "set add": of_set(lambda members: members.add(NEW)),
+    "set contains": of_set(lambda members: members.contains(OLD), True),
+    "set size": of_set(lambda members: members.size(), 1),
+    "set remove": of_set(lambda members: members.remove(OLD)),
+    "map add": of_map(lambda cart: cart.add(OLD, 1)),
+    "map set": of_map(lambda cart: cart.set(NEW, NEW)),
+    "map fields": of_map(lambda cart: list(cart.fields()), [kv.Field(OLD, number=1)]),
+    "map delete": of_map(lambda cart: cart.delete()),
     "last-writer put": Call(put, "latest"),
     "last-writer delete": Call(delete, "latest"),
     "last-writer get": Call(get, "latest", reads=[OLD]),
@@ -183,7 +239,9 @@ def store(client: kv.Client, check: Check) -> None:
     client = client.with_options(keyspace=call.keyspace, timeout=PATIENCE_S)
     if call.keyspace != "exact":
         client = client.with_options(w=3, strict=True)
-    if call.has_value:
+    if call.prepare:
+        call.prepare(client, check.key)
+    elif call.has_value:
         client.put(check.key, OLD, sort=call.sort)
 
 

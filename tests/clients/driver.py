@@ -89,6 +89,32 @@ async def call(method: Any, *args: Any, **kwargs: Any) -> Any:
     return await result
 
 
+def element(found: str | kv.Field) -> Step:
+    if isinstance(found, str):
+        return {"name": listed(found)}
+
+    value = None if found.data is None else {"hex": found.data.hex()}
+    return {"name": listed(found.name), "value": value, "number": found.number}
+
+
+async def perform_crdt(handle: Any, step: Step, named: Step) -> Any:
+    names = [step["name"]] if "name" in step else step.get("names", [])
+    if "amount" in step:
+        named["amount"] = int(step["amount"])
+
+    result = await call(getattr(handle, step["call"]), *map(given, names), **named)
+    match result:
+        case bool():
+            return {"present": result}
+        case kv.Field():
+            return element(result)
+        case kv.Page(found=found, next=rest):
+            return {"elements": [*map(element, found)], "next": rest and listed(rest)}
+        case list():
+            return {"elements": [*map(element, result)]}
+    return result
+
+
 async def perform(client: Any, step: Step) -> Any:
     named = arguments(step)
     match do := step["do"]:
@@ -110,6 +136,11 @@ async def perform(client: Any, step: Step) -> Any:
         case "range":
             items = await call(client.range, **named)
             return {"items": [shown(i) | {"sort": listed(i.sort)} for i in items]}
+        case "counter" | "set" | "map":
+            handle = getattr(client, do)(named.pop("key"))
+            return await perform_crdt(handle, step, named)
+        case "types":
+            return {"types": await call(client.types, **named)}
         case "repeat":
             return await call(client.repeat, unknown[-1])
         case "settle":

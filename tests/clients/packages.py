@@ -22,7 +22,7 @@ sys.path.append(str(HERE.parent))
 from processes import Cluster, await_that, cluster, free_address
 
 CLIENTS = HERE.parent.parent / "clients"
-# Runs of each cart between two steps of an upgrade.
+# Runs of each example between two steps of an upgrade.
 RUNS_BETWEEN = 10
 
 
@@ -47,10 +47,15 @@ class Installed:
         page = (CLIENTS / self.name / "README.md").read_text()
         return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
 
+    def for_older_nodes(self) -> list[str]:
+        """Returns the lines that connect, and the example of siblings: older nodes have no maps."""
+        cart, siblings, *_ = self.blocks(self.language)
+        return [*(line for line in cart.splitlines() if "Client" in line), siblings]
+
     def program(self, blocks: list[str], http: list[str]) -> Callable[[], None]:
         text = "\n".join(blocks).replace("localhost:8080", '", "'.join(http))
-        # The carts of the two pages are in use at the same time.
-        command = self.compile(text.replace('"carts"', f'"carts-{self.name}"'))
+        # The two pages are in use at the same time.
+        command = self.compile(text.replace('"shop"', f'"shop-{self.name}"'))
         expected = re.findall(r"(?:print|console\.log)\(.* (?:#|//) (.*)", text)
         assert expected
 
@@ -94,22 +99,22 @@ def install_typescript(to: Path, folder: Path) -> Installed:
     return Installed("typescript", "ts", folder, compile)
 
 
-def upgrade(nodes: Cluster, program: str, carts: list[Callable[[], None]]) -> None:
-    """Restarts one node after the other as `program`, while the carts run without a pause."""
-    runs, ended = [0] * len(carts), threading.Event()
+def upgrade(nodes: Cluster, program: str, examples: list[Callable[[], None]]) -> None:
+    """Restarts one node after the other as `program`, while the examples run without a pause."""
+    runs, ended = [0] * len(examples), threading.Event()
 
     def loop(index: int) -> None:
         while not ended.is_set():
-            carts[index]()
+            examples[index]()
             runs[index] += 1
 
     with ThreadPoolExecutor() as threads:
-        loops = [threads.submit(loop, index) for index in range(len(carts))]
+        loops = [threads.submit(loop, index) for index in range(len(examples))]
 
         def let_run() -> None:
             before = list(runs)
             await_that(
-                "the carts go on",
+                "the examples go on",
                 lambda: (
                     any(each.done() for each in loops)
                     or all(
@@ -130,18 +135,18 @@ def upgrade(nodes: Cluster, program: str, carts: list[Callable[[], None]]) -> No
                 let_run()
             for feature in ("named-messages", "catalog"):
                 nodes.run(f"settings {feature}=on")
-            await_that("receipts are on", lambda: has_receipts(nodes))
+            await_that("receipts are on", lambda: is_on(nodes, "receipts"))
             let_run()
         finally:
             ended.set()
         for each in loops:
             each.result()
-    print(f"upgraded during {' and '.join(map(str, runs))} runs of the carts")
+    print(f"upgraded during {' and '.join(map(str, runs))} runs of the examples")
 
 
-def has_receipts(nodes: Cluster) -> bool:
+def is_on(nodes: Cluster, switch: str) -> bool:
     views = [nodes.run(f"settings --node {node}").decode() for node in nodes.addresses]
-    return all(re.search(r"^receipts +on", view, re.MULTILINE) for view in views)
+    return all(re.search(rf"^{switch} +on", view, re.MULTILINE) for view in views)
 
 
 def main() -> None:
@@ -161,8 +166,9 @@ def main() -> None:
         clients = [install_python(to, work / "py"), install_typescript(to, work / "ts")]
         with cluster(first, work / "nodes", 3, http=http) as nodes:
             if options.upgrade_from:
-                carts = [c.program(c.blocks(c.language)[:1], http) for c in clients]
-                upgrade(nodes, program, carts)
+                examples = [c.program(c.for_older_nodes(), http) for c in clients]
+                upgrade(nodes, program, examples)
+            await_that("maps are on", lambda: is_on(nodes, "crdts"))
             for line in {block for c in clients for block in c.blocks("sh")}:
                 nodes.run(line.removeprefix("dynamokv"))
             for client in clients:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 import sys
 import threading
 import time
@@ -17,7 +18,7 @@ from unittest.mock import patch
 import dynamokv as kv
 
 sys.path.append(str(Path(__file__).resolve().parent.parent))
-from processes import PATIENCE_S, await_that
+from processes import PATIENCE_S, await_that, free_address
 
 Request = BaseHTTPRequestHandler
 
@@ -217,6 +218,58 @@ class Failures(unittest.TestCase):
         # It has failed again, but no other is left.
         answers.update(sick=Answer(404), other=UNREADABLE, probe=Answer(503))
         finish(client.get("k"))
+
+    def test_an_addition_goes_on_only_after_a_certain_failure(self) -> None:
+        answers = [Answer(200, body={"number": "7"}), UNREADABLE]
+        client = kv.Client([free_address(), self.serve(lambda _: answers.pop())])
+        self.assertEqual(client.counter("k").add(1), 7)
+
+        for unclear in (problem(504, "unacknowledged"), Answer(502), Answer(408)):
+            answers[:] = [UNREADABLE, unclear, UNREADABLE]
+            with self.assertRaises(kv.UnknownOutcomeError) as raised:
+                client.map("k").add("f", 1)
+            self.assertRaises(ValueError, client.repeat, raised.exception)
+            self.assertEqual(len(answers), 1)
+
+    def test_an_addition_takes_no_connection_that_has_ended(self) -> None:
+        def script(request: Request) -> Answer:
+            request.protocol_version = "HTTP/1.1"
+            request.close_connection = False
+            return Answer(200, {"content-length": "15"}, {"number": "1"})
+
+        def end_connection() -> None:
+            self.seen[-1].connection.shutdown(socket.SHUT_RDWR)
+
+        async def without_a_turn_of_the_loop() -> None:
+            async with kv.AsyncClient(self.serve(script)) as client:
+                await client.counter("k").add(1)
+                end_connection()
+                await client.counter("k").add(1)
+
+        asyncio.run(without_a_turn_of_the_loop())
+        with kv.Client(self.serve(script)) as client:
+            client.counter("k").add(1)
+            end_connection()
+            client.counter("k").add(1)
+
+    def test_an_older_node_has_no_empty_counter_or_set(self) -> None:
+        older = Answer(404, body={"detail": "unknown path", "outcome": "not_applied"})
+        client = kv.Client(self.serve(lambda _: older))
+        for read in (client.counter("k").get, client.set("k").page):
+            self.assertRaisesRegex(kv.RefusedError, "upgrade", read)
+
+    def test_a_handle_follows_cursors_and_tells_of_a_degraded_answer(self) -> None:
+        first = Answer(200, DEGRADED, {"count": 2, "cursor": "c"})
+        answers = [Answer(200, body={"count": 1}), first]
+        members = kv.Client(self.serve(lambda _: answers.pop())).set("k")
+        self.assertFalse(members.degraded)
+        self.assertEqual(members.size(), 3)
+        self.assertTrue(members.degraded)
+
+    def test_a_refusal_after_the_first_members_is_no_certain_failure(self) -> None:
+        answers = [problem(409, "keys_quota"), Answer(200, body={"count": 0})]
+        members = kv.Client(self.serve(lambda _: answers.pop())).set("k")
+        self.assertRaises(kv.UnknownOutcomeError, members.add, *map(str, range(1001)))
 
 
 if __name__ == "__main__":

@@ -6,8 +6,8 @@ import { UnknownOutcomeError } from "./errors.js";
 import type { Operation } from "./ops.js";
 
 // Below the limits of a node, and short enough to end within one attempt.
-const OPERATIONS_MAX = 256;
-const BYTES_MAX = 2 << 20;
+export const OPERATIONS_MAX = 256;
+export const BYTES_MAX = 2 << 20;
 
 /** Returns the result or the error of each operation. */
 export async function batch(cluster: Cluster, all: Iterable<Operation<unknown>>) {

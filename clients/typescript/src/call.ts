@@ -30,8 +30,9 @@ export class Call<T> {
     readonly operation: Operation<T>,
   ) {
     this.fields = { ...operation.fields };
-    this.#isWrite = ROUTES[this.fields.op][0] !== "GET";
-    if (this.#isWrite && this.fields.op !== "deleteRange" && !this.fields.idempotency_key) {
+    const { op, idempotency_key } = this.fields;
+    this.#isWrite = ROUTES[op][0] !== "GET" && op !== "crdtRead";
+    if (this.#isWrite && this.isRepeatable && op !== "deleteRange" && !idempotency_key) {
       this.#slot = freeSlots.pop() ?? [crypto.getRandomValues(new BigUint64Array(2)).join(""), 1];
       this.fields.idempotency_key = `@slot/${this.#slot.join("/")}`;
     }
@@ -71,7 +72,14 @@ export class Call<T> {
     return this.reply.last_writer ? this.#openUntil : 0;
   }
 
+  /** A node cannot recognise the repeat of an addition, and would count it again. */
+  get isRepeatable(): boolean {
+    return this.fields.op !== "crdtAdd";
+  }
+
   get maySucceedLater(): boolean {
+    if (this.openAttempts && !this.isRepeatable) return false;
+
     const { status, problem } = this.reply;
     const isTransient = [0, 408, 429].includes(status) || (status >= 500 && status !== 501);
     return isTransient && problem?.reason !== "forgotten";

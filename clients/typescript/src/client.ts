@@ -1,6 +1,7 @@
 import { batch } from "./batch.js";
 import { type Call, unresolved } from "./call.js";
 import { type ClientOptions, Cluster, type Options } from "./cluster.js";
+import { CrdtCounter, CrdtMap, CrdtSet, type CrdtType, Requests } from "./crdt.js";
 import { BatchError, type UnknownOutcomeError } from "./errors.js";
 import { type Fields, entry } from "./http.js";
 import { Lease, type Lock, type LockOptions } from "./lock.js";
@@ -86,6 +87,27 @@ export class Client {
   ): Promise<Entry> {
     checkOptions(options, "sort ttlMs allowUnread");
     return update(this.#cluster, key, merge, options);
+  }
+
+  /** Returns the counter of a key, which merges concurrent writes itself. */
+  counter(key: Key): CrdtCounter {
+    return new CrdtCounter(new Requests(this.#cluster, key, "counter"));
+  }
+
+  /** Returns the set of a key, which merges concurrent writes itself. */
+  set(key: Key): CrdtSet {
+    return new CrdtSet(new Requests(this.#cluster, key, "set"));
+  }
+
+  /** Returns the map of a key, which merges concurrent writes itself. */
+  map(key: Key): CrdtMap {
+    return new CrdtMap(new Requests(this.#cluster, key, "map"));
+  }
+
+  /** Returns which of these three a key is: several after concurrent writes. */
+  async types(key: Key): Promise<CrdtType[]> {
+    const { types } = await new Requests(this.#cluster, key).send("types");
+    return types as CrdtType[];
   }
 
   /** Runs any number of `ops` in few requests, those of one key in order. It is no transaction. */
@@ -190,6 +212,9 @@ function between(op: Fields["op"], key: Key, { from, to }: Bounds): Fields {
 
 function callOf(error: Error): Call<unknown> {
   const call = unresolved.get(error);
-  if (call && call.fields.op !== "deleteRange") return call;
-  throw new TypeError("error: not the unknown outcome of a write to one key; make the call again");
+  if (call && !call.isRepeatable) {
+    throw new TypeError("error: an addition cannot be repeated or settled; `increment` can");
+  }
+  if (call && !["deleteRange", "crdtWrite"].includes(call.fields.op)) return call;
+  throw new TypeError("error: not the unknown outcome of one value's write; make the call again");
 }

@@ -6,7 +6,7 @@ import { type Fields, type Reply, clockMs, encode, failed, isTooLate } from "./h
 import type { Network } from "./network.js";
 import { type Operation, get } from "./ops.js";
 import type { Resolver } from "./values.js";
-import { TIMER_MS_MAX, pauseMs, sleep } from "./waits.js";
+import { TIMER_MS_MAX, pauseMs, pollSockets, sleep } from "./waits.js";
 
 /** The options of a client's calls. */
 export interface Options {
@@ -117,10 +117,17 @@ export class Cluster {
       let ms = Math.max(Math.min(this.timeoutMs / 3, deadline - performance.now()), leastMs);
       const isSmall = calls.length === 1 && (calls[0]!.fields.value?.length ?? 0) < SMALL_BYTES;
       if (!attempt && order.length > 1 && isSmall) ms = Math.min(ms, Math.max(leastMs, 1000));
-      if (await this.#attempt(calls, address, ms, false)) mistrusted.add(address);
-      if (calls.length === 1 && (await this.#adaptToOlderNode(calls[0]!))) {
-        await this.#attempt(calls, address, ms, true);
+
+      if (calls[0]!.isRepeatable) {
+        if (await this.#attempt(calls, address, ms, false)) mistrusted.add(address);
+        if (calls.length === 1 && (await this.#adaptToOlderNode(calls[0]!))) {
+          await this.#attempt(calls, address, ms, true);
+        }
+      } else {
+        const leftMs = Math.max(deadline - performance.now(), ms);
+        if (await this.#attemptOnce(calls[0]!, address, leftMs)) mistrusted.add(address);
       }
+
       calls = calls.filter((call) => call.maySucceedLater);
       if (order.every((each) => mistrusted.has(each))) {
         for (const call of calls) call.reply = { ...call.reply, status: 401 };
@@ -159,6 +166,22 @@ export class Cluster {
       if (!calls.length || ms <= 0 || sends === SENDS_MAX) return answer.isMistrusted;
       deadlineMs = laterMs(toldMs, ms);
     }
+  }
+
+  /** As `#attempt`, for an addition, which waits for its answer as long as the call may take. */
+  async #attemptOnce(call: Call<unknown>, address: string, ms: number) {
+    const { signal } = this.options;
+    await pollSockets();
+    signal?.throwIfAborted();
+
+    // A node that fails for certain leaves time for another one.
+    const request = this.#request([call], ms / 2, 0, false);
+    const answer = await this.network.exchange(address, call.fields.op, request, ms, signal);
+
+    const replies = [answer.replies].flat();
+    this.network.health.noteRequest(address, replies);
+    call.answered(replies[0]!, performance.now());
+    return answer.isMistrusted;
   }
 
   /** Older nodes refuse a range with a mode, so a strict client checks the answer instead. */

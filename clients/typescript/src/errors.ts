@@ -24,7 +24,10 @@ export class ConditionError extends RefusedError {
   version = 0n;
 }
 
-/** The write may be applied, now or later: pass this error to `repeat` or `settle`. */
+/**
+ * The write may be applied, now or later: pass this error to `repeat` or `settle`. For a counter,
+ * set or map, make the call again instead, unless it is an addition.
+ */
 export class UnknownOutcomeError extends DynamoKVError {
   override name = "UnknownOutcomeError";
 }

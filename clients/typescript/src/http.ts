@@ -13,6 +13,9 @@ export const ROUTES = {
   partitionKeys: ["GET", "items"],
   range: ["GET", "items/"],
   deleteRange: ["DELETE", "items/"],
+  crdtRead: ["POST", "crdts"],
+  crdtWrite: ["POST", "crdts"],
+  crdtAdd: ["POST", "crdts"],
 } as const;
 const HEADERS: Record<string, string> = {
   after: "dynamokv-after",
@@ -25,6 +28,7 @@ const HEADERS: Record<string, string> = {
 const PARAMETERS: Record<string, string> = { by: "increment", page: "after" };
 /** The release 40162e1 names no reasons. */
 const OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace";
+const NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways";
 const TARGET_BYTES_MAX = 65_534;
 
 type Field = string | number | bigint | boolean | Uint8Array;
@@ -57,6 +61,15 @@ interface Found {
   time_ms?: number;
 }
 
+export interface CrdtElement {
+  name?: string;
+  name_base64?: string;
+  text?: string;
+  base64?: string;
+  number?: string;
+  expires_ms?: number;
+}
+
 /** The answer to one operation, as in a batch. The status is 0 if no node has answered. */
 export interface Reply {
   status: number;
@@ -72,6 +85,11 @@ export interface Reply {
   next?: string;
   cursor?: string;
   deleted?: number;
+  number?: string;
+  elements?: CrdtElement[];
+  count?: number;
+  types?: string[];
+  next_base64?: string;
   degraded?: boolean;
   last_writer?: boolean;
   clock_ms?: number;
@@ -126,6 +144,7 @@ export function encode(keyspace: string, all: [Fields, ...Fields[]], options: Qu
     if (header) headers[header] = String(field);
     else query[PARAMETERS[name] ?? name] = field;
   }
+  if (route === "crdts") Object.assign(query, options, { age_ms: undefined });
   // In the query, neither `fetch` nor a proxy takes the key `..` for a step in the path.
   const target = `${base}/${route}?${asQuery(query)}`;
   if (all.length === 1 && (target.length <= TARGET_BYTES_MAX || route !== "keys/")) {
@@ -159,18 +178,24 @@ export function decode(op: Fields["op"], response: Response, bytes: Uint8Array):
   if (context !== undefined && status === 204) return reply;
   const text = new TextDecoder().decode(bytes);
   if (reply.etag && op === "increment" && status === 200) return { ...reply, value: text };
+  const isCrdt = ROUTES[op][1] === "crdts";
   try {
     const body = JSON.parse(text) as Partial<Problem & Reply & { results: Reply[] }>;
     if (body.detail?.includes(OLDER_KIND_REFUSAL)) body.reason ??= "keyspace_kind";
+    if (isCrdt && status === 404) Object.assign(body, { detail: NO_CRDTS, reason: "feature_off" });
     if (status >= 400 && body.outcome) return { ...reply, problem: body as Problem };
     if (status <= 300 && body.results) return body.results;
-    const known = body.values ?? body.keys ?? body.items ?? body.deleted ?? body.applied;
+    const known = isCrdt
+      ? (body.number ?? body.elements ?? body.count ?? body.types)
+      : (body.values ?? body.keys ?? body.items ?? body.deleted ?? body.applied);
     if (status <= 300 && known !== undefined) return { ...reply, ...body };
   } catch {
     // Reported below, as JSON of another server is.
   }
   const detail = `status ${status}, which is no answer of DynamoKV's HTTP interface`;
-  return failed(status, `${detail}: ${text.slice(0, 300).trim()}`, status >= 500);
+  // A proxy may have passed the request on before its own timeout.
+  const mayBeApplied = status >= 500 || (isCrdt && [200, 408].includes(status));
+  return failed(status, `${detail}: ${text.slice(0, 300).trim()}`, mayBeApplied);
 }
 
 function given(fields: Query): [string, Field][] {
@@ -188,9 +213,18 @@ function asQuery(fields: Query): string {
 function inBatch(fields: Fields): string {
   const member = ([name, field]: [string, Field]): string =>
     typeof field === "object"
-      ? `"${name === "value" ? "" : `${name}_`}base64":"${btoa(latin1(field))}"`
+      ? `"${name === "value" ? "" : `${name}_`}base64":"${toBase64(field)}"`
       : `"${name}":${typeof field === "bigint" ? field : JSON.stringify(field)}`;
   return `{${given(fields).map(member).join()}}`;
+}
+
+export function toBase64(bytes: Uint8Array): string {
+  return btoa(latin1(bytes));
+}
+
+export function fromBase64(text: string): Uint8Array {
+  const binary = atob(text);
+  return new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at));
 }
 
 function latin1(bytes: Uint8Array): string {
@@ -203,10 +237,7 @@ function latin1(bytes: Uint8Array): string {
 
 function value(found: Found): Value {
   let bytes = found.bytes ?? (found.text === undefined ? undefined : encoder.encode(found.text));
-  if (!bytes) {
-    const binary = atob(found.base64 ?? found.value ?? "");
-    bytes = new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at));
-  }
+  bytes ??= fromBase64(found.base64 ?? found.value ?? "");
   // A single read names this type for a value without one.
   const contentType = found.content_type ?? "application/octet-stream";
   return new Value(bytes, contentType, found.expires_ms, found.time_ms);

@@ -1,5 +1,8 @@
 export { Client, type Bounds } from "./client.js";
 export type { ClientOptions, Options } from "./cluster.js";
+export { Field } from "./crdt.js";
+export type { CrdtCounter, CrdtMap, CrdtSet, CrdtType } from "./crdt.js";
+export type { Names, Page, PageOptions, TtlOptions } from "./crdt.js";
 export * from "./errors.js";
 export type { Lock, LockOptions } from "./lock.js";
 export * as ops from "./ops.js";

@@ -2,7 +2,7 @@
 
 import { type Fields, type Reply, entry, written } from "./http.js";
 import type { Data, Entry, Key, Written } from "./values.js";
-import { asValue, checkOptions, keyBytes } from "./values.js";
+import { asValue, checkOptions, keyBytes, wireTtl } from "./values.js";
 
 /** The fields of a request, and what its reply becomes. */
 export interface Operation<T> {
@@ -80,16 +80,12 @@ export function increment(
 }
 
 function fields(op: Fields["op"], key: Key, { sort, ttlMs, ifVersion }: TouchOptions): Fields {
-  // To a node 0 means never, which a ttl that has run out must not become.
-  if (ttlMs !== undefined && !(ttlMs > 0)) {
-    throw new RangeError(`ttlMs: ${ttlMs}, but must be above 0; Infinity means never`);
-  }
   const version = ifVersion === undefined ? undefined : BigInt(ifVersion);
   return {
     op,
     key: keyBytes(key),
     sort: sort === undefined ? undefined : keyBytes(sort, "sort"),
-    ttl_ms: ttlMs === Infinity ? 0 : ttlMs && Math.ceil(ttlMs),
+    ttl_ms: wireTtl(ttlMs),
     if_match: version ? `"${version}"` : undefined,
     if_none_match: version === 0n ? "*" : undefined,
   };

@@ -108,6 +108,20 @@ export function listedKey(encoded: string): string {
   }
 }
 
+/** As `listedKey`, for bytes. */
+export function keyText(bytes: Uint8Array): string {
+  return listedKey(Array.from(bytes, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join(""));
+}
+
+/** Returns a ttl as nodes take it. */
+export function wireTtl(ttlMs?: number): number | undefined {
+  // To a node 0 means never, which a ttl that has run out must not become.
+  if (ttlMs !== undefined && !(ttlMs > 0)) {
+    throw new RangeError(`ttlMs: ${ttlMs}, but must be above 0; Infinity means never`);
+  }
+  return ttlMs === Infinity ? 0 : ttlMs && Math.ceil(ttlMs);
+}
+
 /** JavaScript would ignore a misspelt option, such as the bound of a delete. */
 export function checkOptions(options: unknown, names: string): void {
   const isObject = typeof options === "object" && options !== null;

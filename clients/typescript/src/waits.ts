@@ -41,3 +41,12 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 export function pauseMs(attempt: number): number {
   return (Math.min(10 * 2 ** attempt, 500) * (1 + Math.random())) / 2;
 }
+
+/**
+ * Lets the event loop see which idle connections have ended, so that `fetch` takes none of them.
+ * Node.js polls its sockets between two immediates, but not always before the first.
+ */
+export async function pollSockets(): Promise<void> {
+  const { setImmediate } = globalThis as { setImmediate?: (then: () => void) => void };
+  if (setImmediate) await new Promise<void>((done) => setImmediate(() => setImmediate(done)));
+}

@@ -30,6 +30,10 @@ interface Step {
   limit?: number;
   wait_ms?: number;
   operations: Step[];
+  call: string;
+  name: Bytes;
+  names: Bytes[];
+  amount: number | string;
 }
 
 const clients = new Map<string, kv.Client>();
@@ -79,6 +83,60 @@ function operation(step: Step): kv.ops.Operation<unknown> {
   return kv.ops[step.do as "get" | "delete"](given(step.key), options(step));
 }
 
+function element(found: string | kv.Field): object {
+  if (typeof found === "string") return { name: listed(found) };
+
+  const value = found.bytes && { hex: Buffer.from(found.bytes).toString("hex") };
+  return { name: listed(found.name), value, number: found.bigint };
+}
+
+async function performCrdt(client: kv.Client, key: kv.Key, step: Step): Promise<unknown> {
+  const collection = step.do === "set" ? client.set(key) : client.map(key);
+  const ttl = { ttlMs: step.ttl_ms };
+
+  switch (`${step.do} ${step.call}`) {
+    case "counter add":
+      if (typeof step.amount === "number") return client.counter(key).add(step.amount);
+      return client.counter(key).add(BigInt(step.amount));
+    case "counter get":
+      return client.counter(key).getBigInt();
+    case "counter delete":
+      return client.counter(key).delete();
+    case "set add":
+      return client.set(key).add(step.names.map(given), ttl);
+    case "set contains":
+      return { present: await client.set(key).contains(given(step.name)) };
+    case "map add":
+      return client.map(key).add(given(step.name), BigInt(step.amount));
+    case "map set":
+      return client.map(key).set(given(step.name), given(step.value), ttl);
+    case "map get": {
+      const field = await client.map(key).get(given(step.name));
+      return field && element(field);
+    }
+  }
+
+  switch (step.call) {
+    case "remove":
+      return collection.remove(...step.names.map(given));
+    case "size":
+    case "delete":
+      return collection[step.call]();
+    case "page": {
+      const { found, next } = await collection.page({ from: maybe(step.from), limit: step.limit });
+      return { elements: found.map(element), next: next && listed(next) };
+    }
+    case "members":
+    case "fields": {
+      const all = "members" in collection ? collection.members() : collection.fields();
+      const elements = [];
+      for await (const found of all) elements.push(element(found));
+      return { elements };
+    }
+  }
+  throw new Error(`no such call: ${step.call}`);
+}
+
 async function perform(client: kv.Client, step: Step): Promise<unknown> {
   const [key, bounds] = [given(step.key ?? ""), { from: maybe(step.from), to: maybe(step.to) }];
   switch (step.do) {
@@ -117,6 +175,12 @@ async function perform(client: kv.Client, step: Step): Promise<unknown> {
     }
     case "delete_range":
       return client.deleteRange(key, bounds);
+    case "counter":
+    case "set":
+    case "map":
+      return performCrdt(client, key, step);
+    case "types":
+      return { types: await client.types(key) };
     case "repeat":
       return client.repeat(unknown);
     case "settle":

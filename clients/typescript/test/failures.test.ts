@@ -1,6 +1,9 @@
 // Deadlines, degraded reads and probes, against scripted answers.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Client, UnknownOutcomeError, lastWriter, ops } from "dynamokv";
@@ -128,4 +131,62 @@ void test("a failing address gets no call until a probe passes", { timeout: 120_
   // It has failed again, but no other is left.
   sick = "//b:";
   await client.get("k");
+});
+
+void test("an addition goes on only after a certain failure", async () => {
+  let answers = [Response.json({ number: "7" }), problem(UNREADABLE)];
+  const { client } = scripted(() => answers.pop()!);
+  assert.equal(await client.counter("k").add(1), 7);
+
+  const unknown = problem({ detail: "", outcome: "unknown" }, 504);
+  for (const unclear of [unknown, answer(502), answer(408)]) {
+    answers = [problem(UNREADABLE), unclear, problem(UNREADABLE)];
+    const error = await client.map("k").add("f", 1).catch((thrown: unknown) => thrown);
+    assert.ok(error instanceof UnknownOutcomeError);
+    await assert.rejects(client.repeat(error), /an addition cannot/);
+    assert.equal(answers.length, 1);
+  }
+});
+
+void test("an addition takes no connection that has ended", async (context) => {
+  const server = createServer((_, response) => response.end('{"number": "1"}'));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close());
+
+  const counter = new Client(`127.0.0.1:${(server.address() as AddressInfo).port}`).counter("k");
+  for (let round = 0; round < 10; round++) {
+    await counter.add(1);
+    await counter.get();
+    server.closeAllConnections();
+  }
+});
+
+void test("an older node has no empty counter or set", async () => {
+  const { client } = scripted(() => problem({ detail: "", outcome: "not_applied" }, 404));
+  const refusal = { name: "RefusedError", reason: "feature_off" };
+  await assert.rejects(client.counter("k").get(), refusal);
+  await assert.rejects(client.set("k").contains("m"), refusal);
+});
+
+void test("a handle follows cursors, and tells of a degraded answer", async () => {
+  const answers = [{ count: 1 }, { count: 2, cursor: "c", degraded: true }];
+  const members = scripted(() => Response.json(answers.pop())).client.set("k");
+  assert.equal(await members.size(), 3);
+  assert.ok(members.degraded);
+});
+
+void test("a refusal after the first members is no certain failure", async () => {
+  const answers = [problem(UNREADABLE, 409), Response.json({ count: 0 })];
+  const members = scripted(() => answers.pop()!).client.set("k");
+  await assert.rejects(members.add(new Array<string>(1001).fill("m")), UnknownOutcomeError);
+});
+
+void test("no read rounds a number", async () => {
+  const number = "9007199254740993";
+  const { client } = scripted(() => Response.json({ number, elements: [{ name: "f", number }] }));
+  await assert.rejects(client.counter("k").get(), /getBigInt/);
+
+  const field = await client.map("k").get("f");
+  assert.throws(() => field?.number, RangeError);
+  assert.equal(field?.bigint, BigInt(number));
 });

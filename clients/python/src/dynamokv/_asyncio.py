@@ -1,6 +1,7 @@
 """The client for asyncio: carries out plans on streams."""
 
 import asyncio
+import selectors
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, nullcontext
@@ -9,9 +10,10 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 import h11
 
-from . import _plans, _update, ops
+from . import _crdt, _plans, _update, ops
 from ._cluster import Background, Cluster, Plan
 from ._connection import Address, Exchange
+from ._crdt import Field, Handle
 from ._errors import NotAppliedError
 from ._lock import Lock
 from ._plans import Pages, describe, single
@@ -40,7 +42,7 @@ def _method(
 
 
 class AsyncListing(AsyncIterator[T]):
-    """Keys or items, which are read page by page.
+    """Keys, items, members or fields, which are read page by page.
 
     `degraded` says that too few replicas have answered for a page so far, even for an empty one.
     """
@@ -73,6 +75,58 @@ def _iterator(
     return method
 
 
+def _handle_method(
+    plan: Callable[Concatenate[Handle[Cluster], P], Plan[T]],
+) -> Callable[Concatenate[Handle["AsyncClient"], P], Coroutine[Any, Any, T]]:
+    async def method(self: Handle["AsyncClient"], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await self._client._run_in_turn(plan(self, *args, **kwargs))
+
+    describe(method, plan)
+    return method
+
+
+class AsyncCounter(Handle["AsyncClient"]):
+    """The sum of the additions that no delete has seen."""
+
+    _type = "counter"
+    add = _handle_method(_crdt.add)
+    get = _handle_method(_crdt.get_number)
+    delete = _handle_method(_crdt.delete)
+
+
+class AsyncSet(Handle["AsyncClient"]):
+    """A set in which an add wins over a concurrent remove."""
+
+    _type = "set"
+    add = _handle_method(_crdt.add_members)
+    remove = _handle_method(_crdt.remove)
+    contains = _handle_method(_crdt.contains)
+    size = _handle_method(_crdt.size)
+    page = _handle_method(_crdt.page_of_members)
+    delete = _handle_method(_crdt.delete)
+
+    def members(self) -> AsyncListing[str]:
+        """Reads all members in their order, page by page."""
+        return AsyncListing(self._client, _crdt.pages(self, _crdt.page_of_members))
+
+
+class AsyncMap(Handle["AsyncClient"]):
+    """A map whose fields are bytes or counters."""
+
+    _type = "map"
+    set = _handle_method(_crdt.set_field)
+    add = _handle_method(_crdt.add_to_field)
+    remove = _handle_method(_crdt.remove)
+    get = _handle_method(_crdt.get_field)
+    size = _handle_method(_crdt.size)
+    page = _handle_method(_crdt.page_of_fields)
+    delete = _handle_method(_crdt.delete)
+
+    def fields(self) -> AsyncListing[Field]:
+        """Reads all fields in the order of their names, page by page."""
+        return AsyncListing(self._client, _crdt.pages(self, _crdt.page_of_fields))
+
+
 class _Pool:
     """What belongs to one event loop."""
 
@@ -99,6 +153,19 @@ class AsyncClient(Cluster):
     partition_keys = _iterator(_plans.partition_keys)
     range = _iterator(_plans.range_)
     delete_range = _method(_plans.delete_range)
+    types = _method(_crdt.types)
+
+    def counter(self, key: Key) -> AsyncCounter:
+        """Returns the counter of a key, which merges concurrent writes itself."""
+        return AsyncCounter(self, key)
+
+    def set(self, key: Key) -> AsyncSet:
+        """Returns the set of a key, which merges concurrent writes itself."""
+        return AsyncSet(self, key)
+
+    def map(self, key: Key) -> AsyncMap:
+        """Returns the map of a key, which merges concurrent writes itself."""
+        return AsyncMap(self, key)
 
     @asynccontextmanager
     async def lock(
@@ -192,9 +259,11 @@ class AsyncClient(Cluster):
     async def _exchange(self, exchange: Exchange) -> None:
         address = exchange.address
         idle = self._pool().idle[address]
-        while idle and (idle[-1][0].at_eof() or idle[-1][1].is_closing()):
+        while idle and _has_ended(idle[-1], asks_socket=not exchange.is_repeatable):
             _close(idle.pop())
-        reader, writer = idle.pop() if idle else await self._connect(address, exchange.timeout)
+        reader, writer = (
+            idle.pop() if idle else await self._connect(address, exchange.connect_timeout)
+        )
         later = asyncio.get_running_loop().call_later
         timer = later(exchange.timeout, reader.set_exception, TimeoutError())
         try:
@@ -219,6 +288,19 @@ class AsyncClient(Cluster):
             return opened.result()
         finally:
             opened.cancel()
+
+
+def _has_ended(streams: Streams, asks_socket: bool) -> bool:
+    """A busy event loop may not have seen the end of an idle connection, but its socket has."""
+    reader, writer = streams
+    if reader.at_eof() or writer.is_closing():
+        return True
+    if not asks_socket:
+        return False
+
+    with selectors.DefaultSelector() as selector:
+        selector.register(writer.get_extra_info("socket"), selectors.EVENT_READ)
+        return bool(selector.select(0))
 
 
 def _close(streams: Streams) -> None:

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
 import h11
 
-from . import _plans, _update, ops
+from . import _crdt, _plans, _update, ops
 from ._cluster import Background, Cluster, Plan
 from ._connection import Exchange
+from ._crdt import Field, Handle
 from ._lock import Lock
 from ._plans import Pages, describe, single
 from ._values import Data, Seconds
@@ -37,7 +38,7 @@ def _method(
 
 
 class Listing(Iterator[T]):
-    """Keys or items, which are read page by page.
+    """Keys, items, members or fields, which are read page by page.
 
     `degraded` says that too few replicas have answered for a page so far, even for an empty one.
     """
@@ -69,6 +70,58 @@ def _iterator(
     return method
 
 
+def _handle_method(
+    plan: Callable[Concatenate[Handle[Cluster], P], Plan[T]],
+) -> Callable[Concatenate[Handle["Client"], P], T]:
+    def method(self: Handle["Client"], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._client._run(plan(self, *args, **kwargs))
+
+    describe(method, plan)
+    return method
+
+
+class Counter(Handle["Client"]):
+    """The sum of the additions that no delete has seen."""
+
+    _type = "counter"
+    add = _handle_method(_crdt.add)
+    get = _handle_method(_crdt.get_number)
+    delete = _handle_method(_crdt.delete)
+
+
+class Set(Handle["Client"]):
+    """A set in which an add wins over a concurrent remove."""
+
+    _type = "set"
+    add = _handle_method(_crdt.add_members)
+    remove = _handle_method(_crdt.remove)
+    contains = _handle_method(_crdt.contains)
+    size = _handle_method(_crdt.size)
+    page = _handle_method(_crdt.page_of_members)
+    delete = _handle_method(_crdt.delete)
+
+    def members(self) -> Listing[str]:
+        """Reads all members in their order, page by page."""
+        return Listing(self._client, _crdt.pages(self, _crdt.page_of_members))
+
+
+class Map(Handle["Client"]):
+    """A map whose fields are bytes or counters."""
+
+    _type = "map"
+    set = _handle_method(_crdt.set_field)
+    add = _handle_method(_crdt.add_to_field)
+    remove = _handle_method(_crdt.remove)
+    get = _handle_method(_crdt.get_field)
+    size = _handle_method(_crdt.size)
+    page = _handle_method(_crdt.page_of_fields)
+    delete = _handle_method(_crdt.delete)
+
+    def fields(self) -> Listing[Field]:
+        """Reads all fields in the order of their names, page by page."""
+        return Listing(self._client, _crdt.pages(self, _crdt.page_of_fields))
+
+
 class Client(Cluster):
     """A client that threads can share, also across a fork."""
 
@@ -85,6 +138,19 @@ class Client(Cluster):
     partition_keys = _iterator(_plans.partition_keys)
     range = _iterator(_plans.range_)
     delete_range = _method(_plans.delete_range)
+    types = _method(_crdt.types)
+
+    def counter(self, key: Key) -> Counter:
+        """Returns the counter of a key, which merges concurrent writes itself."""
+        return Counter(self, key)
+
+    def set(self, key: Key) -> Set:
+        """Returns the set of a key, which merges concurrent writes itself."""
+        return Set(self, key)
+
+    def map(self, key: Key) -> Map:
+        """Returns the map of a key, which merges concurrent writes itself."""
+        return Map(self, key)
 
     @contextmanager
     def lock(
@@ -152,7 +218,9 @@ class Client(Cluster):
         address = exchange.address
         idle: list[socket.socket] = self._pools.setdefault((os.getpid(), address), [])
         if not (connection := _reusable(idle)):
-            connection = socket.create_connection((address.host, address.port), exchange.timeout)
+            connection = socket.create_connection(
+                (address.host, address.port), exchange.connect_timeout
+            )
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if address.is_secure:
                 connection = self._tls.wrap_socket(connection, server_hostname=address.host)

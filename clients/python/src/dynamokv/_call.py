@@ -25,7 +25,9 @@ if hasattr(os, "register_at_fork"):
 class Call:
     def __init__(self, keyspace: str, fields: Fields) -> None:
         self.keyspace, self.fields = keyspace, dict(fields)
-        self.is_write = ROUTES[fields["op"]][0] != "GET"
+        self.is_write = ROUTES[fields["op"]][0] != "GET" and fields["op"] != "crdt_read"
+        # A node cannot recognise the repeat of an addition, and would count it again.
+        self.is_repeatable = fields["op"] != "crdt_add"
         self.began = monotonic()
         self.reply = NOT_SENT
         # Counted before they are sent, since the caller can be cancelled while it waits.
@@ -33,7 +35,7 @@ class Call:
         # Until then, an attempt with an unknown outcome can still begin.
         self._open_until = 0.0
         self._slot: tuple[str, int] | None = None
-        if self.is_write and fields["op"] != "delete_range":
+        if self.is_write and self.is_repeatable and fields["op"] != "delete_range":
             try:
                 self._slot = _free_slots[os.getpid()].pop()
             except IndexError:
@@ -76,6 +78,9 @@ class Call:
 
     @property
     def may_succeed_later(self) -> bool:
+        if self.open_attempts and not self.is_repeatable:
+            return False
+
         status = self.reply.status
         is_transient = status in (0, 408, 429) or (status >= 500 and status != 501)
         return is_transient and self.reply.problem.get("reason") != "forgotten"

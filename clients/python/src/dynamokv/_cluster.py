@@ -162,9 +162,14 @@ class Cluster:
             is_small = len(calls) == 1 and len(calls[0].fields.get("value", b"")) < SMALL_BYTES
             if attempt == 0 and len(order) > 1 and is_small:
                 wait = min(wait, max(least, 1))
-            exchange = yield from self._attempt(calls, address, wait, to_older_node=False)
-            if (yield from self._adapt_to_older_node(calls)):
-                yield from self._attempt(calls, address, wait, to_older_node=True)
+
+            if calls[0].is_repeatable:
+                exchange = yield from self._attempt(calls, address, wait, to_older_node=False)
+                if (yield from self._adapt_to_older_node(calls)):
+                    yield from self._attempt(calls, address, wait, to_older_node=True)
+            else:
+                exchange = yield from self._attempt_once(calls[0], address, wait, deadline)
+
             calls = [call for call in calls if call.may_succeed_later]
             if exchange.is_mistrusted:
                 mistrusted.add(address)
@@ -201,6 +206,22 @@ class Cluster:
                 break
             deadline_ms = later_ms(clock_ms, wait)
 
+        return exchange
+
+    def _attempt_once(
+        self, call: Call, address: Address, wait: float, deadline: float
+    ) -> Plan[Exchange]:
+        """Asks one address for an addition. Only the connection is given up after `wait`."""
+        left = max(deadline - monotonic(), wait)
+        # A node that fails for certain leaves time for another one.
+        request = self._request([call], left / 2, deadline_ms=0, to_older_node=False)
+        exchange = Exchange(address, request, left)
+        exchange.connect_timeout = wait
+        exchange.is_repeatable = False
+
+        yield exchange
+        self._addresses.note_request(address, exchange.replies)
+        call.answered(exchange.replies[0], deadline)
         return exchange
 
     def _accepted(self, reply: Reply) -> Reply:

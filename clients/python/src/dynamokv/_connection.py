@@ -37,6 +37,8 @@ class Exchange:
 
     def __init__(self, address: Address, request: Request, timeout: float) -> None:
         self.address, self.timeout, self._op = address, timeout, request.op
+        self.connect_timeout = timeout
+        self.is_repeatable = True
         self.is_sent = self.is_mistrusted = False
         self.replies: list[Reply] = []
         self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
@@ -76,7 +78,8 @@ class Exchange:
         # With TLS 1.3, the refusal of the caller's certificate arrives after the request is sent.
         reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
         self.is_mistrusted = bool(re.search(MISTRUSTED, reason or ""))
-        cause = str(error) or f"no answer within {self.timeout:.2g} s"
+        waited = self.timeout if self.is_sent else self.connect_timeout
+        cause = str(error) or f"no answer within {waited:.2g} s"
         hint = "; check the scheme, `ca` and `cert`" if self.is_mistrusted else ""
         detail = f"{self.address.authority}: {cause}{hint}"
         self.replies = [Reply.failed(0, detail, self.is_sent and not self.is_mistrusted)]

@@ -28,7 +28,10 @@ class ConditionError(RefusedError):
 
 
 class UnknownOutcomeError(Error):
-    """The write may be applied, now or later: pass this error to `repeat` or `settle`."""
+    """The write may be applied, now or later: pass this error to `repeat` or `settle`.
+
+    For a counter, set or map, make the call again instead, unless it is an addition.
+    """
 
     _call: "Call | None" = None
 

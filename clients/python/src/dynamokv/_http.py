@@ -24,6 +24,9 @@ ROUTES = {
     "partition_keys": ("GET", "items"),
     "range": ("GET", "items/"),
     "delete_range": ("DELETE", "items/"),
+    "crdt_read": ("POST", "crdts"),
+    "crdt_write": ("POST", "crdts"),
+    "crdt_add": ("POST", "crdts"),
 }
 HEADERS = {
     "after": "dynamokv-after",
@@ -36,6 +39,8 @@ HEADERS = {
 PARAMETERS = {"by": "increment", "page": "after"}
 IN_BASE64 = {"key": "key_base64", "sort": "sort_base64", "value": "base64"}
 ANSWERS = {"values", "keys", "items", "deleted", "applied"}
+CRDT_ANSWERS = {"number", "elements", "count", "types"}
+NO_CRDTS = "this server has no counters, sets and maps: upgrade all nodes and gateways"
 # The release 40162e1 names no reasons.
 OLDER_KIND_REFUSAL = "conditions need a linearizable keyspace"
 TARGET_BYTES_MAX = 65_534
@@ -131,6 +136,9 @@ def encode(keyspace: str, operations: list[Fields], options: Fields) -> Request:
     headers = {header: first.pop(name) for name, header in HEADERS.items() if name in first}
     query = {PARAMETERS.get(name, name): value for name, value in first.items()}
     usable = {"timeout_ms", "r" if method == "GET" else "w", "mode" if route == "keys/" else ""}
+    if route == "crdts":
+        usable = set(options)
+        query.pop("age_ms", None)
     query |= {name: value for name, value in _given(options).items() if name in usable}
     if op == "settle":
         query["settle"] = True
@@ -150,6 +158,7 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
         "degraded": headers.get("dynamokv-degraded") == "true",
         "last_writer": headers.get("dynamokv-last-writer") == "true",
     }
+    is_crdt = op.startswith("crdt_")
     try:
         fields["clock_ms"] = int(headers.get("dynamokv-clock-ms", 0))
         if status == 404 and "dynamokv-context" in headers and op == "get":
@@ -160,6 +169,8 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
                 raise ValueError
             if OLDER_KIND_REFUSAL in problem["detail"]:
                 problem.setdefault("reason", "keyspace_kind")
+            if is_crdt and status == 404:
+                problem.update(detail=NO_CRDTS, reason="feature_off")
             fields["problem"] = problem
         elif op == "batch":
             return [Reply(result["status"], result) for result in json.loads(body)["results"]]
@@ -171,14 +182,16 @@ def decode(op: str, status: int, headers: dict[str, str], body: bytes) -> list[R
             fields["context"] = headers["dynamokv-context"]
         elif op == "increment":
             fields["value"] = int(body)
-        elif ANSWERS.isdisjoint(answer := json.loads(body)):
+        elif (CRDT_ANSWERS if is_crdt else ANSWERS).isdisjoint(answer := json.loads(body)):
             raise ValueError
         else:
             fields.update(answer)
     except (ValueError, KeyError, TypeError):
         text = body[:300].decode(errors="replace").strip()
         detail = f"status {status}, which is no answer of DynamoKV's HTTP interface: {text}"
-        return [Reply.failed(status, detail, status >= 500)]
+        # A proxy may have passed the request on before its own timeout.
+        may_be_applied = status >= 500 or (is_crdt and status in (200, 408))
+        return [Reply.failed(status, detail, may_be_applied)]
     return [Reply(status, fields)]
 
 

@@ -25,8 +25,11 @@ PAGE_MAX = 1000
 
 @dataclass
 class Page(Generic[T]):
+    """For a set or map, `next` is the `start` of the next page, or None at the end."""
+
     found: list[T]
     degraded: bool = False
+    next: str | None = None
 
 
 Pages = Iterator[Plan[Page[T]]]
@@ -34,7 +37,8 @@ Pages = Iterator[Plan[Page[T]]]
 
 def describe(method: Callable[..., Any], plan: Callable[..., Any]) -> None:
     """Gives a method of a client the name, help and parameters of its plan."""
-    parameters = [p for p in signature(plan).parameters.values() if p.name != "cluster"]
+    given = signature(plan).parameters.values()
+    parameters = [p for p in given if p.name not in ("cluster", "handle")]
     own = Parameter("self", Parameter.POSITIONAL_ONLY)
     vars(method)["__signature__"] = Signature([own, *parameters])
     method.__name__ = method.__qualname__ = plan.__name__.rstrip("_")
@@ -110,9 +114,11 @@ def settle(cluster: Cluster, error: UnknownOutcomeError) -> Plan[bool]:
 
 def _call_of(error: UnknownOutcomeError) -> Call:
     call = getattr(error, "_call", None)
-    if not isinstance(call, Call) or call.fields["op"] == "delete_range":
+    if isinstance(call, Call) and not call.is_repeatable:
+        raise ValueError("error: an addition cannot be repeated or settled; `increment` can")
+    if not isinstance(call, Call) or call.fields["op"] in ("delete_range", "crdt_write"):
         raise ValueError(
-            "error: not the unknown outcome of a write to one key; make the call again"
+            "error: not the unknown outcome of a write of one value; make the call again"
         )
     return call
 

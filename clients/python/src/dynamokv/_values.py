@@ -1,6 +1,7 @@
 """What reads and writes return."""
 
 import json
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
@@ -36,6 +37,15 @@ def seconds(name: str, time: Seconds, least: float) -> float:
     if not isinstance(number, int | float) or not number >= least:
         raise ValueError(f"{name}: {time!r}, but must be seconds or a timedelta, from {least} s on")
     return number
+
+
+def ttl_ms(ttl: Seconds | None) -> int | None:
+    if ttl is None:
+        return None
+
+    # To a node 0 means never, which a ttl that has run out must not become.
+    time = seconds("ttl", ttl, 0.001)
+    return 0 if time == math.inf else math.ceil(time * 1000)
 
 
 def as_value(data: Data) -> Value:

@@ -1,12 +1,11 @@
 """Operations on one key, for `batch`. Each is also a method of the clients."""
 
-import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from ._http import Fields, Reply, key_bytes
-from ._values import Data, Entry, Seconds, Written, as_value, seconds
+from ._values import Data, Entry, Seconds, Written, as_value, ttl_ms
 
 __all__ = ["Operation", "delete", "get", "increment", "put", "touch"]
 
@@ -88,9 +87,7 @@ def _fields(
     if sort is not None:
         fields["sort"] = key_bytes(sort, "sort")
     if ttl is not None:
-        # To a node 0 means never, which a ttl that has run out must not become.
-        time = seconds("ttl", ttl, 0.001)
-        fields["ttl_ms"] = 0 if time == math.inf else math.ceil(time * 1000)
+        fields["ttl_ms"] = ttl_ms(ttl)
     if if_version is not None:
         fields.update({"if_match": f'"{if_version:d}"'} if if_version else {"if_none_match": "*"})
     return fields

@@ -1,0 +1,213 @@
+"""The plans of counters, sets and maps."""
+
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import ClassVar, Generic, TypeVar
+
+from ._call import Call
+from ._cluster import Cluster, Plan
+from ._errors import NotAppliedError, RefusedError, UnknownOutcomeError
+from ._http import Fields, key_bytes
+from ._plans import BYTES_MAX, OPERATIONS_MAX, Page, Pages
+from ._values import Seconds, as_value, ttl_ms
+from .ops import Key
+
+T = TypeVar("T")
+C_co = TypeVar("C_co", bound=Cluster, covariant=True)
+
+WRITES = {"add": "crdt_add", "put": "crdt_write", "remove": "crdt_write", "delete": "crdt_write"}
+
+
+@dataclass(frozen=True)
+class Field:
+    """A field of a map. It has `data` or a `number`, and both only after concurrent writes."""
+
+    name: str
+    data: bytes | None = None
+    number: int | None = None
+    expires_ms: int | None = None
+
+    @property
+    def text(self) -> str | None:
+        return None if self.data is None else self.data.decode()
+
+
+class Handle(Generic[C_co]):
+    """The counter, set or map of a key. Making a handle sends nothing.
+
+    `degraded` says that too few replicas have answered for a call of this handle so far.
+    """
+
+    _type: ClassVar[str | None] = None
+
+    def __init__(self, client: C_co, key: Key) -> None:
+        self.degraded = False
+        self._client = client
+        self._key = _base64(key, "key")
+
+    def _send(self, op: str, **more: object) -> Plan[Fields]:
+        request = {"op": op, "type": self._type, "key_base64": self._key, **more}
+        fields = {
+            "op": WRITES.get(op, "crdt_read"),
+            "value": json.dumps(request).encode(),
+            "content_type": "application/json",
+        }
+
+        reply = yield from self._client._one(Call(self._client._keyspace, fields))
+        if reply.is_degraded:
+            self.degraded = True
+        return reply.body
+
+
+def types(cluster: Cluster, key: Key) -> Plan[list[str]]:
+    """Returns which of "counter", "set" and "map" a key is: several after concurrent writes."""
+    return list((yield from Handle(cluster, key)._send("types"))["types"])
+
+
+def get_number(handle: Handle[Cluster]) -> Plan[int]:
+    """Returns the number, which is 0 if the counter is absent."""
+    return int((yield from handle._send("get"))["number"])
+
+
+def add(handle: Handle[Cluster], amount: int = 1) -> Plan[int]:
+    """Adds, and returns the number. After an `UnknownOutcomeError` it counts at most once."""
+    return add_to_field(handle, "", amount)
+
+
+def add_to_field(handle: Handle[Cluster], field: Key, amount: int = 1) -> Plan[int]:
+    """Adds, and returns the number. After an `UnknownOutcomeError` it counts at most once."""
+    result = yield from handle._send("add", elements=[_named(field)], amount=str(amount))
+    return int(result["number"])
+
+
+def add_members(handle: Handle[Cluster], *members: Key, ttl: Seconds | None = None) -> Plan[None]:
+    """Adds any number of members. Those that are present get the new ttl."""
+    yield from _count(handle, "put", _parts(members), ttl_ms=ttl_ms(ttl))
+
+
+def set_field(
+    handle: Handle[Cluster], field: Key, value: str | bytes, *, ttl: Seconds | None = None
+) -> Plan[None]:
+    """Sets the bytes of a field. Of concurrent ones, the last wins."""
+    element = _named(field) | {"base64": _base64(as_value(value).data, "value")}
+    yield from handle._send("put", elements=[element], ttl_ms=ttl_ms(ttl))
+
+
+def remove(handle: Handle[Cluster], *names: Key) -> Plan[None]:
+    """Removes what a read finds of these members or fields. Concurrent writes stay."""
+    yield from _count(handle, "remove", _parts(names))
+
+
+def delete(handle: Handle[Cluster]) -> Plan[None]:
+    """Removes all that a read finds. Concurrent writes stay."""
+    yield from _count(handle, "delete", [None])
+
+
+def size(handle: Handle[Cluster]) -> Plan[int]:
+    """Counts the members or fields. The nodes read all of them."""
+    return _count(handle, "size", [None])
+
+
+def get_field(handle: Handle[Cluster], field: Key) -> Plan[Field | None]:
+    """Returns a field, or None if it is absent."""
+    elements = (yield from handle._send("get", elements=[_named(field)]))["elements"]
+    return _field(elements[0]) if elements else None
+
+
+def contains(handle: Handle[Cluster], member: Key) -> Plan[bool]:
+    """Returns whether the set has a member."""
+    return (yield from get_field(handle, member)) is not None
+
+
+def page_of_fields(
+    handle: Handle[Cluster], start: Key = "", limit: int | None = None
+) -> Plan[Page[Field]]:
+    """Returns at most `limit` fields from the name `start` on; by default and at most 1,000."""
+    result = yield from handle._send("list", from_base64=_base64(start, "start"), limit=limit)
+    found = [_field(element) for element in result["elements"]]
+    rest = _name(result["next_base64"]) if "next_base64" in result else None
+    return Page(found, result["degraded"], rest)
+
+
+def page_of_members(
+    handle: Handle[Cluster], start: Key = "", limit: int | None = None
+) -> Plan[Page[str]]:
+    """Returns at most `limit` members from `start` on; by default and at most 1,000."""
+    page = yield from page_of_fields(handle, start, limit)
+    return Page([field.name for field in page.found], page.degraded, page.next)
+
+
+def pages(
+    handle: Handle[Cluster], read: Callable[[Handle[Cluster], Key], Plan[Page[T]]]
+) -> Pages[T]:
+    rest: str | None = ""
+
+    def advance(start: str) -> Plan[Page[T]]:
+        nonlocal rest
+        page = yield from read(handle, start)
+        rest = page.next
+        return page
+
+    while rest is not None:
+        yield advance(rest)
+
+
+def _count(
+    handle: Handle[Cluster], op: str, parts: Iterable[list[Fields] | None], **more: object
+) -> Plan[int]:
+    """Sends a request for each part, follows its cursors, and adds up the counts."""
+    counts: list[int] = []
+    try:
+        for part in parts:
+            cursor = None
+            while True:
+                result = yield from handle._send(op, elements=part, cursor=cursor, **more)
+                counts.append(result["count"])
+                if not (cursor := result.get("cursor")):
+                    break
+    except (NotAppliedError, RefusedError) as error:
+        if not counts or op not in WRITES:
+            raise
+
+        partial = UnknownOutcomeError(f"only some members or fields are changed; the rest: {error}")
+        partial.reason = error.reason
+        partial.limit = error.limit
+        raise partial from error
+    return sum(counts)
+
+
+def _parts(names: Iterable[Key]) -> list[list[Fields]]:
+    parts: list[list[Fields]] = []
+    room = 0
+    for element in map(_named, names):
+        if room <= 0 or len(parts[-1]) == OPERATIONS_MAX:
+            parts.append([])
+            room = BYTES_MAX
+        parts[-1].append(element)
+        room -= len(element["name_base64"])
+    return parts
+
+
+def _named(name: Key) -> Fields:
+    return {"name_base64": _base64(name, "member or field")}
+
+
+def _base64(data: Key, argument: str) -> str:
+    return b64encode(key_bytes(data, argument)).decode()
+
+
+def _name(base64: str) -> str:
+    """Returns a name that is not UTF-8 as a listing returns such a key."""
+    return b64decode(base64).decode(errors="surrogateescape")
+
+
+def _field(element: Fields) -> Field:
+    binary = b64decode(element["base64"]) if "base64" in element else None
+    return Field(
+        element["name"] if "name" in element else _name(element["name_base64"]),
+        element["text"].encode() if "text" in element else binary,
+        int(element["number"]) if "number" in element else None,
+        element.get("expires_ms"),
+    )

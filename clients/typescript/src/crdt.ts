@@ -1,0 +1,302 @@
+// Counters, sets and maps that merge themselves.
+
+import { BYTES_MAX, OPERATIONS_MAX } from "./batch.js";
+import type { Cluster } from "./cluster.js";
+import { NotAppliedError, RefusedError, UnknownOutcomeError } from "./errors.js";
+import { type CrdtElement, type Reply, fromBase64, toBase64 } from "./http.js";
+import { type Key, asValue, checkOptions, decoder, encoder } from "./values.js";
+import { keyBytes, keyText, wireTtl } from "./values.js";
+
+export type CrdtType = "counter" | "set" | "map";
+/** A member or the name of a field, or any number of them. */
+export type Names = Key | Iterable<Key>;
+
+export interface TtlOptions {
+  /** By default that of the keyspace; `Infinity` means never. */
+  ttlMs?: number;
+}
+
+export interface PageOptions {
+  /** The least name. */
+  from?: Key;
+  /** By default and at most 1,000. */
+  limit?: number;
+}
+
+/** Members or fields, in the order of their names. */
+export interface Page<T> {
+  readonly found: T[];
+  /** The `from` of the next page; undefined at the end. */
+  readonly next?: string;
+  readonly degraded: boolean;
+}
+
+const CALLS = {
+  types: "crdtRead",
+  get: "crdtRead",
+  list: "crdtRead",
+  size: "crdtRead",
+  add: "crdtAdd",
+  put: "crdtWrite",
+  remove: "crdtWrite",
+  delete: "crdtWrite",
+} as const;
+type Op = keyof typeof CALLS;
+
+/** A field of a map. It has bytes or a number, and both only after concurrent writes. */
+export class Field {
+  constructor(
+    readonly name: string,
+    readonly bytes?: Uint8Array,
+    readonly bigint?: bigint,
+    readonly expiresMs?: number,
+  ) {}
+
+  /** Throws `RangeError` beyond 53 bits, where only `bigint` is exact. */
+  get number(): number | undefined {
+    return this.bigint === undefined ? undefined : exact(this.bigint, "bigint");
+  }
+
+  text(): string | undefined {
+    return this.bytes && decoder.decode(this.bytes);
+  }
+}
+
+/** The requests for one type of one key. */
+export class Requests {
+  degraded = false;
+  readonly #key: string;
+
+  constructor(
+    readonly cluster: Cluster,
+    key: Key,
+    readonly type?: CrdtType,
+  ) {
+    this.#key = toBase64(keyBytes(key));
+  }
+
+  async send(op: Op, more: object = {}): Promise<Reply> {
+    const request = { op, type: this.type, key_base64: this.#key, ...more };
+    const reply = await this.cluster.page({
+      op: CALLS[op],
+      value: encoder.encode(JSON.stringify(request)),
+      content_type: "application/json",
+    });
+
+    if (reply.degraded) this.degraded = true;
+    return reply;
+  }
+
+  /** Sends each request, follows its cursors, and adds up the counts. */
+  async count(op: Op, requests: object[] = [{}]): Promise<number> {
+    let count = 0;
+    let hasWritten = false;
+    try {
+      for (const request of requests) {
+        let reply: Reply | undefined;
+        do {
+          reply = await this.send(op, { ...request, cursor: reply?.cursor });
+          count += reply.count!;
+          hasWritten = CALLS[op] === "crdtWrite";
+        } while (reply.cursor);
+      }
+    } catch (cause) {
+      const saysNoEffect = cause instanceof NotAppliedError || cause instanceof RefusedError;
+      if (!hasWritten || !saysNoEffect) throw cause;
+
+      const { reason, limit } = cause;
+      const message = `only some members or fields are changed; the rest: ${cause.message}`;
+      throw Object.assign(new UnknownOutcomeError(message, { cause }), { reason, limit });
+    }
+    return count;
+  }
+
+  async add(name: Key, amount: number | bigint): Promise<number | bigint> {
+    if (typeof amount !== "bigint" && !Number.isSafeInteger(amount)) {
+      throw new RangeError(`amount: ${amount}, but must be a bigint or an integer of 53 bits`);
+    }
+
+    const { number } = await this.send("add", { elements: [named(name)], amount: String(amount) });
+    // The addition is applied, so a sum beyond 53 bits must not look like a failure.
+    return typeof amount === "bigint" ? BigInt(number!) : Number(number);
+  }
+
+  async get(name: Key): Promise<Field | undefined> {
+    const { elements } = await this.send("get", { elements: [named(name)] });
+    return elements!.map(asField)[0];
+  }
+
+  async page(options: PageOptions): Promise<Page<Field>> {
+    checkOptions(options, "from limit");
+    const { from = "", limit } = options;
+    const reply = await this.send("list", { from_base64: toBase64(keyBytes(from, "from")), limit });
+
+    return {
+      found: reply.elements!.map(asField),
+      next: reply.next_base64 && keyText(fromBase64(reply.next_base64)),
+      degraded: reply.degraded === true,
+    };
+  }
+}
+
+/** What the three types share. Making a handle sends nothing. */
+abstract class Handle {
+  constructor(protected readonly requests: Requests) {}
+
+  /** Whether too few replicas have answered for a call of this handle so far. */
+  get degraded(): boolean {
+    return this.requests.degraded;
+  }
+
+  /** Removes all that a read finds. Concurrent writes stay. */
+  async delete(): Promise<void> {
+    await this.requests.count("delete");
+  }
+}
+
+/** What sets and maps share. */
+abstract class Collection<T> extends Handle {
+  /** Reads one page. */
+  abstract page(options?: PageOptions): Promise<Page<T>>;
+
+  /** Removes what a read finds of these members or fields. Concurrent writes stay. */
+  async remove(...names: Names[]): Promise<void> {
+    await this.requests.count("remove", parts(names));
+  }
+
+  /** Counts the members or fields. The nodes read all of them. */
+  size(): Promise<number> {
+    return this.requests.count("size");
+  }
+
+  protected async *all(): AsyncGenerator<T> {
+    let from: string | undefined;
+    do {
+      const page = await this.page({ from });
+      yield* page.found;
+      from = page.next;
+    } while (from !== undefined);
+  }
+}
+
+/** The sum of the additions that no delete has seen. */
+export class CrdtCounter extends Handle {
+  /**
+   * Adds, and returns the number: with all 64 bits for a bigint. After an `UnknownOutcomeError`
+   * the addition counts at most once.
+   */
+  add(amount?: number): Promise<number>;
+  add(amount: bigint): Promise<bigint>;
+  add(amount: number | bigint = 1): Promise<number | bigint> {
+    return this.requests.add("", amount);
+  }
+
+  /** Returns the number, or 0 if the counter is absent. Rejects beyond 53 bits. */
+  async get(): Promise<number> {
+    return exact(await this.getBigInt(), "getBigInt");
+  }
+
+  /** As `get`, with all 64 bits. */
+  async getBigInt(): Promise<bigint> {
+    return BigInt((await this.requests.send("get")).number!);
+  }
+}
+
+/** A set in which an add wins over a concurrent remove. */
+export class CrdtSet extends Collection<string> {
+  /** Adds any number of members. Those that are present get the new ttl. */
+  async add(...members: Names[] | [...Names[], TtlOptions]): Promise<void> {
+    const last = members.at(-1);
+    const hasOptions = members.length > 1 && typeof last === "object" && !(Symbol.iterator in last);
+    const ttl = ttlOf(hasOptions ? (members.pop() as TtlOptions) : {});
+
+    const requests = parts(members as Names[]).map((part) => ({ ...part, ...ttl }));
+    await this.requests.count("put", requests);
+  }
+
+  /** Returns whether the set has a member. */
+  async contains(member: Key): Promise<boolean> {
+    return (await this.requests.get(member)) !== undefined;
+  }
+
+  async page(options: PageOptions = {}): Promise<Page<string>> {
+    const page = await this.requests.page(options);
+    return { ...page, found: page.found.map(({ name }) => name) };
+  }
+
+  /** Reads all members in their order, page by page. */
+  members(): AsyncGenerator<string> {
+    return this.all();
+  }
+}
+
+/** A map whose fields are bytes or counters. */
+export class CrdtMap extends Collection<Field> {
+  /** Sets the bytes of a field. Of concurrent ones, the last wins. */
+  async set(field: Key, value: string | Uint8Array, options: TtlOptions = {}): Promise<void> {
+    const element = { ...named(field), base64: toBase64(asValue(value).bytes) };
+    await this.requests.send("put", { elements: [element], ...ttlOf(options) });
+  }
+
+  /** Adds to a field as to a counter. */
+  add(field: Key, amount?: number): Promise<number>;
+  add(field: Key, amount: bigint): Promise<bigint>;
+  add(field: Key, amount: number | bigint = 1): Promise<number | bigint> {
+    return this.requests.add(field, amount);
+  }
+
+  /** Returns a field, or `undefined` if it is absent. */
+  get(field: Key): Promise<Field | undefined> {
+    return this.requests.get(field);
+  }
+
+  page(options: PageOptions = {}): Promise<Page<Field>> {
+    return this.requests.page(options);
+  }
+
+  /** Reads all fields in the order of their names, page by page. */
+  fields(): AsyncGenerator<Field> {
+    return this.all();
+  }
+}
+
+function named(name: Key) {
+  return { name_base64: toBase64(keyBytes(name, "member or field")) };
+}
+
+function ttlOf(options: TtlOptions) {
+  checkOptions(options, "ttlMs");
+  return { ttl_ms: wireTtl(options.ttlMs) };
+}
+
+function parts(names: Names[]): { elements: object[] }[] {
+  const isOne = (name: Names): name is Key => typeof name !== "object" || ArrayBuffer.isView(name);
+  const elements = names.flatMap((name) => (isOne(name) ? [name] : [...name])).map(named);
+
+  const all: object[][] = [];
+  let room = 0;
+  for (const element of elements) {
+    if (room <= 0 || all.at(-1)!.length === OPERATIONS_MAX) {
+      all.push([]);
+      room = BYTES_MAX;
+    }
+    all.at(-1)!.push(element);
+    room -= element.name_base64.length;
+  }
+  return all.map((part) => ({ elements: part }));
+}
+
+function asField({ name, name_base64, text, base64, number, expires_ms }: CrdtElement): Field {
+  const binary = base64 === undefined ? undefined : fromBase64(base64);
+  return new Field(
+    name ?? keyText(fromBase64(name_base64!)),
+    text === undefined ? binary : encoder.encode(text),
+    number === undefined ? undefined : BigInt(number),
+    expires_ms,
+  );
+}
+
+function exact(number: bigint, remedy: string): number {
+  if (Number.isSafeInteger(Number(number))) return Number(number);
+  throw new RangeError(`the number ${number} has more than 53 bits; use \`${remedy}\``);
+}
