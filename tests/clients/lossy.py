@@ -6,8 +6,8 @@ from contextlib import suppress
 
 # All clients begin their idempotency keys with this, by HTTP and by gRPC.
 WRITE = b"@slot/"
-# An addition has no idempotency key, so the cases put this into its key or field.
-ADDITION = b"added-once"
+# An addition has none. JSON names its amount; for gRPC the cases mark its key or field.
+ADDITIONS = (b'"amount"', b"added-once")
 HTTP2 = b"PRI * HTTP/2"
 
 
@@ -60,7 +60,7 @@ class Link:
     def requests(self, server: socket.socket) -> None:
         with suppress(OSError):
             while data := self.client.recv(1 << 16):
-                self.has_write |= WRITE in data or ADDITION in data
+                self.has_write |= any(mark in data for mark in (WRITE, *ADDITIONS))
                 server.sendall(data)
             server.shutdown(socket.SHUT_RDWR)
 
