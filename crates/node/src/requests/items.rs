@@ -68,7 +68,7 @@ pub(super) enum OnLoss {
 pub(super) enum Scope {
     /// Those of clients. It skips the elements of counters, sets and maps.
     Items(OnLoss),
-    /// All in a range of elements.
+    /// All in the range, also those elements.
     Elements(OnLoss),
 }
 

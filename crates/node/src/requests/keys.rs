@@ -417,7 +417,9 @@ impl Listing<'_> {
                     ..self.options
                 },
             };
-            let read = items::range(self.core, request, self.settings, Degrade::Never);
+            // Owners that agree list a counter, set or map, so its elements must count here too.
+            let scope = items::Scope::Elements(items::OnLoss::Fail);
+            let read = items::page(self.core, request, self.settings, Degrade::Never, scope);
             let page = read.await?.page;
             if !page.items.is_empty() {
                 return Ok(true);
