@@ -36,7 +36,7 @@ def servers(program: str, folder: Path) -> Iterator[dict[str, str]]:
         assert accepts(gateway, "SET a 1\n"), "the first write creates no keyspace"
         nodes.run("keyspace update redis --non-atomic")
         nodes.run("keyspace create sessions --last-writer")
-        for commands in ("MULTI\nSET a 1\nSET b 2\nEXEC\n", "SELECT 1\n"):
+        for commands in ("MULTI\nSET a 1\nSET b 2\nEXEC\n", "SELECT 1\nSET a 1\n"):
             await_that(
                 f"both accept {commands!r}",
                 lambda: accepts(node, commands) and accepts(gateway, commands),  # noqa: B023

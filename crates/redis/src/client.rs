@@ -33,7 +33,7 @@ pub(crate) struct Client<'a> {
     pub(crate) listed: Listed<'a>,
     pub(crate) arrival: Arrival,
     pub(crate) protocol: Protocol,
-    database: Database,
+    pub(crate) database: Database,
     /// `Bearer` and the token.
     bearer: Option<String>,
     is_failing: AtomicBool,

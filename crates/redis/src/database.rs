@@ -9,7 +9,7 @@ use crate::config::is_name;
 use crate::fault::Fault;
 use crate::inquiry::{Inquiry, Size};
 use crate::keyspace::Keyspace;
-use crate::{Config, DEFAULT_KEYSPACE, database_keyspace};
+use crate::{Config, DEFAULT_KEYSPACE, database_keyspace, database_number};
 
 pub(crate) struct Database {
     pub(crate) keyspace: String,
@@ -17,26 +17,34 @@ pub(crate) struct Database {
     pub(crate) number: Option<u32>,
     /// Whether a node has said that the keyspace can serve it. Until then each command asks.
     is_confirmed: AtomicBool,
+    /// What that node has said. Until then: whether the name allows it.
+    keeps_siblings: AtomicBool,
 }
 
 impl Database {
+    fn new(keyspace: String, number: Option<u32>) -> Self {
+        Self {
+            keeps_siblings: database_number(&keyspace).is_none().into(),
+            is_confirmed: false.into(),
+            keyspace,
+            number,
+        }
+    }
+
     /// Returns the database of a new connection.
     pub(crate) fn first(config: &Config) -> Self {
         let named = config.databases.get(&0);
-        Self {
-            keyspace: named.map_or(DEFAULT_KEYSPACE, String::as_str).to_owned(),
-            number: Some(0),
-            is_confirmed: true.into(),
-        }
+        let keyspace = named.map_or(DEFAULT_KEYSPACE, String::as_str);
+
+        let mut first = Self::new(keyspace.to_owned(), Some(0));
+        first.is_confirmed = (!first.may_keep_siblings()).into();
+        first
     }
 
     pub(crate) fn numbered(config: &Config, number: u32) -> Option<Self> {
         let named = config.databases.get(&number).cloned();
-        Some(Self {
-            keyspace: named.or_else(|| database_keyspace(number))?,
-            number: Some(number),
-            is_confirmed: false.into(),
-        })
+        let keyspace = named.or_else(|| database_keyspace(number))?;
+        Some(Self::new(keyspace, Some(number)))
     }
 
     /// Returns the database that the argument of `SELECT` names.
@@ -44,11 +52,7 @@ impl Database {
         let Ok(number) = integer(word) else {
             let name = str::from_utf8(word).ok().filter(|name| is_name(name));
             let invalid = || Fault::new("ERR invalid DB index: give a number, or a keyspace");
-            return Ok(Self {
-                keyspace: name.ok_or_else(invalid)?.to_owned(),
-                number: None,
-                is_confirmed: false.into(),
-            });
+            return Ok(Self::new(name.ok_or_else(invalid)?.to_owned(), None));
         };
 
         let number =
@@ -60,8 +64,21 @@ impl Database {
         })
     }
 
-    pub(crate) fn is_confirmed(&self) -> bool {
-        self.is_confirmed.load(Relaxed)
+    pub(crate) fn may_keep_siblings(&self) -> bool {
+        self.keeps_siblings.load(Relaxed)
+    }
+
+    fn confirm(&self, keeps_siblings: bool) {
+        self.keeps_siblings.store(keeps_siblings, Relaxed);
+        self.is_confirmed.store(true, Relaxed);
+    }
+
+    /// Lets the next command ask for the kind of the keyspace again.
+    pub(crate) fn forget(&self) {
+        if database_number(&self.keyspace).is_none() {
+            self.keeps_siblings.store(true, Relaxed);
+            self.is_confirmed.store(false, Relaxed);
+        }
     }
 
     /// Returns whether the database would take over a keyspace that has another use.
@@ -73,6 +90,33 @@ impl Database {
 }
 
 impl Keyspace<'_> {
+    /// Fails unless the keyspace can serve its database.
+    pub(crate) async fn confirm(&self) -> Result<(), Fault> {
+        if !self.database.is_confirmed.load(Relaxed)
+            && let Some(obstacle) = Box::pin(self.obstacle()).await?
+        {
+            // Some libraries hide an `ERR`, as they have hidden that of `SELECT`.
+            return Err(Fault::not_applied(obstacle));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the keys are [counters, sets and maps](crate::crdt).
+    pub(crate) async fn keeps_siblings(&self) -> Result<bool, Fault> {
+        if self.database.may_keep_siblings() {
+            self.confirm().await?;
+        }
+        Ok(self.database.may_keep_siblings())
+    }
+
+    /// Likewise, but notices that the keyspace was created as another kind meanwhile.
+    pub(crate) async fn keeps_siblings_now(&self) -> Result<bool, Fault> {
+        if self.database.may_keep_siblings() {
+            self.database.forget();
+        }
+        self.keeps_siblings().await
+    }
+
     /// Asks a node whether the keyspace can serve its database. Returns the reason if it cannot.
     pub(crate) async fn obstacle(&self) -> Result<Option<String>, Fault> {
         let obstacle = match self.ask(Inquiry::default()).await {
@@ -87,8 +131,8 @@ impl Keyspace<'_> {
                     self.database.number.unwrap_or_default(),
                 )
             }
-            Ok(_) => {
-                self.database.is_confirmed.store(true, Relaxed);
+            Ok(facts) => {
+                self.database.confirm(facts.keeps_siblings);
                 return Ok(None);
             }
             Err(Fault::Store(failure))
@@ -102,7 +146,7 @@ impl Keyspace<'_> {
                 if fault.kind() == Some(ErrorKind::Denied)
                     && !self.database.would_adopt(&self.front.config, true) =>
             {
-                self.database.is_confirmed.store(true, Relaxed);
+                self.database.confirm(false);
                 return Ok(None);
             }
             Err(fault) => return Err(fault),
@@ -153,8 +197,11 @@ impl Keyspace<'_> {
             .collect();
         for database in due {
             if database.keyspace != self.name {
-                database.is_confirmed.store(true, Relaxed);
-                self.of(&database).flush().await?;
+                let other = self.of(&database);
+                if !database.may_keep_siblings() || other.obstacle().await?.is_some() {
+                    database.confirm(false);
+                }
+                other.flush().await?;
             }
         }
         Ok(())

@@ -62,6 +62,11 @@ impl Fault {
         self.kind() == Some(ErrorKind::Unknown)
     }
 
+    /// Returns whether the command has taken effect in part.
+    pub(crate) fn is_partial(&self) -> bool {
+        matches!(self, Self::Reply(Reply::Error(text)) if text.starts_with(b"PARTIAL"))
+    }
+
     /// Returns whether some of the commands that were refused together may succeed alone.
     pub(crate) fn may_spare_some(&self) -> bool {
         match self.kind() {

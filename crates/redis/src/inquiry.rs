@@ -27,6 +27,9 @@ pub struct Inquiry {
     /// Whether their keys are counted.
     #[prost(bool, tag = "13")]
     pub counts_keys: bool,
+    /// Whether the sender can use a keyspace with siblings, which runs no programs.
+    #[prost(bool, tag = "14")]
+    pub accepts_siblings: bool,
 }
 
 impl Inquiry {
@@ -62,6 +65,15 @@ pub struct Facts {
     /// Those of the keyspaces to describe that exist, and in which the caller has a role.
     #[prost(message, repeated, tag = "13")]
     pub keyspaces: Vec<Description>,
+    /// Whether its keys are counters, sets and maps.
+    #[prost(bool, tag = "14")]
+    pub keeps_siblings: bool,
+    /// Whether it accepts a transaction that goes step by step.
+    #[prost(bool, tag = "15")]
+    pub is_non_atomic: bool,
+    /// Whether it was created, and so has settings to update.
+    #[prost(bool, tag = "16")]
+    pub is_created: bool,
 }
 
 /// A keyspace that exists.
@@ -98,6 +110,9 @@ pub const NEED_NON_ATOMIC: [&str; 4] = ["multi", "rename", "renamenx", "copy"];
 /// Stands for any command that could not create the keyspace of its database.
 pub const FIRST_WRITE: &str = "write";
 
+/// Stands for any command that a keyspace with siblings does not serve.
+pub(crate) const NEEDS_AGREEMENT: &str = "command";
+
 /// Returns the command by which an operator gives a keyspace that setting.
 fn non_atomic_command(keyspace: &str, is_unused: bool) -> String {
     match is_unused {
@@ -125,6 +140,9 @@ pub fn explain(command: &str, keyspace: &str, is_unused: bool) -> String {
             "the first write creates the keyspace, for which too many members are down; start them"
                 .to_owned()
         }
+        NEEDS_AGREEMENT => format!(
+            "the keyspace {keyspace} keeps siblings, and so refuses commands such as SET, EXPIRE and MULTI; give these clients a linearizable keyspace by `redis-databases`"
+        ),
         "watch" => "a transaction can watch one key, and then use only that key".to_owned(),
         "eval" | "eval_ro" => {
             "a script can use one key, which it names in KEYS, and only commands on that key"

@@ -26,7 +26,7 @@ impl Keyspace<'_> {
     /// Sends an inquiry, which needs the role `read` for some keys.
     pub(crate) async fn ask(&self, inquiry: Inquiry) -> Result<Facts, Fault> {
         let mut get = Get::default();
-        get.program = inquiry.into_program();
+        get.program = program_of(inquiry);
         self.inquire(get.into()).await
     }
 
@@ -37,7 +37,7 @@ impl Keyspace<'_> {
 
     /// As [`admit`](Self::admit), for one command that needs the role `write`.
     pub(crate) async fn admit_write(&self) -> Result<Facts, Fault> {
-        let write = Action::Program(counting(1).into_program());
+        let write = Action::Program(program_of(counting(1)));
         self.inquire(write.into()).await
     }
 
@@ -123,6 +123,11 @@ impl Keyspace<'_> {
             None => Err(Fault::not_applied(heavy::NO_LANE)),
         }
     }
+}
+
+fn program_of(mut inquiry: Inquiry) -> Bytes {
+    inquiry.accepts_siblings = true;
+    inquiry.into_program()
 }
 
 fn counting(commands: usize) -> Inquiry {

@@ -100,6 +100,13 @@ impl<'a> Keyspace<'a> {
 
     /// Runs one command on a key, and returns its encoded reply.
     pub(crate) async fn one(&self, key: &Bytes, command: Command) -> Result<Bytes, Fault> {
+        if self.database.may_keep_siblings()
+            && !key.is_empty()
+            && let Some(reply) = Box::pin(self.run_on_crdt(key, &command)).await?
+        {
+            return Ok(reply);
+        }
+
         let program = Program::new(vec![command], self.protocol);
         Ok(self.run(key, &program).await?.replies.swap_remove(0))
     }
@@ -114,20 +121,20 @@ impl<'a> Keyspace<'a> {
     where
         R: TryFrom<Response, Error = Failure>,
     {
-        if !self.database.is_confirmed()
-            && let Some(obstacle) = Box::pin(self.obstacle()).await?
-        {
-            // Some libraries hide an `ERR`, as they have hidden that of `SELECT`.
-            return Err(Fault::not_applied(obstacle));
+        self.confirm().await?;
+
+        let response = self.retry(Request::new(self.name, key, operation)).await;
+        if matches!(&response, Err(fault) if fault.reason() == Some(Reason::KeyspaceKind)) {
+            self.database.forget();
         }
-        let response = self.retry(Request::new(self.name, key, operation)).await?;
-        Ok(R::try_from(response)?)
+        Ok(R::try_from(response?)?)
     }
 
     /// Sends a request until it has an outcome, or no time is left.
     ///
     /// After a stall no attempt at a write begins or goes on. One that may have been applied is
     /// settled instead: the store returns its answer, or promises that it never will be applied.
+    /// Counters, sets and maps cannot settle a write, and an addition to them is never repeated.
     pub(crate) async fn retry(&self, mut request: Request) -> Result<Response, Fault> {
         let mut began = Instant::now();
         let mut failures = 0;
@@ -136,11 +143,19 @@ impl<'a> Keyspace<'a> {
         // The age of the first attempt at `began`.
         let mut age = Duration::ZERO;
         loop {
+            let is_late = can_write && self.arrival.is_late();
+            if is_late && !is_in_doubt {
+                return Err(Fault::not_applied(STALLED));
+            }
+
+            if let Operation::Crdt(crdt) = &mut request.operation {
+                if is_late {
+                    return Err(interrupted().into());
+                }
+                crdt.attempt.repeated = is_in_doubt;
+            }
             if let Operation::Mutation(mutation) = &mut request.operation {
-                if can_write && self.arrival.is_late() {
-                    if !is_in_doubt {
-                        return Err(Fault::not_applied(STALLED));
-                    }
+                if is_late {
                     // The clock of `began` stands still while the machine is suspended.
                     let period = Box::pin(self.arrival.period().renewed()).await;
                     age = began.elapsed() + period.last_pause();
@@ -163,6 +178,11 @@ impl<'a> Keyspace<'a> {
             };
             is_in_doubt |=
                 can_write && matches!(failure.kind, ErrorKind::Unknown | ErrorKind::Internal);
+            if is_in_doubt
+                && matches!(&request.operation, Operation::Crdt(crdt) if !crdt.action.is_repeatable())
+            {
+                return Err(failure.into_unknown().into());
+            }
             if can_write && self.arrival.is_late() {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Commands on all keys, which are listings of the keyspace.
 
 use bytes::Bytes;
-use dynamokv_api::{Keys, ListKeys};
+use dynamokv_api::ListKeys;
 use dynamokv_redis_core::{Reply, integer, matches_within};
 use dynamokv_ring::Token;
 
@@ -9,9 +9,10 @@ use crate::fault::Fault;
 use crate::gathered::Gathered;
 use crate::keyspace::Keyspace;
 use crate::order::lower;
+use crate::pages::Pages;
 
 /// A cursor is a token without these bits, so that JavaScript can hold it as a number.
-const HIDDEN_BITS: u32 = 11;
+pub(crate) const HIDDEN_BITS: u32 = 11;
 /// A shorter page costs the nodes as much.
 const COUNT_MIN: i64 = 100;
 const COUNT_MAX: i64 = 1_000;
@@ -19,46 +20,11 @@ const COUNT_MAX: i64 = 1_000;
 /// The steps of a pattern for a page, on the thread that serves: about 1 ms.
 const LIGHT_STEPS_MAX: u64 = 500_000;
 /// The further steps of a command, in a lane: about 1 s.
-const STEPS_MAX: u64 = 600_000_000;
+pub(crate) const STEPS_MAX: u64 = 600_000_000;
 
-/// The keys with a prefix, in the order of their tokens.
-struct Pages<'a> {
-    keyspace: Keyspace<'a>,
-    prefix: Bytes,
-    next: Option<ListKeys>,
-}
-
-impl Pages<'_> {
-    async fn next(&mut self) -> Result<Option<Vec<Bytes>>, Fault> {
-        let Some(mut list) = self.next.take() else {
-            return Ok(None);
-        };
-        let prefix = self.prefix.clone();
-        let operation = list.clone().into();
-        let page: Keys = self.keyspace.send(prefix, operation).await?;
-        self.next = page.cursor.map(|cursor| {
-            list.cursor = cursor;
-            list
-        });
-        // A node that has all replicas itself may have answered without waiting.
-        tokio::task::yield_now().await;
-        Ok(Some(page.keys))
-    }
-}
-
-impl<'a> Keyspace<'a> {
-    /// Lists the keys that may match a pattern. A role for a prefix allows that too.
-    fn pages(self, pattern: &Bytes, list: ListKeys) -> Pages<'a> {
-        let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
-        Pages {
-            keyspace: self,
-            prefix: pattern.slice(..literal.count()),
-            next: Some(list),
-        }
-    }
-
+impl Keyspace<'_> {
     /// Returns the keys that match a pattern. A page that takes long is charged to `steps`.
-    async fn matching(
+    pub(crate) async fn matching(
         self,
         pattern: &[u8],
         keys: &[Bytes],
@@ -86,7 +52,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) async fn keys(self, pattern: &Bytes) -> Result<Reply, Fault> {
-        let mut pages = self.pages(pattern, ListKeys::default());
+        let mut pages = Pages::new(self, pattern, ListKeys::default()).await?;
         let mut keys = Vec::new();
         let mut gathered = Gathered::new(self.account);
         let mut steps = STEPS_MAX;
@@ -103,7 +69,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) async fn size(self) -> Result<Reply, Fault> {
-        let mut pages = self.pages(&Bytes::new(), ListKeys::default());
+        let mut pages = Pages::new(self, &Bytes::new(), ListKeys::default()).await?;
         let mut count = 0;
         while let Some(page) = pages.next().await? {
             count += page.len() as i64;
@@ -113,7 +79,7 @@ impl<'a> Keyspace<'a> {
 
     /// Deletes key by key. That needs no role of an operator, and is quick for few keys.
     pub(crate) async fn flush(self) -> Result<(), Fault> {
-        let mut pages = self.pages(&Bytes::new(), ListKeys::default());
+        let mut pages = Pages::new(self, &Bytes::new(), ListKeys::default()).await?;
         let mut has_begun = false;
         let deleted = async {
             while let Some(page) = pages.next().await? {
@@ -131,7 +97,7 @@ impl<'a> Keyspace<'a> {
     pub(crate) async fn random_key(self, token: u64) -> Result<Reply, Fault> {
         for mut list in [ListKeys::from_token(token), ListKeys::default()] {
             list.limit = Some(1);
-            let mut pages = self.pages(&Bytes::new(), list);
+            let mut pages = Pages::new(self, &Bytes::new(), list).await?;
             while let Some(mut page) = pages.next().await? {
                 if let Some(key) = page.pop() {
                     return Ok(Reply::Bulk(key));
@@ -160,15 +126,15 @@ impl<'a> Keyspace<'a> {
         let first_token = cursor.saturating_mul(1 << HIDDEN_BITS);
         let mut list = ListKeys::from_token(first_token.saturating_sub(1));
         list.limit = Some(count.clamp(COUNT_MIN, COUNT_MAX) as u32 + 1);
-        let mut pages = self.pages(pattern, list);
+        let mut pages = Pages::new(self, pattern, list).await?;
         let mut keys = Vec::new();
         let mut next = None;
         while next.is_none()
             && let Some(page) = pages.next().await?
         {
             keys.extend(page);
-            let end = pages.next.as_ref().and_then(ListKeys::position);
-            next = end
+            next = pages
+                .position()
                 .map(|token| token >> HIDDEN_BITS)
                 .filter(|next| *next > cursor);
         }

@@ -169,6 +169,7 @@ impl<S: Connection> Pipeline<'_, S> {
         command.spec().group != Group::Scripts
             && self.client.transaction.is_none()
             && !self.is_in_doubt
+            && !self.client.database.may_keep_siblings()
             && matches!(Named::of(command.keys()), Named::One(_))
     }
 

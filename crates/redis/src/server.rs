@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::connections::Connections;
+use crate::crdt::Cursors;
 use crate::keyless::Reports;
 use crate::link::Link;
 use crate::ping::Passes;
@@ -28,6 +29,7 @@ pub struct FrontEnd {
     /// `None` behind a server of the caller.
     pub(crate) connection_limit: Option<Limit>,
     pub(crate) reports: Reports,
+    pub(crate) cursors: Cursors,
     pub(crate) passes: Passes,
     pub(crate) started: Instant,
 }
@@ -44,6 +46,7 @@ impl FrontEnd {
             connections: Connections::default(),
             connection_limit: None,
             reports: Reports::default(),
+            cursors: Cursors::default(),
             passes: Passes::default(),
             started: Instant::now(),
         }

@@ -15,7 +15,7 @@ use crate::order::lower;
 
 /// Keys of one command that are written, or read, at the same time.
 const WRITES_MAX: usize = 128;
-const READS_MAX: usize = 32;
+pub(crate) const READS_MAX: usize = 32;
 /// Other clients wait behind the values that are read together. So a command begins with few, and
 /// their sizes tell how many of the next ones fit into these bytes.
 pub(crate) const FIRST_READS: usize = 8;
@@ -59,12 +59,7 @@ impl Keyspace<'_> {
             }
             (_, "mset") if words.len().is_multiple_of(2) => Reply::wrong_arity(name),
             (_, "mset") => {
-                let limit = self.front.config.value_bytes_max;
-                if let Some(long) = words.iter().skip(2).step_by(2).find(|it| it.len() > limit) {
-                    let bytes = long.len();
-                    let text = format!("ERR a value has {bytes} bytes, but the limit is {limit}");
-                    return Err(Fault::new(text));
-                }
+                self.check_values(words.iter().skip(2).step_by(2))?;
                 let calls = self.last_of_each(words[1..].chunks(2)).await?;
                 self.each(name, calls).await?;
                 Reply::OK
@@ -78,6 +73,20 @@ impl Keyspace<'_> {
             _ => return Err(self.refuse_several(name).await),
         };
         Ok(reply.encoded(self.protocol))
+    }
+
+    /// Checks all values of a command, so that none is written if one is too long.
+    pub(crate) fn check_values<'a>(
+        &self,
+        values: impl Iterator<Item = &'a Bytes>,
+    ) -> Result<(), Fault> {
+        let limit = self.front.config.value_bytes_max;
+        match values.map(Bytes::len).find(|bytes| *bytes > limit) {
+            Some(bytes) => Err(Fault::new(format!(
+                "ERR a value has {bytes} bytes, but the limit is {limit}"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Runs a command once for each list of arguments, whose first is the key.
@@ -106,7 +115,9 @@ impl Keyspace<'_> {
                     Err(fault) => faults.push(fault),
                 }
             }
-            match faults.into_iter().max_by_key(Fault::is_unknown) {
+            // The error of one key must not deny the effect on another.
+            let effect = |fault: &Fault| (fault.is_unknown(), fault.is_partial());
+            match faults.into_iter().max_by_key(effect) {
                 Some(fault) if is_write && !replies.is_empty() => {
                     let done = replies.len();
                     let all = calls.len();
@@ -159,6 +170,8 @@ impl Keyspace<'_> {
 
     /// Copies a key to another one, and for a rename then deletes it.
     async fn transfer(&self, name: &str, words: &[Bytes]) -> Result<Reply, Fault> {
+        self.require_agreement(name).await?;
+
         let from = &words[1];
         let to = &words[2];
         let mut replaces = name == "rename";

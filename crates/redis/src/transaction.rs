@@ -2,7 +2,7 @@
 //!
 //! A transaction on one key is one program, and one that reads several is a [snapshot]. Any other
 //! goes step by step if its keyspace accepts that. If not, it is refused while it is queued, since
-//! some libraries overlook an error of `EXEC`.
+//! some libraries overlook an error of `EXEC`. Where siblings are kept, there are only steps.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Answer, Command, Program, Reply, Stamp};
@@ -14,7 +14,7 @@ use crate::fault::Fault;
 use crate::keyspace::Keyspace;
 use crate::order::{Order, Verb};
 use crate::several::{Named, can_run, check_length};
-use crate::{heavy, snapshot};
+use crate::{crdt, heavy, snapshot};
 
 /// The orders since `MULTI`.
 #[derive(Default)]
@@ -36,6 +36,8 @@ pub(crate) struct Transaction {
     needs_steps: bool,
     /// What the store has told of the keyspace, once there were several keys.
     rules: Option<Answer>,
+    /// Whether the keyspace keeps siblings, so that even one key goes step by step.
+    has_only_steps: bool,
 }
 
 pub(crate) enum Watch {
@@ -111,11 +113,35 @@ impl Transaction {
                 return Err(keyspace.refuse_several(command.spec().name).await);
             }
             Ok(order) => {
+                if let Order::Keys(command) = &order {
+                    self.check_siblings(command, keyspace).await?;
+                }
                 self.note_keys(&order);
                 self.orders.push(Ok(order));
             }
             Err(Fault::Reply(error)) => self.orders.push(Err(error)),
             Err(fault) => return Err(fault),
+        }
+        Ok(())
+    }
+
+    /// Fails if the keyspace keeps siblings, and cannot run the command as a step.
+    async fn check_siblings(
+        &mut self,
+        command: &Command,
+        keyspace: Keyspace<'_>,
+    ) -> Result<(), Fault> {
+        if !keyspace.database.may_keep_siblings() {
+            return Ok(());
+        }
+
+        let name = command.spec().name;
+        if !crdt::is_served(name) {
+            Box::pin(keyspace.require_agreement(name)).await?;
+        }
+        if !self.has_only_steps {
+            self.has_only_steps = Box::pin(keyspace.has_only_steps()).await?;
+            self.has_other_keys |= self.has_only_steps;
         }
         Ok(())
     }
@@ -148,6 +174,10 @@ impl Transaction {
         };
         if watches {
             return Err(keyspace.refuse_several("watch").await);
+        }
+
+        if self.has_only_steps {
+            return Ok(());
         }
 
         if self.rules.is_none() {
@@ -204,6 +234,8 @@ impl Client<'_> {
     ) -> Result<Reply, Fault> {
         let before = self.watch.replace(Watch::Failed);
         let selected = self.keyspace(access);
+        selected.require_agreement("watch").await?;
+
         self.watch = match (Named::of(keys.iter()), &before) {
             (Named::One(key), None) => {
                 let stamp = selected.look(key).await?.stamp.ok_or_else(|| {

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynamokv_api::crdt::{Element, Elements};
 use dynamokv_api::{
     Caller, ErrorKind, Failure, HybridTime, NodeId, Operation, Outcome, Outcomes, Reason, Request,
     Store, Value, Values, concurrently,
 };
+use dynamokv_redis::inquiry::Facts;
 use dynamokv_redis::{Config, Error, FrontEnd, command_table};
 use dynamokv_redis_core::{Change, Context, Entry, Key, Program, Stamp};
 use dynamokv_serve::{Listener, PauseDetector, Server};
@@ -72,6 +74,14 @@ impl Memory {
         let mut stamp = Stamp::default();
         stamp.version = self.number(&request.key) + 1;
         let (program, idempotency_key) = match request.operation {
+            Operation::Get(_) if request.keyspace == "siblings" => {
+                let facts = Facts {
+                    keeps_siblings: true,
+                    ..Facts::default()
+                };
+                return respond(facts.encode_to_vec().into());
+            }
+            Operation::Crdt(_) => return Ok(one_element().into()),
             Operation::Get(get) => (get.program, None),
             Operation::Write(write) if write.settle => {
                 let receipt = self.receipts.lock().get(&write.idempotency_key).cloned();
@@ -98,6 +108,16 @@ impl Memory {
         self.receipts.lock().extend(receipt);
         respond(answer)
     }
+}
+
+fn one_element() -> Elements {
+    let mut element = Element::default();
+    element.number = Some(1);
+
+    let mut found = Elements::default();
+    found.elements.push(element);
+    found.count = 1;
+    found
 }
 
 fn respond(answer: Bytes) -> Outcome {
@@ -161,6 +181,40 @@ async fn an_unknown_write_is_repeated_under_its_idempotency_key() {
     let expected = [(1, false), (1, false), (1, true), (1, true), (2, false)];
     let key = |(number, is_repeat)| (Bytes::from(format!("@slot/1/{number}")), is_repeat);
     assert_eq!(attempts, expected.map(key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_is_sent_again_only_if_it_was_not_applied() {
+    let (mut redis, store) = connect();
+    redis.check("SELECT siblings", "+OK").await;
+
+    for doubt in [UNKNOWN, Some(ErrorKind::Internal)] {
+        store.requests.lock().clear();
+        store.plan("a", &[NOT_APPLIED, None, doubt, None]);
+        redis
+            .check(
+                "INCR a; HINCRBY a f 1; INCR a",
+                ":1; -UNKNOWN…; -NOTAPPLIED…",
+            )
+            .await;
+        assert_eq!(store.requests.lock().len(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_are_repeated_under_one_idempotency_key_and_a_part_is_reported() {
+    let (mut redis, store) = connect();
+    store.plan("a", &[UNKNOWN, None, NOT_APPLIED]);
+    let sent = format!("SELECT siblings; SADD a{}", " m".repeat(1_001));
+    redis.check(&sent, "+OK; -PARTIAL…").await;
+
+    let attempt = |request: &Request| match &request.operation {
+        Operation::Crdt(crdt) => Some((crdt.attempt.key()?, crdt.attempt.repeated)),
+        _ => None,
+    };
+    let attempts: Vec<_> = store.requests.lock().iter().filter_map(attempt).collect();
+    let key = |(number, is_repeat)| (Bytes::from(format!("@slot/1/{number}")), is_repeat);
+    assert_eq!(attempts[..3], [(1, false), (1, true), (2, false)].map(key));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use dynamokv_api::{Caller, Outcome, Request};
 use dynamokv_coordinator::{Error, Membership};
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_objects::Ran;
+use dynamokv_redis::database_number;
 use dynamokv_redis::inquiry::{Description, Facts, Inquiry};
 use dynamokv_storage::Keyspace;
 use prost::Message;
@@ -58,7 +59,13 @@ impl Gate {
 
         let doubted = |refusal| self.unless_outdated(refusal);
         let (settings, _) = core.keyspaces.admit(&keyspace).map_err(doubted)?;
-        programs::admit(core, &settings, &keyspace).map_err(doubted)?;
+        // The usual keyspaces of the databases never give up agreement by a forgotten `--kind`.
+        let keeps_siblings =
+            !settings.linearizable && !settings.last_writer && database_number(name).is_none();
+        if !(keeps_siblings && inquiry.accepts_siblings) {
+            programs::admit(core, &settings, &keyspace).map_err(doubted)?;
+        }
+
         if inquiry.commands > 0 {
             let charge = || Charge::Whole(inquiry.commands as usize);
             let present = core.keyspaces.present(&keyspace);
@@ -84,15 +91,18 @@ impl Gate {
         Ok(Facts {
             is_foreign: is_foreign(name),
             is_unused: first_use::is_due(&core.keyspaces, &keyspace),
-            copies: self.copies_before_reply(&settings),
+            copies: self.copies_before_reply(&settings, keeps_siblings),
             keyspaces,
+            keeps_siblings,
+            is_non_atomic: settings.non_atomic,
+            is_created: core.keyspaces.is_created(name),
         })
     }
 
-    fn copies_before_reply(&self, settings: &KeyspaceSettings) -> u32 {
+    fn copies_before_reply(&self, settings: &KeyspaceSettings, keeps_siblings: bool) -> u32 {
         match settings.write_quorum {
             Some(quorum) => quorum.get(),
-            None if settings.last_writer => self.core.write_quorum().get() as u32,
+            None if settings.last_writer || keeps_siblings => self.core.write_quorum().get() as u32,
             None => self.core.cluster.view().current.replicas_wanted() as u32 / 2 + 1,
         }
     }

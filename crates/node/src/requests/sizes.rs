@@ -40,20 +40,26 @@ impl Sizes {
         }
 
         let keyspace = core.keyspaces.present(&Keyspace::new(name)?);
-        let size = Box::pin(count(core, keyspace)).await?;
+        let settings = core.keyspaces.get(&keyspace);
+        let mut size = Box::pin(count(core, keyspace.clone(), false)).await?;
+        if !settings.linearizable && !settings.last_writer && core.metadata.has_crdts() {
+            // Counters, sets and maps consist of items.
+            size.keys += Box::pin(count(core, keyspace, true)).await?.keys;
+        }
+
         *cached = Some((size, began + began.elapsed() * KEPT_FACTOR));
         Ok(size)
     }
 }
 
-async fn count(core: &DataPath, keyspace: Keyspace) -> Result<Size, Error> {
+async fn count(core: &DataPath, keyspace: Keyspace, partition_keys: bool) -> Result<Size, Error> {
     let settings = core.keyspaces.get(&keyspace);
     let mut options = Options::default();
     options.timeout = Some(core.timeout(&options) / 4);
     let listing = Listing {
         keyspace,
         prefix: Bytes::new(),
-        partition_keys: false,
+        partition_keys,
         after: None,
         is_from_token: false,
         limit: Some(LISTED_KEYS_MAX),

@@ -224,14 +224,18 @@ fn redis_inquiries() {
            50 ac02 = commands: 300
            5a 0161 = refused: "a"
            62 0161 = keyspaces: ["a"]
-           68 01   = counts_keys: true"#,
+           68 01   = counts_keys: true
+           70 01   = accepts_siblings: true"#,
     );
 
     check_fields::<Facts>(
         r#"50 01       = is_foreign: true
            58 01       = is_unused: true
            60 ac02     = copies: 300
-           6a 030a0161 = keyspaces: [{ name: "a""#,
+           6a 030a0161 = keyspaces: [{ name: "a"
+           70 01       = keeps_siblings: true
+           78 01       = is_non_atomic: true
+           8001 01     = is_created: true"#,
     );
 
     check_fields::<Description>(

@@ -20,6 +20,7 @@ mod quotas;
 mod ranges;
 mod readiness;
 mod redis;
+mod redis_crdts;
 mod refused_nodes;
 mod restarts;
 mod scrub;

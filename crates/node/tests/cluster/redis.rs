@@ -78,7 +78,7 @@ async fn first_writes_at_all_nodes_create_one_keyspace_and_count_exactly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_keyspace_with_siblings_is_refused_and_keeps_its_keys() {
+async fn a_usual_database_with_siblings_is_refused_and_keeps_its_keys() {
     let nodes = cluster().await;
     let client = Client::connect([nodes[0].address()])
         .await
@@ -88,8 +88,8 @@ async fn a_keyspace_with_siblings_is_refused_and_keeps_its_keys() {
     let mut redis = at(&nodes[0]).await;
     redis
         .check(
-            "SELECT default; GET mine; SET a 1",
-            "-ERR…default keeps siblings; -ERR…siblings; -ERR…siblings",
+            "SELECT default; SET a 1; SELECT 0; GET mine; SET a 1",
+            "+OK; -ERR…default, which keeps siblings; +OK; -ERR…siblings; -ERR…siblings",
         )
         .await;
     eventually("the keyspace serves again", async || {

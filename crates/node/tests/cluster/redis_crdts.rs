@@ -1,0 +1,248 @@
+//! Redis clients in a keyspace with siblings get the replies of Redis.
+
+use std::process::Stdio;
+
+use dynamokv::api::{Action, Put, Request, Store, Trusted, Values};
+use tempfile::TempDir;
+use tokio::net::UnixStream;
+use tokio::process::Command;
+
+use crate::gateway::gateway;
+use crate::support::seeded_rng::SeededRng;
+use crate::support::{Redis, TestNode, cluster_with, eventually, memory, set_keyspace};
+
+/// `k` stands for a key, `n` for a name, and `v` for a value or an amount.
+const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n n;SREM k n n n;\
+    SISMEMBER k n;SMISMEMBER k n n;SMEMBERS k;SCARD k;SSCAN k 0;SSCAN k 0 MATCH a* COUNT 99;\
+    SSCAN k x;HSET k n v;HSET k n v n v;HSET k n v n;HMSET k n v;HINCRBY k n v;HINCRBY k n v;\
+    HGET k n;HMGET k n n n;HDEL k n n;HEXISTS k n;HSTRLEN k n;HLEN k;HKEYS k;HVALS k;HGETALL k;\
+    HSCAN k 0 MATCH ?;HSCAN k 0 COUNT v;DEL k;UNLINK k k;EXISTS k k;TOUCH k;TYPE k;DBSIZE;KEYS *";
+const VALUES: &str = "0 1 7 -3 007 text '' 9223372036854775807 -9223372036854775808";
+
+async fn cluster() -> Vec<TestNode> {
+    let nodes = cluster_with(3, |_, config| {
+        config.redis_listen = Some("127.0.0.1:0".to_owned());
+        config.redis_databases = vec!["0=carts".to_owned()];
+        memory()
+    })
+    .await;
+
+    for node in &nodes {
+        let is_on = async || at(node).await.say("SCARD k").await == [":0"];
+        eventually("the switch is on", is_on).await;
+    }
+    nodes
+}
+
+async fn at(node: &TestNode) -> Redis {
+    Redis::connect(node.running().redis_address()).await
+}
+
+fn command(rng: &mut SeededRng) -> String {
+    let mut pick = |choices: &'static str, separator| {
+        let choices = Vec::from_iter(choices.split(separator));
+        choices[rng.below(choices.len() as u64) as usize]
+    };
+    let words = pick(FORMS, ';').split(' ').map(|word| match word {
+        "k" => pick("x y z", ' '),
+        "n" => pick("a ab b ''", ' '),
+        "v" => pick(VALUES, ' '),
+        word => word,
+    });
+    Vec::from_iter(words).join(" ")
+}
+
+/// Sorts the elements of a reply whose order Redis leaves open.
+fn normalized(command: &str, reply: &str) -> String {
+    let (head, width) = match command.split(' ').next().unwrap() {
+        _ if reply.starts_with('-') => return reply.to_owned(),
+        "SMEMBERS" | "HKEYS" | "HVALS" | "KEYS" => (1, 2),
+        "HGETALL" => (1, 4),
+        "SSCAN" => (4, 2),
+        "HSCAN" => (4, 4),
+        _ => return reply.to_owned(),
+    };
+
+    let words = Vec::from_iter(reply.split(' '));
+    let mut elements = Vec::from_iter(words[head..].chunks(width));
+    elements.sort();
+    format!("{:?} {elements:?}", &words[..head])
+}
+
+/// Returns all names of a scan, whose calls go to the clients in turn, and the number of calls.
+async fn scan(clients: &mut [Redis], command: &str) -> (Vec<String>, usize) {
+    let mut names = Vec::new();
+    let mut cursor = 0_u64;
+    for call in 0..100 {
+        let client = &mut clients[call % clients.len()];
+        let reply = client.say(&format!("{command} {cursor}")).await.remove(0);
+        names.extend(reply.split(' ').skip(5).step_by(2).map(str::to_owned));
+
+        cursor = reply.split(' ').nth(2).unwrap().parse().expect(&reply);
+        assert!(cursor < 1 << 53);
+        if cursor == 0 {
+            names.sort();
+            return (names, call + 1);
+        }
+    }
+    panic!("the scan does not end");
+}
+
+async fn put(node: &TestNode, key: &str, sort: Option<&'static str>, value: &'static str) {
+    let mut request = Request::new("carts", key.to_owned(), Action::Put(Put::new(value)));
+    request.sort = sort.map(Into::into);
+    let store = node.running().parts().service();
+    store.send::<Values>(&Trusted, request).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_pipelines_get_the_replies_of_redis() {
+    let folder = TempDir::new().unwrap();
+    let _server = Command::new("redis-server")
+        .args(["--port", "0", "--save", "", "--unixsocket", "socket"])
+        .current_dir(&folder)
+        .stdout(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("redis-server does not start; run `scripts/setup.sh redis-server`");
+    let connect = || UnixStream::connect(folder.path().join("socket"));
+    eventually("Redis listens", async || connect().await.is_ok()).await;
+    let mut oracle = Redis::over(connect().await.unwrap());
+
+    let nodes = cluster().await;
+    let gateway = gateway(&nodes).await;
+    let mut clients = [
+        at(&nodes[0]).await,
+        Redis::connect(gateway.redis_address()).await,
+    ];
+    clients[1].check("SELECT carts", "+OK").await;
+
+    let mut rng = SeededRng::new("REDIS_SEED");
+    for round in 0..60 {
+        let ours = &mut clients[round % 2];
+        let hello = format!("HELLO {}", 2 + rng.below(2));
+        ours.say(&hello).await;
+        oracle.say(&hello).await;
+
+        let commands = Vec::from_iter((0..25).map(|_| command(&mut rng)));
+        let pipeline = commands.join(";");
+        let replies = ours.say(&pipeline).await;
+        let expected = oracle.say(&pipeline).await;
+        for ((command, reply), expected) in commands.iter().zip(replies).zip(expected) {
+            assert_eq!(
+                normalized(command, &reply),
+                normalized(command, &expected),
+                "{command} in {pipeline}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_set_is_scanned_in_pages_and_whole_at_another_port() {
+    let nodes = cluster().await;
+    let mut clients = [at(&nodes[0]).await, at(&nodes[1]).await];
+    let members = Vec::from_iter((0..1_100).map(|number| format!("m{number:04}")));
+    let all = members.join(" ");
+    let sent = format!("SADD s {all} m0000; SCARD s; SMEMBERS s; SMISMEMBER s {all} x");
+    clients[0]
+        .check(&sent, ":1100; :1100; *1100…m1099; *1101…:1 :0")
+        .await;
+
+    let (found, calls) = scan(&mut clients[..1], "SSCAN s").await;
+    assert_eq!(found, members);
+    assert!(calls > 1);
+
+    let (mut found, _) = scan(&mut clients, "SSCAN s").await;
+    found.dedup();
+    assert_eq!(found, members);
+
+    let sent = format!("HSET h {all}; HGET h m1098; HDEL h {all}; DEL s h; EXISTS s h");
+    clients[1]
+        .check(&sent, ":550; $5 m1099; :550; :1; :0")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_values_are_strings_and_listings_have_each_key_once() {
+    let nodes = cluster().await;
+    let mut clients = [at(&nodes[0]).await, at(&nodes[1]).await];
+    let keys = Vec::from_iter((0..240).map(|number| format!("k{number:03}")));
+    for key in &keys[..160] {
+        put(&nodes[0], key, None, "plain").await;
+    }
+    for key in &keys[80..] {
+        clients[0].check(&format!("SADD {key} m"), ":1").await;
+    }
+    put(&nodes[0], "k001", None, "sibling").await;
+    put(&nodes[0], "items", Some("sort"), "item").await;
+
+    assert_eq!(scan(&mut clients, "SCAN").await.0, keys);
+    for (sent, expected) in [
+        ("DBSIZE; KEYS k23*; RANDOMKEY", ":240; *10…; $4 k…"),
+        (
+            "GET k000; TYPE k000; GET k001",
+            "$5 plain; +string; -ERR…siblings",
+        ),
+        ("TYPE k100; EXISTS k000 k001 k100 items", "+set; :3"),
+        ("DEL k001 k100 items; EXISTS k001 k100", ":2; :0"),
+        ("SELECT 1; FLUSHALL; SELECT 0; DBSIZE", "+OK; +OK; +OK; :0"),
+    ] {
+        clients[0].check(sent, expected).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_set_is_listed_while_its_replicas_differ() {
+    let mut nodes = cluster().await;
+    nodes[2].kill().await;
+    at(&nodes[0]).await.check("SADD s m", ":1").await;
+    nodes[2].restart().await.unwrap();
+
+    let mut redis = at(&nodes[2]).await;
+    eventually("the node lists keys", async || {
+        let reply = redis.say("DBSIZE").await;
+        assert_ne!(reply, [":0"]);
+        reply == [":1"]
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_needs_agreement_is_refused_and_each_remedy_works() {
+    let nodes = cluster().await;
+    let mut redis = at(&nodes[0]).await;
+    for sent in [
+        "SET k 1",
+        "SETNX k 1",
+        "SPOP k",
+        "EXPIRE k 9",
+        "RENAME k l",
+        "WATCH k",
+    ] {
+        redis.check(sent, "-ERR…--kind linearizable").await;
+    }
+
+    let transaction = "UNWATCH; MULTI; INCR k; SADD s m; EXEC";
+    let expected = "+OK; +OK; -ERR…transaction=False; -ERR…create carts --non-atomic; -EXECABORT…";
+    redis.check(transaction, expected).await;
+
+    set_keyspace(&nodes, "carts", "non-atomic").await;
+    redis
+        .check(transaction, "+OK; +OK; +QUEUED; +QUEUED; *2 :1 :1")
+        .await;
+    let expected = "+OK; +QUEUED; -ERR…agreement; -EXECABORT…; $1 1; $…db0:keys=2,";
+    redis
+        .check(
+            "MULTI; INCR k; EXPIRE k 9; EXEC; GET k; INFO keyspace",
+            expected,
+        )
+        .await;
+
+    let mut other = at(&nodes[0]).await;
+    redis.check("SELECT locks", "+OK").await;
+    other.check("SELECT locks", "+OK").await;
+    set_keyspace(&nodes, "locks", "linearizable").await;
+    redis.check("SETNX k 5", ":1").await;
+    other.check("INCR k", ":6").await;
+}

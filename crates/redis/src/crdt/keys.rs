@@ -1,0 +1,101 @@
+//! Commands on a key of any type. A plain value, which other clients write, is a string unless a
+//! counter, set or map hides it.
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
+use dynamokv_api::{Delete, Get, Mutation, Reason, Values};
+use dynamokv_redis_core::Reply;
+
+use super::Run;
+use super::read::{self, Parts};
+use crate::fault::Fault;
+use crate::keyspace::Keyspace;
+
+impl Keyspace<'_> {
+    /// Returns the types of a key: several only after concurrent writes.
+    pub(crate) async fn kinds(&self, key: &Bytes) -> Result<Vec<Kind>, Fault> {
+        let question = Crdt::new(None, Action::Kinds);
+        let found: Elements = self.send(key.clone(), question.into()).await?;
+        Ok(found.kinds)
+    }
+}
+
+impl Run<'_> {
+    pub(super) async fn string(&mut self) -> Result<Reply, Fault> {
+        if let Some(counter) = self.element(&Bytes::new()).await? {
+            return Ok(read::value(Some(&counter)));
+        }
+
+        let plain = self.plain().await?;
+        match &plain.values[..] {
+            [] => Ok(Reply::Null),
+            [value] if !plain.more => Ok(Reply::Bulk(value.bytes.clone())),
+            _ => Err(Fault::new(
+                "ERR the key has siblings, which one string cannot show; merge them in the \
+                 console, or by `dynamokv get` and `dynamokv put`",
+            )),
+        }
+    }
+
+    /// Runs an `MGET` that names the key so many times.
+    pub(super) async fn strings(&mut self, times: usize) -> Result<Bytes, Fault> {
+        let string = match self.string().await {
+            Err(fault) if fault.reason() == Some(Reason::WrongType) => Reply::Null,
+            read => read?,
+        };
+
+        let mut parts = Parts::new(self.keyspace);
+        for _ in 0..times {
+            parts.push(&string).await?;
+        }
+        Ok(parts.behind(format!("*{times}")).await)
+    }
+
+    /// Returns the reply to `TYPE`; `None` if the key does not exist.
+    pub(super) async fn type_name(&self) -> Result<Option<&'static str>, Fault> {
+        Ok(match self.keyspace.kinds(self.key).await?.first() {
+            Some(Kind::Set) => Some("set"),
+            Some(Kind::Map) => Some("hash"),
+            Some(_) => Some("string"),
+            None => self.has_plain().await?.then_some("string"),
+        })
+    }
+
+    pub(super) async fn delete(&mut self) -> Result<Reply, Fault> {
+        let kinds = self.keyspace.kinds(self.key).await?;
+
+        // The plain value goes first, or it would show for a moment.
+        if self.has_plain().await? {
+            let mut delete = Delete::default();
+            delete.replace = true;
+            let mut mutation = Mutation::new(dynamokv_api::Action::Delete(delete));
+            mutation.attempt.idempotency_key = self.idempotency_key();
+
+            let key = self.key.clone();
+            self.keyspace.send::<Values>(key, mutation.into()).await?;
+            self.has_written = true;
+        }
+
+        for kind in kinds {
+            self.kind = kind;
+            let mut next = Some(Bytes::new());
+            while let Some(from) = next {
+                next = match self.send(Action::Delete { from }).await {
+                    // Another client has deleted this type meanwhile.
+                    Err(fault) if fault.reason() == Some(Reason::WrongType) => None,
+                    deleted => deleted?.next,
+                };
+            }
+        }
+        Ok(Reply::Integer(self.has_written.into()))
+    }
+
+    async fn has_plain(&self) -> Result<bool, Fault> {
+        Ok(!self.plain().await?.values.is_empty())
+    }
+
+    async fn plain(&self) -> Result<Values, Fault> {
+        let get = Get::default().into();
+        self.keyspace.send(self.key.clone(), get).await
+    }
+}

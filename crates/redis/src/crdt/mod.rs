@@ -1,0 +1,226 @@
+//! Commands in a keyspace with siblings, where keys are counters, sets and maps.
+//!
+//! No node runs a program there. Each command becomes requests for [elements](Elements), which
+//! follow each other. So each has its own outcome, and every layer can tell an addition, which it
+//! must not repeat, from the writes that it may.
+
+mod cursors;
+mod keys;
+mod read;
+mod write;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
+use dynamokv_api::{ErrorKind, Failure, Reason};
+use dynamokv_redis_core::{Command, Group, Reply, integer};
+use tokio::time::Instant;
+
+pub(crate) use self::cursors::Cursors;
+use self::read::Shown;
+use crate::fault::Fault;
+use crate::inquiry::NEEDS_AGREEMENT;
+use crate::keyspace::Keyspace;
+
+/// The commands on keys that such a keyspace serves.
+pub(crate) const COMMANDS: &str = "decr decrby del exists get hdel hexists hget hgetall hincrby \
+    hkeys hlen hmget hmset hscan hset hstrlen hvals incr incrby mget sadd scard sismember smembers \
+    smismember srem sscan touch type unlink";
+
+/// Limits of the arguments in one request, which must end within one timeout.
+const BATCH_ELEMENTS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// After this time a command sends no further request.
+const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) fn is_served(name: &str) -> bool {
+    COMMANDS.split(' ').any(|served| served == name)
+}
+
+/// One command on one key.
+struct Run<'a> {
+    keyspace: Keyspace<'a>,
+    key: &'a Bytes,
+    /// The type that the command expects.
+    kind: Kind,
+    began: Instant,
+    has_written: bool,
+}
+
+impl Keyspace<'_> {
+    /// Runs a command, and returns its encoded reply; `None` if the keyspace keeps no siblings.
+    pub(crate) async fn run_on_crdt(
+        &self,
+        key: &Bytes,
+        command: &Command,
+    ) -> Result<Option<Bytes>, Fault> {
+        let spec = command.spec();
+        if !is_served(spec.name) {
+            return self.require_agreement(spec.name).await.map(|()| None);
+        }
+        if !self.keeps_siblings().await? {
+            return Ok(None);
+        }
+
+        let mut run = Run {
+            keyspace: *self,
+            key,
+            kind: match spec.group {
+                Group::Sets => Kind::Set,
+                Group::Hashes => Kind::Map,
+                _ => Kind::Counter,
+            },
+            began: Instant::now(),
+            has_written: false,
+        };
+        let fault = match run.command(spec.name, &command.words()[2..]).await {
+            Ok(reply) => return Ok(Some(reply)),
+            Err(fault) => fault,
+        };
+
+        if run.has_written || fault.is_unknown() {
+            return Err(fault.after("some members or fields are changed"));
+        }
+        Err(match fault.reason() {
+            // The keyspace was created as another kind since the connection has asked.
+            Some(Reason::KeyspaceKind) if !self.keeps_siblings().await? => return Ok(None),
+            Some(Reason::WrongType) => {
+                Fault::new("WRONGTYPE Operation against a key holding the wrong kind of value")
+            }
+            Some(Reason::NotANumber) => Fault::new("ERR hash value is not an integer"),
+            Some(Reason::OutOfBounds) => Fault::new("ERR increment or decrement would overflow"),
+            _ => fault,
+        })
+    }
+
+    /// Refuses a command if the keyspace keeps siblings.
+    pub(crate) async fn require_agreement(&self, command: &str) -> Result<(), Fault> {
+        if !self.keeps_siblings_now().await? {
+            return Ok(());
+        }
+
+        self.report(NEEDS_AGREEMENT).await;
+        Err(refusal(format!(
+            "'{command}' is not served in the keyspace {}, which keeps siblings: without agreement \
+             between the replicas, counters, sets and hashes can only be read, added to and \
+             removed from; use a keyspace of `dynamokv keyspace create NAME --kind linearizable`",
+            self.name
+        )))
+    }
+
+    /// Returns whether a transaction goes step by step, because the keyspace keeps siblings. Fails
+    /// if such a keyspace does not accept that.
+    pub(crate) async fn has_only_steps(&self) -> Result<bool, Fault> {
+        if !self.keeps_siblings().await? {
+            return Ok(false);
+        }
+
+        let facts = self.admit(0).await?;
+        if !facts.keeps_siblings || facts.is_non_atomic {
+            return Ok(facts.keeps_siblings);
+        }
+
+        self.report(NEEDS_AGREEMENT).await;
+        let name = self.name;
+        let verb = if facts.is_created { "update" } else { "create" };
+        Err(refusal(format!(
+            "MULTI needs agreement between the replicas, but the keyspace {name} keeps siblings; \
+             send a pipeline without MULTI, such as `pipeline(transaction=False)` of redis-py, or \
+             let it go step by step by `dynamokv keyspace {verb} {name} --non-atomic`"
+        )))
+    }
+}
+
+fn refusal(message: String) -> Fault {
+    Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message).into()
+}
+
+impl Run<'_> {
+    /// Runs one of [`COMMANDS`]. `arguments` follow its first key; further keys equal that one.
+    async fn command(&mut self, name: &str, arguments: &[Bytes]) -> Result<Bytes, Fault> {
+        let reply = match (name, arguments) {
+            ("incr", _) => self.add(Bytes::new(), 1).await?,
+            ("decr", _) => self.add(Bytes::new(), -1).await?,
+            ("incrby", [amount]) => self.add(Bytes::new(), integer(amount)?).await?,
+            ("decrby", [amount]) => {
+                let amount = integer(amount)?.checked_neg();
+                let amount = amount.ok_or_else(|| Fault::new("ERR decrement would overflow"))?;
+                self.add(Bytes::new(), amount).await?
+            }
+            ("hincrby", [field, amount]) => self.add(field.clone(), integer(amount)?).await?,
+
+            ("hset" | "hmset", _) if arguments.len() % 2 == 1 => Reply::wrong_arity(name),
+            ("sadd" | "hset", _) => self.put(arguments).await?,
+            ("hmset", _) => self.put(arguments).await.map(|_| Reply::OK)?,
+            ("srem" | "hdel", _) => self.remove(arguments).await?,
+
+            ("sismember" | "hexists", [name]) => read::exists(self.element(name).await?.as_ref()),
+            ("hget", [field]) => read::value(self.element(field).await?.as_ref()),
+            ("hstrlen", [field]) => read::length(self.element(field).await?.as_ref()),
+            ("scard" | "hlen", _) => self.size().await?,
+            ("smismember", _) => return self.each(arguments, read::exists).await,
+            ("hmget", _) => return self.each(arguments, read::value).await,
+            ("smembers" | "hkeys", _) => return self.all(Shown::Names).await,
+            ("hvals", _) => return self.all(Shown::Values).await,
+            ("hgetall", _) => return self.all(Shown::Both).await,
+            ("sscan" | "hscan", [cursor, options @ ..]) => return self.scan(cursor, options).await,
+
+            ("get", _) => self.string().await?,
+            ("mget", _) => return self.strings(1 + arguments.len()).await,
+            ("type", _) => Reply::status(self.type_name().await?.unwrap_or("none")),
+            ("exists" | "touch", _) => {
+                let found = self.type_name().await?;
+                Reply::Integer(found.map_or(0, |_| 1 + arguments.len() as i64))
+            }
+            ("del" | "unlink", _) => self.delete().await?,
+            _ => Reply::wrong_arity(name),
+        };
+        Ok(reply.encoded(self.keyspace.protocol))
+    }
+
+    async fn send(&mut self, action: Action) -> Result<Elements, Fault> {
+        if self.began.elapsed() > COMMAND_TIME_MAX {
+            return Err(Fault::new(format!(
+                "ERR the command takes more than {} s; go in parts, as by SSCAN or HSCAN",
+                COMMAND_TIME_MAX.as_secs()
+            )));
+        }
+
+        let is_write = action.method().is_write();
+        let mut crdt = Crdt::new(self.kind, action);
+        if is_write && crdt.action.is_repeatable() {
+            crdt.attempt.idempotency_key = self.idempotency_key();
+        }
+
+        let response = self.keyspace.send(self.key.clone(), crdt.into()).await?;
+        self.has_written |= is_write;
+        // A node that has all replicas itself answers reads without waiting.
+        tokio::task::yield_now().await;
+        Ok(response)
+    }
+
+    /// Only linearizable keys remember a slot, so it is free again at once.
+    fn idempotency_key(&self) -> Bytes {
+        let slots = &self.keyspace.front.slots;
+        let ticket = slots.take();
+        let key = ticket.key();
+        slots.give_back(ticket);
+        key
+    }
+}
+
+/// Splits arguments, of which an element has `width`, into those of single requests.
+fn batches(mut words: &[Bytes], width: usize) -> impl Iterator<Item = &[Bytes]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let elements = words.chunks(width).take(BATCH_ELEMENTS_MAX);
+        let fitting = elements.take_while(|element| {
+            bytes += element.iter().map(Bytes::len).sum::<usize>();
+            bytes <= BATCH_BYTES_MAX
+        });
+
+        let length = fitting.count().max(1) * width;
+        words.split_off(..length)
+    })
+}
