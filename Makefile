@@ -24,6 +24,7 @@ test: setup
 # The scripts of the console, and its pages in a browser.
 test-console:
 	@./scripts/setup.sh chromium
+	@./scripts/setup.sh redis-server
 	@./scripts/setup.sh npm
 	scripts/cargo.sh lean build --bin dynamokv
 	cd crates/console && npm ci --no-audit --no-fund && npm run check && npm test

@@ -10,9 +10,10 @@ export class Refusal extends Error {
    * @param {number} status
    * @param {string} detail
    */
-  constructor(status, detail) {
+  constructor(status, detail, reason = "") {
     super(detail);
     this.status = status;
+    this.reason = reason;
   }
 }
 
@@ -77,8 +78,8 @@ export async function call(path, body) {
     if (!response.headers.get("content-type")?.includes("json")) {
       throw new Refusal(response.status, await response.text());
     }
-    const answer = /** @type {T & { detail?: string }} */ (await /** @type {Promise<unknown>} */ (response.json()));
-    if (!response.ok) throw new Refusal(response.status, answer.detail ?? response.statusText);
+    const answer = /** @type {T & { detail?: string, reason?: string }} */ (await /** @type {Promise<unknown>} */ (response.json()));
+    if (!response.ok) throw new Refusal(response.status, answer.detail ?? response.statusText, answer.reason);
     return answer;
   }
   throw new Error(body ? "the console has not answered, so the outcome is unknown" : "the console does not answer");

@@ -3,6 +3,7 @@
 /** @import { Child, Loaded, Page } from "./types.js" */
 import { call, load } from "./api.js";
 import { fromBase64, fromPercent, label, toBase64, toPercent, utf8 } from "./bytes.js";
+import { Crdts } from "./crdts.js";
 import { keyForm } from "./data.js";
 import { h, redraw, submitted } from "./dom.js";
 import { counted } from "./format.js";
@@ -62,11 +63,20 @@ export function browse(fields) {
   if (key !== null) {
     const items = new Listing(`${base}/items/?key=${toPercent(fromBase64(key))}`);
     const link = (/** @type {Uint8Array} */ sort) => keyLink({ keyspace, key, sort: toBase64(sort) }, label(sort));
+    const crdts = new Crdts({ keyspace, key });
+    const hasOnlyCrdts = () => crdts.exist() && items.pages.value?.names.length === 0;
     const title = label(fromBase64(key));
     return {
       title,
-      load: () => items.begin(),
-      view: () => [crumbs.cloneNode(true), h("h1.key", {}, title), card("Items", note("by sort key"), items.view(link, "This key has no items."))],
+      async load() {
+        await Promise.all([items.begin(), crdts.load()]);
+      },
+      view: (cluster) => [
+        crumbs.cloneNode(true),
+        h("h1.key", {}, title),
+        crdts.view(cluster),
+        !hasOnlyCrdts() && card("Items", note("by sort key"), items.view(link, "This key has no items.")),
+      ],
     };
   }
   const query = `?prefix=${toPercent(utf8(prefix))}`;
@@ -91,7 +101,7 @@ export function browse(fields) {
         h("form.row", { onsubmit }, field("Keys that begin with", h("input", { name: "prefix", value: prefix })), h("button", {}, "List")),
         keys.view(ofKey, prefix ? "No key begins with this." : "This keyspace has no plain keys."),
       ),
-      Boolean(parents.pages.value?.names.length) && card("Keys with items", null, parents.view(ofItems, "")),
+      Boolean(parents.pages.value?.names.length) && card("Keys with items", note("also counters, sets and maps"), parents.view(ofItems, "")),
       card("Open or write a key", null, keyForm(keyspace)),
     ],
   };

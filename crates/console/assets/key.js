@@ -1,8 +1,9 @@
-// The page of one key: its values, its place on the ring, and the copy of each node.
+// The page of one key: its values, its counter, set or map, its place on the ring, and the copy of each node.
 
 /** @import { Child, Cluster, Copies, Copy, Loaded, Member, Name, Outcome, Page, Value } from "./types.js" */
 import { call, load, operate } from "./api.js";
 import { fromBase64, indented, label, toHex, toPercent, toText } from "./bytes.js";
+import { Crdts } from "./crdts.js";
 import { h } from "./dom.js";
 import { Editor, bytesOf } from "./editor.js";
 import { count, counted, size, span, time } from "./format.js";
@@ -45,8 +46,8 @@ function verdict(cluster, { role, behind, failure }, all) {
   return [badge("warn", "behind"), " ", note(`lacks a write that ${names(cluster, behind)} ${behind.length > 1 ? "have" : "has"}`)];
 }
 
-/** @type {(cluster: Cluster, copies: Copies) => Child} */
-function replicas(cluster, { token, partition, copies }) {
+/** @type {(cluster: Cluster, copies: Copies, showsValues: boolean) => Child} */
+function replicas(cluster, { token, partition, copies }, showsValues) {
   const colour = (/** @type {string} */ id) => `c${cluster.members.findIndex((member) => member.id === id) % COLOURS}`;
   const isOwner = (/** @type {Member} */ { id }) => copies.some((copy) => copy.node === id && copy.role === "owner");
   const start = (/** @type {Copy["values"][0]} */ value) =>
@@ -64,7 +65,9 @@ function replicas(cluster, { token, partition, copies }) {
     "div.split",
     {},
     card("Place on the ring", null, picture, h("p.note.centre", {}, `token ${token}`)),
-    card("Copies", note("as each node has it"), table("Copies", ["Node", "Role", "State", "Values"], copies.map(row))),
+    showsValues
+      ? card("Copies", note("as each node has it"), table("Copies", ["Node", "Role", "State", "Values"], copies.map(row)))
+      : card("Owners", null, table("Owners", ["Node", "Role"], copies.map((copy) => row(copy).slice(0, 2)))),
   );
 }
 
@@ -83,6 +86,9 @@ export function key(fields) {
   const items = {};
   let form = "text";
   const [editor, window] = [new Editor(name, () => (readAt = "")), new Window(8)];
+  const crdts = new Crdts(name);
+  /** Editor and copies are those of the plain value, and would mislead for a key that has only a CRDT. */
+  const isPlain = () => !crdts.exist() || Boolean(read.value?.values?.length);
 
   /** @type {(cluster: Cluster, outcome: Outcome) => Child} */
   function values(cluster, outcome) {
@@ -105,6 +111,8 @@ export function key(fields) {
     title: keyText(name),
     async load(cluster) {
       await load(copies, call(`/api/copies?${new URLSearchParams({ ...name }).toString()}`));
+      if (copies.value && !name.sort) await crdts.load();
+
       const now = JSON.stringify(copies.value?.copies);
       const hasExpired = read.value?.values?.some((value) => (value.expires_ms ?? Infinity) < cluster.now_ms);
       if (!copies.value || (now === readAt && !read.error && !read.value?.degraded && !hasExpired)) return;
@@ -117,9 +125,10 @@ export function key(fields) {
       h("h1.key", {}, keyText(name)),
       Boolean(items.value?.items.length) && h("p", {}, h("a", { href: address("browse", { keyspace: name.keyspace, key: name.key }) }, "List the items of this key")),
       when(copies, (found) => [
-        card("Value", choice("Show as", ["text", "JSON", "hex"], form, (chosen) => (form = chosen)), when(read, (outcome) => values(cluster, outcome))),
-        found.may_write ? read.value && editor.view(read.value) : h("p.note", {}, "Your roles do not allow a write to this key."),
-        replicas(cluster, found),
+        crdts.view(cluster),
+        isPlain() && card("Value", choice("Show as", ["text", "JSON", "hex"], form, (chosen) => (form = chosen)), when(read, (outcome) => values(cluster, outcome))),
+        isPlain() && (found.may_write ? read.value && editor.view(read.value) : h("p.note", {}, "Your roles do not allow a write to this key.")),
+        replicas(cluster, found, isPlain()),
       ]),
     ],
   };

@@ -3,7 +3,7 @@
 /** @import { Loaded } from "./types.js" */
 import { call, load } from "./api.js";
 import { h, reload } from "./dom.js";
-import { failure } from "./parts.js";
+import { address, commands, failure } from "./parts.js";
 
 /** @typedef {{ name: string, is_running: boolean, is_cut_off: boolean }} Toy */
 
@@ -28,6 +28,11 @@ function button(text, action, kind = "") {
   return h(`button.${kind}`, { onclick }, text);
 }
 
+/** @param {string} key */
+function look(key) {
+  return h("a", { href: address("key", { keyspace: "default", key: btoa(key) }) }, `Look at the ${key}`);
+}
+
 export function playground() {
   const nodes = state.value?.nodes ?? [];
   const toggle = (/** @type {Toy} */ { name, is_running }) =>
@@ -43,7 +48,7 @@ export function playground() {
     { "aria-label": "Playground", "data-key": "playground" },
     // The buttons of the nodes come last, so that a new one moves no other.
     h("div.row", {}, h("b", {}, "Playground"), h("div.row", {}, actions), h("div.row", {}, nodes.map(toggle))),
-    h("p", {}, h("span", { role: "status" }, last.value?.said), " ", h("a", { href: "#/key?keyspace=default&key=Y2FydA%3D%3D" }, "Look at the cart")),
+    h("p", {}, h("span", { role: "status" }, commands(last.value?.said ?? "")), " ", look("cart"), " · ", look("note")),
     failure(last.error),
   );
 }

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import test from "node:test";
 import { World, eventually } from "./support.js";
@@ -45,7 +46,7 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   await see("cut off from the other nodes");
   await press("Write on both sides");
   await see("neither write has seen the other");
-  await go("Look at the cart");
+  await go("Look at the note");
   await see(/lacks a write that n\d/);
   await inspect("key-behind");
   await press("Heal the network");
@@ -54,11 +55,13 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   assert.equal(await page.getByLabel("New value").inputValue(), "");
   await page.getByRole("button", { name: "Start from this" }).last().click();
   await page.keyboard.press("Control+A");
-  await page.keyboard.type('["tea","milk","eggs"]');
+  await page.keyboard.type('"call, then knock"');
   for (const key of ["Tab", "Tab", "Tab", "Enter"]) await page.keyboard.press(key);
   await see("Merged.");
   const values = () => page.getByRole("group", { name: "Value", exact: true }).allInnerTexts();
-  await eventually("one value is left", async () => (await values()).join() === '["tea","milk","eggs"]');
+  await eventually("one value is left", async () => (await values()).join() === '"call, then knock"');
+  await go("Look at the cart");
+  await page.getByRole("row", { name: "milk 2 counter" }).waitFor();
 
   await go("Events");
   for (const event of ["n3 is down", "n3 started after a crash", "n3 is back", "n6 joined the ring"]) await see(event);
@@ -67,4 +70,47 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   assert.deepEqual(readdirSync(world.folder), []);
   await see("Not live: the console does not answer");
   await inspect("failed");
+});
+
+test("redis-cli changes one cart on each side of a cut, and the console shows all three types", async (t) => {
+  const world = new World(t);
+  const playground = await world.start("playground", "--port", "0");
+  const { page, inspect } = await world.open(playground.url);
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const row = (name) => page.getByRole("row", { name, exact: true }).waitFor();
+  const open = (key) => page.goto(new URL(`#/key?key=${encodeURIComponent(globalThis.btoa(key))}`, playground.url).href);
+
+  const cli = (words) => execFileSync("redis-cli", words, { encoding: "utf8", timeout: 60_000 }).trim().replaceAll("\n", " ");
+  const printed = Array.from(playground.said.out.matchAll(/^ {2}redis-cli (.*)/gm), (line) => line[1].split(" "));
+  const [left, right] = printed.map((words) => (line) => cli([...words.slice(0, 4), ...line.split(" ")]));
+  assert.equal(cli([...printed[0].slice(0, 2), "SET", "lock", "mine", "NX"]), "OK");
+
+  await press("Cut the network");
+  await page.getByText("The network is cut").waitFor();
+  assert.deepEqual([cli(printed[0]), cli(printed[1])], ["1", "2"]);
+  assert.deepEqual([left("HINCRBY cart tea 4"), right("HDEL cart tea")], ["5", "1"]);
+  assert.deepEqual([left("HGETALL cart"), right("HGETALL cart")], ["milk 1 tea 5", "milk 2"]);
+  await open("cart");
+  await page.getByRole("group", { name: "Fields" }).waitFor();
+  await inspect("key-map-cut");
+
+  await press("Heal the network");
+  await eventually("both sides read the merged cart", () => [cli(printed[2]), right("HGETALL cart")].every((cart) => cart === "milk 3 tea 4"));
+  await row("milk 3 counter");
+
+  const markup = "<img/src=x/onerror=alert(1)>";
+  left(`HSET cart ${markup} ${markup}`);
+  await row(`${markup} ${markup} 28 B`);
+
+  left("INCRBY likes 9223372036854775807");
+  await open("likes");
+  await page.getByText("9223372036854775807").waitFor();
+
+  left(`SADD tags ${Array.from({ length: 51 }, (_, at) => 100 + at).join(" ")} ${markup}`);
+  await open("tags");
+  await press("Next page");
+  await row(markup);
+  await inspect("key-set");
+  await press("Previous page");
+  await row("100");
 });

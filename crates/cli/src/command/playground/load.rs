@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use dynamokv::api::crdt::{self, Crdt, Elements, Kind};
 use dynamokv::api::{Action, Failure, Get, Operation, Put, Request, Store, Values};
 use dynamokv_client::Client;
 use dynamokv_security::Access;
@@ -19,6 +19,10 @@ const IN_FLIGHT_MAX: usize = 16;
 const PRODUCTS: [&str; 6] = ["tea", "milk", "eggs", "bread", "honey", "rice"];
 /// So many that the hints for them pile up for minutes.
 const SESSIONS: usize = 5_000;
+/// A map of counters in the keyspace `default`.
+pub(super) const CART: &str = "cart";
+/// A plain value there, which gets siblings.
+const NOTE: &str = "note";
 const JSON: &str = "application/json";
 
 async fn send(
@@ -45,7 +49,7 @@ pub(super) async fn fill(client: &Client) -> Result<()> {
     let catalogue = format!("[{}]", vec![products.join(","); 1_000].join(","));
     let others = [
         ("products", "catalogue", catalogue),
-        ("default", "cart", r#"["tea"]"#.to_owned()),
+        ("default", NOTE, r#""ring twice""#.to_owned()),
     ];
     let products = PRODUCTS
         .into_iter()
@@ -56,6 +60,16 @@ pub(super) async fn fill(client: &Client) -> Result<()> {
             .await
             .map_err(failed)?;
     }
+    add_to_cart(client, PRODUCTS[0]).await.map_err(failed)
+}
+
+async fn add_to_cart(store: &impl Store, product: &'static str) -> Result<(), Failure> {
+    let add = crdt::Action::Add {
+        name: product.into(),
+        amount: 1,
+    };
+    let request = Request::new("default", CART, Crdt::new(Kind::Map, add));
+    store.send::<Elements>(&Access::default(), request).await?;
     Ok(())
 }
 
@@ -100,7 +114,7 @@ pub(super) async fn run(client: &Client) {
     }
 }
 
-/// Has two clients read the cart, and then each add a product: one on each side if there is a cut.
+/// Has two clients add to the cart, and replace the note: one on each side if there is a cut.
 pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
     let mut serving = nodes.serving();
     serving.sort_by_key(|(node, _)| node.is_cut_off);
@@ -108,39 +122,30 @@ pub(super) async fn write_on_both_sides(nodes: &Nodes) -> Result<String> {
 
     let mut read = Vec::new();
     for (shown, node) in sides {
-        let request = Request::new("default", "cart", Get::default());
-        // A side may have no copy of the cart. Its write then becomes a sibling of all others.
-        let cart: Option<Values> = node.send(&Access::default(), request).await.ok();
-        read.push((shown, node, cart));
+        let request = Request::new("default", NOTE, Get::default());
+        // A side may have no copy of the note. Its write then becomes a sibling of all others.
+        let note: Option<Values> = node.send(&Access::default(), request).await.ok();
+        read.push((shown, node, note));
     }
 
-    let mut said = Vec::new();
-    for (side, (shown, node, cart)) in read.into_iter().enumerate() {
-        let context = cart
-            .as_ref()
-            .map_or_else(Bytes::new, |cart| cart.context.clone());
-        let lists = cart.iter().flat_map(|cart| &cart.values);
-        let lists =
-            lists.filter_map(|value| serde_json::from_slice::<Vec<String>>(&value.bytes).ok());
-        let mut items: Vec<String> = lists.flatten().collect();
-        items.sort();
-        items.dedup();
+    let product = PRODUCTS[1];
+    let mut names = Vec::new();
+    for ((shown, node, note), text) in read.into_iter().zip([r#""knock""#, r#""call first""#]) {
+        let refused = |failure| failed(format!("{}: {failure}", shown.name));
+        add_to_cart(node.as_ref(), product).await.map_err(refused)?;
 
-        // The sides never choose the same product, whatever they have read.
-        let product = PRODUCTS[(2 * items.len() + side) % PRODUCTS.len()];
-        items.push(product.to_owned());
-
-        let mut put = Put::new(serde_json::json!(items).to_string());
-        put.context = context;
+        let mut put = Put::new(text);
+        put.context = note.map(|note| note.context).unwrap_or_default();
         put.content_type = Some(JSON.to_owned());
-        let request = Request::new("default", "cart", Action::Put(put));
+        let request = Request::new("default", NOTE, Action::Put(put));
         let written: Result<Values, _> = node.send(&Access::default(), request).await;
-        written.map_err(|failure| failed(format!("{}: {failure}", shown.name)))?;
-        said.push(format!("{product} through {}", shown.name));
+        written.map_err(refused)?;
+        names.push(shown.name.as_str());
     }
 
     Ok(format!(
-        "The cart got {}, and neither write has seen the other.",
-        said.join(" and ")
+        "{} have each added 1 {product} to the cart. Each has also replaced the note, and neither \
+         write has seen the other.",
+        names.join(" and ")
     ))
 }

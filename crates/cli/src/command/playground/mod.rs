@@ -14,6 +14,7 @@ use dynamokv_client::ClientSecurity;
 use dynamokv_console::Cluster;
 use serde_json::{Value, json};
 
+use self::load::CART;
 use self::nodes::Nodes;
 use super::connected;
 use super::console::{failed, listen, of_client, open, stop_signal};
@@ -49,6 +50,14 @@ async fn play(args: &PageArgs, nodes: &Arc<Nodes>) -> Result<()> {
             node.name, node.address, node.zone, node.redis
         ));
     }
+    if let [first, .., last] = &started[..] {
+        print_line("cut the network in the console, and change the cart on each side:");
+        print_line(&format!("  {} HINCRBY {CART} milk 1", first.redis_cli()));
+        print_line(&format!("  {} HINCRBY {CART} milk 2", last.redis_cli()));
+        print_line("heal it, and read the cart at any node:");
+        print_line(&format!("  {} HGETALL {CART}", first.redis_cli()));
+    }
+
     let addresses: Vec<String> = started.into_iter().map(|node| node.address).collect();
     print_line(&format!(
         "for other terminals: export DYNAMOKV_NODES={}",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::rpc::Peers;
-use dynamokv::storage::Error as StorageError;
+use dynamokv::storage::{Error as StorageError, ObjectKey};
 use dynamokv::{EngineKind, Node, NodeConfig, Service};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::load::CART;
 use super::network::{CutOff, Plug};
 use crate::command::console::failed;
 use crate::error::{Error, Result};
@@ -24,6 +25,8 @@ const ZONES: [&str; 3] = ["a", "b", "c"];
 const GOSSIP_INTERVAL_MS: u64 = 200;
 /// Few enough to tell each from the next in the picture of the ring.
 const PARTITIONS: u32 = 64;
+/// The Redis database of the keyspace `default`. Those below it stay linearizable.
+const DATABASE: u32 = 16;
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -45,6 +48,14 @@ pub(super) struct Shown {
     pub(super) zone: &'static str,
     is_running: bool,
     pub(super) is_cut_off: bool,
+}
+
+impl Shown {
+    /// Returns the command that connects to the keyspace of the cart at this node.
+    pub(super) fn redis_cli(&self) -> String {
+        let port = self.redis.rsplit(':').next().unwrap_or_default();
+        format!("redis-cli -p {port} -n {DATABASE}")
+    }
 }
 
 impl Nodes {
@@ -171,26 +182,46 @@ impl Nodes {
 
     /// Cuts the smaller half of the running nodes off.
     pub(super) fn cut(&self) -> Result<String> {
-        let running: Vec<Shown> = self
+        let mut running: Vec<Shown> = self
             .all()
             .into_iter()
             .filter(|node| node.is_running)
             .collect();
-        let (stay, go) = running.split_at(running.len().div_ceil(2));
+        let half = running.len().div_ceil(2);
+
+        // A side without an owner of the cart could add to it, but not read what it had.
+        let last_owner = running.iter().rposition(|node| self.owns_cart(&node.name));
+        if let Some(owner) = last_owner.filter(|owner| *owner < half && half < running.len()) {
+            running.swap(owner, half);
+        }
+
+        let (stay, go) = running.split_at(half);
         if go.is_empty() {
             return Err(failed("a cut needs two running nodes"));
         }
         *self.cut_off.lock() = go.iter().map(|node| node.address.clone()).collect();
+        let [here, there] = [&stay[0], &go[go.len() - 1]].map(Shown::redis_cli);
         let [stay, go] =
             [stay, go].map(|side| Vec::from_iter(side.iter().map(|node| &*node.name)).join(", "));
         Ok(format!(
-            "The network is cut between {stay} and {go}. Now write on both sides."
+            "The network is cut between {stay} and {go}. Now write on both sides: by the button, \
+             or by `{here} HINCRBY {CART} milk 1` and `{there} HINCRBY {CART} milk 2`."
         ))
+    }
+
+    fn owns_cart(&self, name: &str) -> bool {
+        let slots = self.slots.lock();
+        let Some((_, Some(node))) = slots.iter().find(|(shown, _)| shown.name == name) else {
+            return false;
+        };
+
+        let view = node.parts().view();
+        ObjectKey::new("default", CART).is_ok_and(|cart| view.answers(cart.token()))
     }
 
     pub(super) fn heal(&self) -> String {
         self.cut_off.lock().clear();
-        "The network is whole again. What was written on both sides becomes siblings.".to_owned()
+        "The network is whole again. The cart merges itself, and the note gets siblings.".to_owned()
     }
 
     pub(super) async fn stop(&self) {
@@ -229,6 +260,7 @@ impl Nodes {
         config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
         config.partitions = PARTITIONS;
         config.redis_listen = Some(shown.redis.clone());
+        config.redis_databases = vec![format!("{DATABASE}=default")];
 
         let own = shown.address.clone();
         let cut_off = Arc::clone(&self.cut_off);
