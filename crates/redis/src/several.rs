@@ -99,7 +99,9 @@ impl Keyspace<'_> {
         let calls: Vec<_> = calls.into_iter().collect();
         let mut replies = Vec::new();
         let mut gathered = Gathered::new(self.account);
-        let mut at_once = if is_write { WRITES_MAX } else { FIRST_READS };
+        // The delete of a set or map reads pages, and writes many elements at once itself.
+        let only_writes = is_write && !self.keeps_siblings().await?;
+        let mut at_once = if only_writes { WRITES_MAX } else { FIRST_READS };
         while replies.len() < calls.len() {
             let rest = &calls[replies.len()..];
             let part = &rest[..rest.len().min(at_once)];
