@@ -16,7 +16,7 @@ const FORMS: &str = "INCR k;DECR k;INCRBY k v;DECRBY k v;GET k;MGET k k;SADD k n
     SISMEMBER k n;SMISMEMBER k n n;SMEMBERS k;SCARD k;SSCAN k 0;SSCAN k 0 MATCH a* COUNT 99;\
     SSCAN k x;HSET k n v;HSET k n v n v;HSET k n v n;HMSET k n v;HINCRBY k n v;HINCRBY k n v;\
     HGET k n;HMGET k n n n;HDEL k n n;HEXISTS k n;HSTRLEN k n;HLEN k;HKEYS k;HVALS k;HGETALL k;\
-    HSCAN k 0 MATCH ?;HSCAN k 0 COUNT v;DEL k;UNLINK k k;EXISTS k k;TOUCH k;TYPE k;DBSIZE;KEYS *";
+    HSCAN k 0 MATCH ?;HSCAN k 0 COUNT v;DEL k;UNLINK k k;EXISTS k k;TOUCH k;TYPE k";
 const VALUES: &str = "0 1 7 -3 007 text '' 9223372036854775807 -9223372036854775808";
 
 async fn cluster() -> Vec<TestNode> {
@@ -124,7 +124,12 @@ async fn random_pipelines_get_the_replies_of_redis() {
         ours.say(&hello).await;
         oracle.say(&hello).await;
 
-        let commands = Vec::from_iter((0..25).map(|_| command(&mut rng)));
+        let mut commands = Vec::from_iter((0..25).map(|_| command(&mut rng)));
+        // A listing passes all partitions, and so takes as long as many other commands.
+        if round % 15 == 0 {
+            commands.extend(["DBSIZE", "KEYS *"].map(str::to_owned));
+        }
+
         let pipeline = commands.join(";");
         let replies = ours.say(&pipeline).await;
         let expected = oracle.say(&pipeline).await;
