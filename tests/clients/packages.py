@@ -133,7 +133,7 @@ def upgrade(nodes: Cluster, program: str, examples: list[Callable[[], None]]) ->
                 await_that("the node is back", nodes.is_formed)
                 await_that("all nodes are live", nodes.is_live)
                 let_run()
-            for feature in ("named-messages", "catalog"):
+            for feature in ("named-messages", "catalog", "write-order", "crdts"):
                 nodes.run(f"settings {feature}=on")
             await_that("receipts are on", lambda: is_on(nodes, "receipts"))
             let_run()
