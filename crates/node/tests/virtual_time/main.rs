@@ -3,6 +3,7 @@
 #![allow(deprecated, clippy::unwrap_used)]
 
 mod catalog;
+mod crdts;
 mod creation;
 mod degraded;
 mod expiry;

@@ -1,0 +1,318 @@
+//! Counters, sets and maps on five nodes: across a partition, and beside other data.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv::Parts;
+use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
+use dynamokv::api::{
+    DeleteRange, Deleted, Failure, Items, Range, Reason, Request, Store, Trusted, Values, Write,
+};
+use dynamokv::storage::ObjectKey;
+use dynamokv_objects::crdt::sort_key;
+
+use crate::network::{Network, members, set_keyspace, until};
+
+/// The nodes by their places in [`Shop::nodes`].
+const OWNER: usize = 0;
+const OTHER_OWNER: usize = 1;
+const STAND_INS: [usize; 2] = [3, 4];
+const STAND_IN: usize = STAND_INS[1];
+
+const QUORUMS: &str = "read-quorum=2 write-quorum=2";
+
+/// A cluster that is used for one key.
+struct Shop {
+    network: Network,
+    /// The three owners, then the two stand-ins.
+    nodes: [Parts<Network>; 5],
+}
+
+fn key() -> ObjectKey {
+    ObjectKey::new("shop", "cart").unwrap()
+}
+
+fn add(name: &'static str, amount: i64) -> Action {
+    let name = name.into();
+    Action::Add { name, amount }
+}
+
+fn put(name: &'static str, bytes: &'static str, ttl_s: u64) -> Action {
+    Action::Put {
+        entries: vec![Entry::field(name, bytes)],
+        ttl: Some(Duration::from_secs(ttl_s)),
+    }
+}
+
+fn remove(name: &'static str) -> Action {
+    Action::Remove(vec![name.into()])
+}
+
+fn delete() -> Action {
+    Action::Delete { from: Bytes::new() }
+}
+
+impl Shop {
+    async fn open() -> Self {
+        let network = Network::default();
+        let mut nodes = members(3, &network).await;
+        set_keyspace(&nodes, "shop", QUORUMS).await;
+
+        let view = nodes[0].view();
+        nodes.sort_by_key(|node| !view.stores(node.id(), key().token()));
+        Self { network, nodes }
+    }
+
+    /// Lets these nodes reach only each other, and waits until all have noticed.
+    async fn cut(&self, apart: &[usize]) {
+        *self.network.apart.lock() = apart.iter().map(|at| self.nodes[*at].id()).collect();
+
+        for (at, node) in self.nodes.iter().enumerate() {
+            let side = if apart.contains(&at) {
+                apart.len()
+            } else {
+                5 - apart.len()
+            };
+            until(async || node.view().live.len() == side).await;
+        }
+    }
+
+    async fn send(&self, at: usize, kind: Kind, action: Action) -> Result<Elements, Failure> {
+        let request = Request::new("shop", "cart", Crdt::new(kind, action));
+        self.nodes[at].service().send(&Trusted, request).await
+    }
+
+    async fn map(&self, at: usize, action: Action) -> Elements {
+        self.send(at, Kind::Map, action).await.unwrap()
+    }
+
+    async fn refusal(&self, kind: Kind, action: Action) -> Reason {
+        self.send(STAND_IN, kind, action).await.unwrap_err().reason
+    }
+
+    /// Waits until all nodes list these elements: names, with `=bytes` and `#number`.
+    async fn agrees_on(&self, kind: Kind, expected: &str) {
+        for at in 0..5 {
+            until(async || self.list(at, kind).await.is_ok_and(|list| list == expected)).await;
+        }
+    }
+
+    async fn list(&self, at: usize, kind: Kind) -> Result<String, Failure> {
+        let mut words = Vec::new();
+        let mut next = Some(Bytes::new());
+
+        while let Some(from) = next {
+            let page = self
+                .send(
+                    at,
+                    kind,
+                    Action::List {
+                        from,
+                        limit: Some(2),
+                    },
+                )
+                .await?;
+            for element in page.elements {
+                let mut word = element.name.escape_ascii().to_string();
+                word.extend(
+                    element
+                        .bytes
+                        .map(|bytes| format!("={}", bytes.escape_ascii())),
+                );
+                word.extend(element.number.map(|number| format!("#{number}")));
+                words.push(word);
+            }
+            next = page.next;
+        }
+        Ok(words.join(" "))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_sides_change_a_cart_and_a_remove_takes_only_what_it_has_seen() {
+    let shop = Shop::open().await;
+    for action in [
+        add("milk", 3),
+        add("jam", 1),
+        put("eggs", "6", 0),
+        add("tea", 2),
+    ] {
+        shop.map(OWNER, action).await;
+    }
+    shop.agrees_on(Kind::Map, "eggs=6 jam#1 milk#3 tea#2").await;
+
+    shop.cut(&[OWNER, STAND_IN]).await;
+    for action in [
+        remove("milk"),
+        remove("jam"),
+        add("eggs", 1),
+        put("tea", "green", 0),
+    ] {
+        shop.map(OTHER_OWNER, action).await;
+    }
+    for action in [add("milk", 1), add("eggs", 1), add("tea", 5)] {
+        assert!(shop.map(STAND_IN, action).await.degraded);
+    }
+
+    shop.cut(&[]).await;
+    shop.agrees_on(Kind::Map, "eggs#8 milk#1 tea=green#5").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_side_without_an_owner_writes_and_concurrent_types_are_both_kept() {
+    let shop = Shop::open().await;
+    shop.send(OWNER, Kind::Set, put("tea", "", 0))
+        .await
+        .unwrap();
+    assert_eq!(
+        shop.refusal(Kind::Counter, add("", 1)).await,
+        Reason::WrongType
+    );
+    assert_eq!(shop.refusal(Kind::Map, delete()).await, Reason::WrongType);
+
+    shop.cut(&STAND_INS).await;
+    for at in STAND_INS {
+        shop.send(at, Kind::Counter, add("", 4)).await.unwrap();
+    }
+
+    shop.cut(&[]).await;
+    shop.agrees_on(Kind::Counter, "#8").await;
+    shop.agrees_on(Kind::Set, "tea").await;
+    assert_eq!(
+        shop.map(OWNER, Action::Kinds).await.kinds,
+        [Kind::Counter, Kind::Set]
+    );
+
+    shop.send(OWNER, Kind::Set, delete()).await.unwrap();
+    assert_eq!(
+        shop.refusal(Kind::Set, put("tea", "", 0)).await,
+        Reason::WrongType
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_field_brings_back_no_addition_that_it_has_replaced() {
+    let shop = Shop::open().await;
+    shop.map(OWNER, add("milk", 3)).await;
+    shop.agrees_on(Kind::Map, "milk#3").await;
+
+    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.map(OTHER_OWNER, put("milk", "sold out", 1)).await;
+    shop.map(OWNER, add("milk", 1)).await;
+    let field = key().with_sort(sort_key(Kind::Map, b"milk")).unwrap();
+    let stored = || {
+        shop.nodes[OTHER_OWNER]
+            .store()
+            .get(&field)
+            .unwrap()
+            .unwrap()
+    };
+    until(async || stored().values().all(|(_, value)| value.is_tombstone())).await;
+
+    shop.cut(&[]).await;
+    shop.agrees_on(Kind::Map, "milk#1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_counter_leaves_no_record_and_begins_again_at_zero() {
+    let shop = Shop::open().await;
+    for at in 0..5 {
+        shop.map(at, add("milk", 3)).await;
+    }
+    assert_eq!(shop.map(OWNER, delete()).await.count, 1);
+
+    let field = key().with_sort(sort_key(Kind::Map, b"milk")).unwrap();
+    for node in &shop.nodes {
+        until(async || node.store().get(&field).unwrap().is_none()).await;
+    }
+
+    shop.map(OWNER, add("milk", 0)).await;
+    shop.agrees_on(Kind::Map, "milk#0").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn ranges_of_items_pass_over_the_elements_of_their_key() {
+    let shop = Shop::open().await;
+    let service = shop.nodes[STAND_IN].service();
+    let entries = Vec::from_iter((0..200).map(|number| Entry::member(format!("{number}"))));
+    let added = shop
+        .send(OWNER, Kind::Set, Action::Put { entries, ttl: None })
+        .await;
+    assert_eq!(added.unwrap().count, 200);
+
+    let put_item = async |sort: &Bytes| {
+        let mut request = Request::new("shop", "cart", Write::put("item"));
+        request.sort = Some(sort.clone());
+        service.send::<Values>(&Trusted, request).await
+    };
+    let mut sorts = [&b"a"[..], b"\xff\xff"].map(Bytes::from);
+    for sort in &sorts {
+        put_item(sort).await.unwrap();
+    }
+    let reserved = put_item(&sort_key(Kind::Set, b"1")).await;
+    assert_eq!(reserved.unwrap_err().reason, Reason::Malformed);
+
+    for reverse in [false, true] {
+        let mut range = Range::default();
+        range.reverse = reverse;
+        range.limit = Some(2);
+        let page: Items = service
+            .send(&Trusted, Request::new("shop", "cart", range))
+            .await
+            .unwrap();
+        assert_eq!(
+            Vec::from_iter(page.items.into_iter().map(|item| item.sort)),
+            sorts
+        );
+        sorts.reverse();
+    }
+
+    let all = Request::new("shop", "cart", DeleteRange::default());
+    assert_eq!(
+        service.send::<Deleted>(&Trusted, all).await.unwrap().count,
+        2
+    );
+    let size = shop
+        .send(OWNER, Kind::Set, Action::Size { from: Bytes::new() })
+        .await;
+    assert_eq!(size.unwrap().count, 200);
+    assert_eq!(
+        shop.send(OWNER, Kind::Set, delete()).await.unwrap().count,
+        200
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_request_changes_nothing() {
+    let shop = Shop::open().await;
+    for action in [
+        add("full", i64::MAX),
+        put("note", "ring", 0),
+        put("offer", "5", 600),
+    ] {
+        shop.map(OWNER, action).await;
+    }
+
+    for (settings, action, reason) in [
+        (QUORUMS, add("full", 1), Reason::OutOfBounds),
+        (QUORUMS, add("note", 1), Reason::NotANumber),
+        (QUORUMS, add("offer", 1), Reason::Ttl),
+        (
+            QUORUMS,
+            Action::Remove(vec![Bytes::new(); 1_001]),
+            Reason::Count,
+        ),
+        (
+            QUORUMS,
+            Action::Get(vec![vec![0; 65_536].into()]),
+            Reason::Length,
+        ),
+        ("ttl-s=60", add("milk", 1), Reason::KeyspaceKind),
+        ("value-bytes-max=4", put("note", "knock", 0), Reason::Length),
+    ] {
+        set_keyspace(&shop.nodes, "shop", settings).await;
+        assert_eq!(shop.refusal(Kind::Map, action).await, reason);
+    }
+    shop.agrees_on(Kind::Map, "full#9223372036854775807 note=ring offer=5")
+        .await;
+}
