@@ -9,8 +9,8 @@
 //!   raises the totals of its own actor, under the lock by which it issues the dot.
 //!
 //! Invariant: a write carries on the totals of all siblings that it replaces; any write but an
-//! addition as [removed](replacing). A state thus has the totals of each dot in its context, and an
-//! actor finds its own for as long as it keeps its epoch.
+//! addition as [removed](replacing). A whole state thus has the totals of each dot in its context.
+//! A part of one may not, so an actor keeps its epoch only while its record has its totals.
 
 mod sibling;
 #[cfg(test)]
@@ -145,6 +145,33 @@ pub(crate) fn widen(
         context.merge(&record.context().only(replaced.map(|(dot, _)| *dot)));
     }
     context
+}
+
+/// What the actor of this node has added to a record, before that changes.
+///
+/// A [part](crate::Part) of a state, or a mark, can take a sibling away before its successor arrives.
+/// The actor would then count on from lower totals, and the merge by maximum would drop additions.
+pub(crate) struct OwnTotals {
+    actor: ActorId,
+    progress: u128,
+}
+
+impl OwnTotals {
+    /// Returns `None` unless the key is an element to which the actor has added.
+    #[inline]
+    pub(crate) fn of(key: &ObjectKey, record: &State, actor: ActorId) -> Option<Self> {
+        let progress = is_element(key).then(|| progress_of(record, actor))?;
+        (progress > 0).then_some(Self { actor, progress })
+    }
+
+    /// Returns whether the changed record still has them. If not, the node needs a new epoch.
+    pub(crate) fn are_in(&self, record: &State) -> bool {
+        progress_of(record, self.actor) >= self.progress
+    }
+}
+
+fn progress_of(record: &State, actor: ActorId) -> u128 {
+    totals_of(siblings(record)).map_or(0, |totals| totals.progress(actor))
 }
 
 /// Turns an addition into the totals that `actor` stores for it.

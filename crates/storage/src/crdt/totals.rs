@@ -42,6 +42,12 @@ impl Totals {
         }
     }
 
+    /// Returns a number that rises with each addition of an actor.
+    pub(super) fn progress(&self, actor: ActorId) -> u128 {
+        let added = self.0.get(&actor).copied().unwrap_or_default().added;
+        added.increments.saturating_add(added.decrements)
+    }
+
     pub(super) fn remove_all(&mut self) {
         for entry in self.0.values_mut() {
             entry.removed = entry.added;

@@ -7,6 +7,7 @@ use super::removal::Removal;
 use super::stripes::{PerKey, TOGETHER};
 use super::write::Staged;
 use super::{Change, ObjectStore};
+use crate::crdt::OwnTotals;
 use crate::delta::{Incoming, is_all_of};
 use crate::engine::{Batch, Claim};
 use crate::hash::StateHash;
@@ -166,6 +167,9 @@ impl ObjectStore {
                 incoming.state.context(),
             )
         });
+        let own_totals = position.and_then(|position| {
+            OwnTotals::of(key, &stored.state, position.dot(self.options.node).actor)
+        });
 
         // Join the states.
         let indexed = Indexed::of(&stored.state);
@@ -174,6 +178,7 @@ impl ObjectStore {
         let removal = Removal::of(&stored.state, incoming.state);
         let mut state = stored.state;
         let changed = join_states(&mut state, incoming.state);
+        let position = position.filter(|_| own_totals.is_none_or(|own| own.are_in(&state)));
         let claim = Removal::claim(removal, &engine_key, &state);
         self.admit(&engine_key, engine_entries, &state)?;
 

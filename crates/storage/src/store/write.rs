@@ -187,15 +187,19 @@ impl ObjectStore {
                 drawn.map_err(Error::before_the_write)
             },
         )?;
-        if is_addition {
+        let own_totals = if is_addition {
             crdt::count(&stored.state, dot.actor, &mut placed.value)?;
-        }
+            None
+        } else {
+            crdt::OwnTotals::of(key, &stored.state, dot.actor)
+        };
 
         // Join the write into the state, and check the limits of the result.
         let mut delta = placed.into_delta(dot);
         let removal = Removal::of(&stored.state, &delta);
         let mut state = stored.state;
         join_states(&mut state, &delta);
+        let keeps_epoch = own_totals.is_none_or(|own| own.are_in(&state));
         self.check_context(key, entries_before, state.context())?;
         self.admit(&engine_key, engine_entries, &state)?;
         if is_addition {
@@ -211,7 +215,7 @@ impl ObjectStore {
                 &mut batch,
                 key,
                 engine_key,
-                Some(position),
+                keeps_epoch.then_some(position),
                 (&state).into(),
                 indexed,
             )

@@ -2,6 +2,7 @@ mod admission;
 mod bounds;
 mod cache;
 mod check;
+mod counters;
 mod expiry;
 mod faults;
 mod full_disk;
