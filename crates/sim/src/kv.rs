@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use dynamokv::rpc::pb::{
-    DeleteRequest, DeleteResponse, GetRequest, GetResponse, PutRequest, PutResponse,
+    self, DeleteRequest, DeleteResponse, GetRequest, GetResponse, PutRequest, PutResponse,
 };
 use tonic::Status;
 
@@ -29,6 +29,17 @@ pub trait Kv: Send + Sync + 'static {
         place: usize,
         request: DeleteRequest,
     ) -> impl Future<Output = Result<DeleteResponse, Unanswered>> + Send;
+}
+
+/// The way to the service `Store`, which has the operations that [`Kv`] lacks.
+pub(crate) trait Store {
+    /// Sends one operation to the node at `place`. The trace may name it by `what`.
+    async fn send(
+        &self,
+        place: usize,
+        what: String,
+        operation: pb::call::Operation,
+    ) -> Result<pb::Reply, Unanswered>;
 }
 
 /// Why a client has no reply.

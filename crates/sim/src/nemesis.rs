@@ -274,6 +274,7 @@ impl Nemesis {
             | Fault::ManyPartitions
             | Fault::Expiry
             | Fault::Ranges
+            | Fault::Crdts
             | Fault::Backups
             | Fault::Redis
             | Fault::Applications

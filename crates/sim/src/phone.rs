@@ -18,7 +18,7 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use crate::courier::{self, Failure};
-use crate::kv::{Kv, Unanswered};
+use crate::kv::{Kv, Store, Unanswered};
 use crate::network::Place;
 use crate::transport::Wires;
 use crate::world::World;
@@ -41,14 +41,8 @@ impl Phone {
         place: usize,
         request: RangeRequest,
     ) -> Result<(RangeResponse, bool), Unanswered> {
-        let what = ("range".to_owned(), request.encoded_len());
-        let calls = pb::Calls::from(vec![pb::call::Operation::Range(request).into()]);
-        let replies = self.call(place, what, move |kv| {
-            let calls = Request::new(calls.clone());
-            async move { pb::store_server::Store::batch(&kv, calls).await }
-        });
-
-        let reply = replies.await?.into_inner().replies.remove(0);
+        let operation = pb::call::Operation::Range(request);
+        let reply = self.send(place, "range".to_owned(), operation).await?;
         match reply.outcome {
             Some(pb::reply::Outcome::Range(page)) => Ok((page, reply.degraded)),
             Some(pb::reply::Outcome::Failure(failure)) => {
@@ -112,6 +106,22 @@ macro_rules! item_calls {
 item_calls! {
     delete_range(DeleteRangeRequest) -> DeleteRangeResponse;
     list_partition_keys(ListKeysRequest) -> ListKeysResponse;
+}
+
+impl Store for Phone {
+    async fn send(
+        &self,
+        place: usize,
+        what: String,
+        operation: pb::call::Operation,
+    ) -> Result<pb::Reply, Unanswered> {
+        let calls = pb::Calls::from(vec![operation.into()]);
+        let replies = self.call(place, (what, calls.encoded_len()), move |kv| {
+            let calls = Request::new(calls.clone());
+            async move { pb::store_server::Store::batch(&kv, calls).await }
+        });
+        Ok(replies.await?.into_inner().replies.remove(0))
+    }
 }
 
 impl Kv for Phone {

@@ -137,6 +137,8 @@ pub enum Fault {
     HeldConnections,
     /// A member is dead, or cut off with a client of its own, through several membership changes.
     AbsentMember,
+    /// Further clients share counters, sets and maps.
+    Crdts,
 }
 
 impl Fault {
@@ -252,6 +254,7 @@ impl Fault {
                 Self::Registers,
                 Self::Orders,
                 Self::Ranges,
+                Self::Crdts,
                 Self::LastWriter,
                 Self::Backups,
                 Self::Applications,

@@ -12,6 +12,7 @@ use dynamokv::storage::{ObjectKey, State};
 use parking_lot::Mutex;
 
 use crate::history::{History, Key, WriteId};
+use crate::horizons::{Horizon, Horizons};
 use crate::invariants::acknowledged_copies_stay_durable::{Disks, at_acknowledgement, ever_after};
 use crate::invariants::laggards::LastViews;
 use crate::invariants::leases_last::Leaps;
@@ -31,6 +32,7 @@ pub struct Record {
     farewells: Mutex<Farewells>,
     given_up: Mutex<GivenUp>,
     pub(crate) last_views: Mutex<LastViews>,
+    pub(crate) horizons: Mutex<Horizons>,
     leaps: Mutex<Leaps>,
     broken: Mutex<Option<Violation>>,
     counts: Mutex<BTreeMap<String, u64>>,
@@ -58,6 +60,7 @@ impl Record {
             farewells: Mutex::default(),
             given_up: Mutex::default(),
             last_views: Mutex::default(),
+            horizons: Mutex::default(),
             leaps: Mutex::default(),
             broken: Mutex::default(),
             counts: Mutex::default(),
@@ -98,6 +101,12 @@ impl Record {
     /// Works on the times at which clocks leapt and nodes started.
     pub(crate) fn leaps<R>(&self, work: impl FnOnce(&mut Leaps) -> R) -> R {
         work(&mut self.leaps.lock())
+    }
+
+    /// Returns up to when the node at a place can know of each place.
+    pub(crate) fn horizon(&self, place: usize) -> Horizon {
+        let horizon = self.horizons.lock().of(place, self.now());
+        horizon.unwrap_or_else(|| vec![self.now(); self.places()])
     }
 
     /// Checks every dot that passes by: none may stand for two values.

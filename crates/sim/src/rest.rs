@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use dynamokv::coordinator::View;
 use dynamokv::gossip::WaitReason;
 use dynamokv::ring::{NodeId, Token, TokenRange};
-use dynamokv::storage::{State, StateHash};
+use dynamokv::storage::{ObjectKey, State, StateHash, crdt};
 use dynamokv::{Parts, Transport};
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -173,7 +173,10 @@ pub fn end_state<T: Transport>(record: &Record, nodes: &[(usize, &Parts<T>)]) ->
             }
         }
         let node = NodeEnd {
-            copies,
+            copies: copies
+                .into_iter()
+                .filter_map(|(object, state)| Some((Key::of(&object)?, state)))
+                .collect(),
             hints: parts.hints().unwrap_or(u64::MAX),
             operations: parts.operations(),
             damaged,
@@ -186,8 +189,8 @@ pub fn end_state<T: Transport>(record: &Record, nodes: &[(usize, &Parts<T>)]) ->
 
 /// Lists the keys whose owners differ, copies outside of the owners, and unreadable records.
 fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<String> {
-    let mut found: BTreeMap<Key, Vec<(usize, bool, StateHash)>> = BTreeMap::new();
-    let mut owned: BTreeMap<Key, usize> = BTreeMap::new();
+    let mut found: BTreeMap<ObjectKey, Vec<(usize, bool, StateHash)>> = BTreeMap::new();
+    let mut owned: BTreeMap<ObjectKey, usize> = BTreeMap::new();
     let mut unreadable = Vec::new();
 
     for (place, parts) in nodes {
@@ -196,13 +199,13 @@ fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<S
             unreadable.push(format!("n{place} has {damaged} damaged records"));
         }
         for (key, state) in copies {
-            let Ok(object) = key.object_key() else {
+            if Key::of(&key).is_none() && !crdt::is_element(&key) {
                 continue;
-            };
-            let owners = view.current.owners(object.token());
-            owned.insert(key, owners.len());
+            }
+            let owners = view.current.owners(key.token());
+            owned.insert(key.clone(), owners.len());
             let owns = owners.contains(&parts.id());
-            let hash = StateHash::of(&object, &state);
+            let hash = StateHash::of(&key, &state);
             found.entry(key).or_default().push((*place, owns, hash));
         }
     }
@@ -227,13 +230,19 @@ fn differences<T: Transport>(nodes: &[(usize, &Parts<T>)], view: &View) -> Vec<S
     unreadable.into_iter().chain(different).collect()
 }
 
+/// Returns the keys of all records of a node.
+pub(crate) fn stored_keys<T: Transport>(parts: &Parts<T>) -> Vec<ObjectKey> {
+    let (copies, _) = copies(parts);
+    copies.into_iter().map(|(key, _)| key).collect()
+}
+
 /// All copies of a node, and how many records it could not read.
-fn copies<T: Transport>(parts: &Parts<T>) -> (BTreeMap<Key, State>, u64) {
+fn copies<T: Transport>(parts: &Parts<T>) -> (Vec<(ObjectKey, State)>, u64) {
     let everything = TokenRange {
         first: Token(0),
         last: Token(u64::MAX),
     };
-    let mut copies = BTreeMap::new();
+    let mut copies = Vec::new();
     let mut damaged = 0;
     let mut after = None;
     loop {
@@ -244,11 +253,7 @@ fn copies<T: Transport>(parts: &Parts<T>) -> (BTreeMap<Key, State>, u64) {
             return (copies, damaged + 1);
         };
         damaged += page.damaged.len() as u64;
-        for (object, state) in page.entries {
-            if let Some(key) = Key::of(&object) {
-                copies.insert(key, state);
-            }
-        }
+        copies.extend(page.entries);
         after = page.next;
         if after.is_none() {
             return (copies, damaged);

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::admin::create;
 use crate::applications::{APPLICATIONS, Applications};
+use crate::crdts::{self, Crdts};
 use crate::creations::Creations;
 use crate::dropping::Dropping;
 use crate::end::{End, HighWater};
@@ -78,6 +79,7 @@ pub fn run(plan: Plan, keep_trace: bool) -> Report {
 /// The clients that check their own keyspaces.
 struct Beside {
     applications: Applications,
+    crdts: Crdts,
     expiring: Expiring,
     dropping: Dropping,
     incarnations: Incarnations,
@@ -95,6 +97,7 @@ async fn play(world: &Arc<World>) -> Report {
             let mut nemesis = Nemesis::new(world);
             let create = async |name: &str, settings: &str| create(world, name, settings).await;
             let mut beside = Beside {
+                crdts: Crdts::new(world.record(), Arc::clone(world) as _),
                 expiring: Expiring::new(world),
                 dropping: Dropping::new(world),
                 incarnations: Incarnations::new(world),
@@ -201,6 +204,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
         () = beside.creations.work() => {}
         () = beside.orders.work() => {}
         () = beside.ranges.work() => {}
+        () = beside.crdts.work(Phone::new(Arc::clone(world), crdts::CLIENT)) => {}
         () = beside.last_writer.work() => {}
         () = beside.applications.work() => {}
         () = crate::backups::work(world) => {}
@@ -234,6 +238,10 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     beside.orders.end().await;
     beside.incarnations.end().await;
     beside.creations.end().await;
+    if rested.is_ok() {
+        let phone = Phone::new(Arc::clone(world), crdts::CLIENT);
+        beside.crdts.end(phone, &world.occupied()).await;
+    }
     beside.ranges.end().await;
     beside.last_writer.end().await;
 
@@ -393,13 +401,14 @@ pub(crate) fn high_water(record: &Record) -> Vec<HighWater> {
     let further_keys = counts.get(FURTHER_KEYS).copied().unwrap_or_default();
     let writes = (plan.operations + plan.cut_off_operations()) as u64;
     let of_ranges = u64::from(plan.has(Fault::Ranges)) * (OPERATIONS_A_CLIENT + RANGE_DELETES);
+    let crdts = u64::from(plan.has(Fault::Crdts)) * crdts::CLIENTS as u64;
     let of_backups = u64::from(plan.has(Fault::Backups));
     let applications = u64::from(plan.has(Fault::Applications)) * u64::from(APPLICATIONS);
     vec![
         // Each attempt of a request may leave repairs or late copies running until its deadline.
         of(
             OPERATIONS,
-            (clients + applications) * OPERATIONS_A_CLIENT + of_ranges + of_backups,
+            (clients + applications + crdts) * OPERATIONS_A_CLIENT + of_ranges + of_backups,
         ),
         // Markers fold by key: one for each target at most, removed nodes among them.
         of(HINTS, (keys + further_keys) * places * 2),

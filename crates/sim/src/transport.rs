@@ -15,6 +15,7 @@ use dynamokv::ring::NodeId;
 use dynamokv::rpc::{
     AddressBook, ItemScan, ItemStates, KeyScan, KeyStates, PeerService, WrongNode, pb,
 };
+use dynamokv::storage::crdt::is_element;
 use dynamokv::{Addresses, ExchangeTransport, HandoverTransport, ListingTransport, Service};
 use prost::Message as _;
 
@@ -216,6 +217,7 @@ impl ReplicaTransport for Wires {
             repeatable: false,
             // The checkers of other keys take the end of a call for the end of its effects.
             outlives_caller: Key::of(&request.put.key).is_some()
+                || is_element(&request.put.key)
                 || applications::uses(&request.put.key),
             ..Request::new(format!("forward {}", request.put.key), bytes)
         };

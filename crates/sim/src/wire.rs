@@ -28,6 +28,7 @@ use turmoil::{Builder, Sim};
 use self::cell::Cell;
 use self::grpc::Grpc;
 use self::nemesis::{FAULTS, Nemesis};
+use crate::crdts::Crdts;
 use crate::end::End;
 use crate::network::Place;
 use crate::panics;
@@ -61,6 +62,7 @@ struct Stage {
     sim: Sim<'static>,
     record: Arc<Record>,
     cells: Vec<Arc<Cell>>,
+    crdts: Arc<Crdts>,
     /// Virtual time of the last step, in microseconds.
     stepped: Arc<AtomicU64>,
 }
@@ -104,6 +106,7 @@ impl Stage {
         }
         Self {
             sim,
+            crdts: Arc::new(Crdts::new(&record, Arc::new(cells.clone()))),
             record,
             cells,
             stepped,
@@ -134,6 +137,7 @@ impl Stage {
     /// The safety phase: clients work while things go wrong.
     fn work(&mut self, registers: Arc<Registers>) -> Result<Nemesis, Broken> {
         let record = Arc::clone(&self.record);
+        let crdts = Arc::clone(&self.crdts);
         self.sim.client(CLIENTS, async move {
             let plan = record.plan();
             let kv = Grpc::new(record.places())?;
@@ -146,6 +150,7 @@ impl Stage {
             tokio::select! {
                 biased;
                 _ = clients.join_all() => {}
+                () = crdts.work(kv.clone()) => {}
                 () = registers.work(kv) => {}
             }
             Ok(())
@@ -166,8 +171,12 @@ impl Stage {
         let rested = self.await_rest(SETTLING_MAX, |sim| nemesis.tend(sim));
         let settled_after = self.record.now() - began;
         let record = Arc::clone(&self.record);
+        let crdts = rested.is_ok().then(|| Arc::clone(&self.crdts));
         let failed_probes = self.call("reader", async move |kv| {
             let places: Vec<usize> = (0..record.places()).collect();
+            if let Some(crdts) = crdts {
+                crdts.end(kv.clone(), &places).await;
+            }
             registers.end(kv.clone(), places.clone()).await;
             run::probe(&record, Client::new(&record, READER, kv), &places).await
         })?;

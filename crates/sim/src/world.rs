@@ -8,6 +8,7 @@ use std::time::Duration;
 use dynamokv::coordinator::View;
 use dynamokv::gossip::Feature;
 use dynamokv::ring::{NodeId, Placement, WriteRings};
+use dynamokv::storage::ObjectKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -15,6 +16,7 @@ use crate::conditions::{Conditions, Period};
 use crate::dice::Dice;
 use crate::disk::{self, Crash};
 use crate::history::{Key, Moment};
+use crate::horizons::Horizons;
 use crate::host::{self, Host};
 use crate::invariants::acknowledged_copies_stay_durable::Disks;
 use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
@@ -22,6 +24,7 @@ use crate::network::{Fate, Network, Place};
 use crate::plan::{Fault, Plan};
 use crate::record::Record;
 use crate::registers::Machines;
+use crate::rest;
 use crate::run::GAUGING;
 
 /// Everything that one run is made of. One thread works on it; the locks are never waited for.
@@ -59,6 +62,13 @@ impl World {
             peer_message_bytes_max: host::config(&plan, 0).peer_message_bytes_max(),
             record: Record::new(plan, keep_trace, move || began.elapsed()),
         });
+
+        // The copy of a disk takes data to another place without a message.
+        let plan = world.plan();
+        if !plan.has(Fault::ClonedDisk) && !plan.has(Fault::ForeignSnapshot) {
+            *world.horizons.lock() = Horizons::new(plan.places());
+        }
+
         let looked_at = Arc::downgrade(&world);
         world.show_disks(move |keys| {
             let world = looked_at.upgrade();
@@ -83,6 +93,8 @@ impl World {
         self.count("messages", 1);
         if fate.arrives.is_none() {
             self.count("messages lost", 1);
+        } else if let (Place::Node(from), Place::Node(to)) = (from, to) {
+            self.horizons.lock().note(from, to, self.now());
         }
         if fate.again.is_some() {
             self.count("messages doubled", 1);
@@ -359,6 +371,12 @@ impl Machines for World {
         for place in 0..self.places() {
             self.host(place, |host| host.jump_clock(by_ms));
         }
+    }
+
+    fn stored_keys(&self) -> Vec<ObjectKey> {
+        let parts = |place| self.host(place, |host| host.parts().cloned());
+        let nodes = self.running().into_iter().filter_map(parts);
+        nodes.flat_map(|parts| rest::stored_keys(&parts)).collect()
     }
 
     fn have_receipts(&self) -> bool {

@@ -65,6 +65,10 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::DeadlineIgnored, [3, 4, 6]),
     (Bug::ForwardedOnce, [1, 2, 5]),
     (Bug::EmptyStandInIgnored, [1, 5, 7]),
+    (Bug::RemovedTotalsDropped, [1, 2, 3]),
+    (Bug::TotalsByNode, [1, 2, 3]),
+    (Bug::AdditionSentTwice, [1, 2, 3]),
+    (Bug::PresentMemberSkipped, [1, 2, 3]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -174,6 +178,10 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
+        Bug::RemovedTotalsDropped
+        | Bug::TotalsByNode
+        | Bug::AdditionSentTwice
+        | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition, Fault::Loss],
         Bug::HintsNotScanned => &[Fault::Backups, Fault::Partition, Fault::Delay],
         Bug::ProgramRepeated => &[Fault::Registers, Fault::Redis, Fault::Loss, Fault::Crash],
         Bug::WatchIgnored => &[Fault::Registers, Fault::Redis],
@@ -203,6 +211,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
             Fault::Orders,
             Fault::Upgrade,
             Fault::Backups,
+            Fault::Crdts,
             Fault::AbsentMember,
         ])
         .without(&Fault::FILES);
@@ -212,7 +221,7 @@ fn plan(seed: u64, bug: Bug) -> Plan {
     } else {
         EngineKind::Memory
     };
-    let further_clients = [Fault::Ranges, Fault::Applications];
+    let further_clients = [Fault::Ranges, Fault::Crdts, Fault::Applications];
     if further_clients.iter().any(|fault| alone.contains(fault)) || bug == Bug::CutLeftOut {
         // These clients work for as long as the others, and few take long.
         plan.clients = 2;

@@ -11,8 +11,12 @@ use dynamokv_sim::{Fault, Plan, Report, wire};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn run(seed: u64) -> Report {
-    let further = seed.is_multiple_of(2).then_some(Fault::Registers);
-    wire::run(Plan::new(seed, OPERATIONS).with(further.as_slice()), true)
+    let further = if seed.is_multiple_of(2) {
+        Fault::Registers
+    } else {
+        Fault::Crdts
+    };
+    wire::run(Plan::new(seed, OPERATIONS).with(&[further]), true)
 }
 
 #[test]
@@ -40,6 +44,13 @@ fn promises_are_kept_over_grpc_and_a_seed_repeats() {
             ] {
                 assert!(report.counts.contains_key(what), "{what}: {}", report.plan);
             }
+        }
+        if report.plan.has(Fault::Crdts) {
+            assert!(
+                report.counts.contains_key("additions acknowledged"),
+                "{}",
+                report.plan
+            );
         }
         digests.insert(report.digest);
     }

@@ -9,6 +9,8 @@ mod values;
 
 use std::sync::Arc;
 
+use dynamokv::storage::ObjectKey;
+
 use self::caller::Cluster;
 use self::counters::Counters;
 use self::leases::Leases;
@@ -23,6 +25,9 @@ use crate::record::Record;
 pub(crate) trait Machines: Send + Sync {
     /// Moves all wall clocks.
     fn jump_clocks(&self, by_ms: i64);
+
+    /// Returns the keys of the records on all nodes, tombstones among them.
+    fn stored_keys(&self) -> Vec<ObjectKey>;
 
     /// Returns whether every node has the switch `receipts` on.
     fn have_receipts(&self) -> bool;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
+use dynamokv::storage::ObjectKey;
 use dynamokv::storage::{State, SyncMode};
 use dynamokv::{Error, Node, NodeConfig};
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use crate::host;
 use crate::network::Place;
 use crate::record::Record;
 use crate::registers::Machines;
+use crate::rest;
 
 /// One place.
 pub(super) struct Cell {
@@ -188,6 +190,13 @@ impl Cell {
 impl Machines for Vec<Arc<Cell>> {
     fn jump_clocks(&self, by_ms: i64) {
         self.iter().for_each(|cell| cell.jump_clock(by_ms));
+    }
+
+    fn stored_keys(&self) -> Vec<ObjectKey> {
+        let nodes = self.iter().filter_map(|cell| cell.node());
+        nodes
+            .flat_map(|node| rest::stored_keys(node.parts()))
+            .collect()
     }
 
     /// No cluster is upgraded on this path.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use dynamokv::gossip::KeyspaceSettings;
 use dynamokv::rpc::pb::admin_client::AdminClient;
 use dynamokv::rpc::pb::kv_client::KvClient;
+use dynamokv::rpc::pb::store_client::StoreClient;
 use dynamokv::rpc::pb::{
-    ChangeSettingsRequest, DeleteRequest, DeleteResponse, GetRequest, GetResponse, PutRequest,
-    PutResponse, SettingChange, SettingsRequest,
+    self, ChangeSettingsRequest, DeleteRequest, DeleteResponse, GetRequest, GetResponse,
+    PutRequest, PutResponse, SettingChange, SettingsRequest,
 };
 use dynamokv::rpc::{channel_over, failure_in, status_of};
 use tokio::time::{sleep, timeout};
@@ -18,7 +19,7 @@ use tonic::{ConnectError, Response, Status};
 use super::network::Turmoil;
 use crate::admin::{CREATION_MAX, keyspace_in};
 use crate::host;
-use crate::kv::{Kv, Unanswered};
+use crate::kv::{Kv, Store, Unanswered};
 
 /// One connection to each node, made when it is needed; all clones share them.
 #[derive(Clone)]
@@ -71,6 +72,20 @@ impl Grpc {
             }
         };
         timeout(CREATION_MAX, opened).await.is_ok()
+    }
+}
+
+impl Store for Grpc {
+    async fn send(
+        &self,
+        place: usize,
+        _: String,
+        operation: pb::call::Operation,
+    ) -> Result<pb::Reply, Unanswered> {
+        let channel = self.nodes.get(place).ok_or(Unanswered::NotSent)?;
+        let calls = pb::Calls::from(vec![operation.into()]);
+        let mut answer = answered(StoreClient::new(channel.clone()).batch(calls)).await?;
+        Ok(answer.replies.remove(0))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::record::Record;
 /// The faults of this path. TCP neither duplicates nor reorders. Only the fast path loses disks,
 /// changes members and stops nodes cleanly: a tonic server that stops notifies its connections in a
 /// random order.
-pub(super) const FAULTS: [Fault; 11] = [
+pub(super) const FAULTS: [Fault; 12] = [
     Fault::Loss,
     Fault::Delay,
     Fault::Partition,
@@ -29,6 +29,7 @@ pub(super) const FAULTS: [Fault; 11] = [
     Fault::FullDisk,
     Fault::ClockJump,
     Fault::Registers,
+    Fault::Crdts,
 ];
 
 /// Makes faults, and mends them.

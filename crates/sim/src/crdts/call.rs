@@ -1,0 +1,158 @@
+//! A call for a counter, set or map, as its client has experienced it.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv::api::crdt::{Action, Elements, Kind};
+
+use crate::history::{Moment, Quorum};
+use crate::horizons::Horizon;
+
+/// A node that forwards a write waits at least this long before it asks a second owner.
+const HEDGE_AFTER: Duration = Duration::from_millis(50);
+
+/// A counter, set or map. The clients move on to new ones from round to round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Object {
+    pub(super) round: usize,
+    pub(super) kind: Kind,
+}
+
+impl Object {
+    /// The names of the elements that it can have.
+    pub(super) fn names(self) -> Vec<Bytes> {
+        let names: &[&'static str] = match self.kind {
+            Kind::Counter => &[""],
+            Kind::Set => &["a", "b", "c"],
+            _ => &["number", "both", "bytes"],
+        };
+        names.iter().copied().map(Bytes::from).collect()
+    }
+}
+
+impl fmt::Display for Object {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.kind, self.round)
+    }
+}
+
+/// A request with all its attempts.
+#[derive(Debug, Clone)]
+pub(super) struct Call {
+    pub(super) action: Action,
+    pub(super) quorum: Quorum,
+    /// Whether all replicas were equal before it, so that it has read each acknowledged write.
+    pub(super) is_at_rest: bool,
+    /// Those that may have had an effect: none if the call was refused.
+    pub(super) attempts: Vec<Attempt>,
+    pub(super) answer: Option<(Moment, Elements)>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Attempt {
+    pub(super) place: usize,
+    pub(super) sent: Moment,
+    /// That of its node when it answered. Without an answer it may yet read anything.
+    pub(super) horizon: Option<Horizon>,
+}
+
+impl Call {
+    pub(super) fn new(action: Action, quorum: Quorum) -> Self {
+        Self {
+            action,
+            quorum,
+            is_at_rest: false,
+            attempts: Vec::new(),
+            answer: None,
+        }
+    }
+
+    pub(super) fn began(&self) -> Moment {
+        self.attempts
+            .first()
+            .map_or(Moment::MAX, |first| first.sent)
+    }
+
+    pub(super) fn acknowledged(&self) -> Moment {
+        self.answer.as_ref().map_or(Moment::MAX, |(at, _)| *at)
+    }
+
+    pub(super) fn response(&self) -> Option<&Elements> {
+        self.answer.as_ref().map(|(_, response)| response)
+    }
+
+    /// Returns whether the call names an element, or has it in its range.
+    pub(super) fn concerns(&self, name: &Bytes) -> bool {
+        let (Action::List { from, .. } | Action::Delete { from }) = &self.action else {
+            return self.action.names().contains(&name);
+        };
+
+        let next = self.response().and_then(|response| response.next.as_ref());
+        from <= name && (self.is_repeated() || next.is_none_or(|next| name < next))
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.action, Action::Get(_) | Action::List { .. })
+    }
+
+    pub(super) fn is_remove(&self) -> bool {
+        matches!(self.action, Action::Remove(_) | Action::Delete { .. })
+    }
+
+    pub(super) fn amount(&self) -> Option<i64> {
+        match self.action {
+            Action::Add { amount, .. } => Some(amount),
+            _ => None,
+        }
+    }
+
+    /// The bytes of a put, which are the same in all its entries.
+    pub(super) fn bytes(&self) -> Option<&Bytes> {
+        match &self.action {
+            Action::Put { entries, .. } => entries.first().map(|entry| &entry.bytes),
+            _ => None,
+        }
+    }
+
+    pub(super) fn ttl(&self) -> Option<Duration> {
+        match self.action {
+            Action::Put { ttl, .. } => ttl,
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_repeated(&self) -> bool {
+        self.attempts.len() > 1
+    }
+
+    /// Returns whether the call is acknowledged, and no other attempt of it can follow.
+    pub(super) fn is_over(&self) -> bool {
+        let took = self.acknowledged().saturating_sub(self.began());
+        !self.is_repeated() && took < HEDGE_AFTER
+    }
+
+    /// Returns whether any chain of messages leads from the other call to this one.
+    pub(super) fn may_have_seen(&self, other: &Self) -> bool {
+        self.attempts.iter().any(|own| {
+            other.attempts.iter().any(|theirs| {
+                let horizon = own.horizon.as_ref();
+                horizon.is_none_or(|horizon| theirs.sent <= horizon[theirs.place])
+            })
+        })
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.action)?;
+        for attempt in &self.attempts {
+            write!(f, ", sent to n{} at {:?}", attempt.place, attempt.sent)?;
+        }
+        match &self.answer {
+            Some((at, _)) => write!(f, ", answered at {at:?}"),
+            None if self.attempts.is_empty() => write!(f, ", refused"),
+            None => write!(f, ", unknown"),
+        }
+    }
+}

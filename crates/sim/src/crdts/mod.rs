@@ -1,0 +1,372 @@
+//! Clients that share counters, sets and maps through all nodes, on both paths. The [`oracle`]
+//! judges their reads at the end.
+
+mod call;
+mod oracle;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Kind};
+use dynamokv::api::{ErrorKind, Failure, Reason, Request};
+use dynamokv::coordinator::QuorumMode;
+use dynamokv::rpc::pb::{self, reply::Outcome};
+use dynamokv::storage::ObjectKey;
+use dynamokv::storage::crdt::SORT_PREFIX;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use self::call::{Attempt, Call, Object};
+use self::oracle::{BASE, Oracle};
+use crate::dice::Dice;
+use crate::history::Quorum;
+use crate::invariants::Violation;
+use crate::kv::{Store, Unanswered};
+use crate::network::Place;
+use crate::plan::Fault;
+use crate::record::Record;
+use crate::registers::Machines;
+use crate::run::{COPIES, FURTHER_KEYS};
+
+/// The number of all these clients in the trace.
+pub(crate) const CLIENT: u32 = 965;
+pub(crate) const CLIENTS: usize = 4;
+/// The amounts of so many additions fit into 64 bits, even if each counts twice.
+const CALLS_AN_OBJECT: usize = 30;
+const ATTEMPTS_MAX: usize = 3;
+const THINK_MAX: Duration = Duration::from_millis(300);
+const TTL_MAX_MS: u64 = 5_000;
+/// Longer than the wait after the leap of a clock, and the collection of a tombstone after it.
+const ENDING_MAX: Duration = Duration::from_secs(270);
+const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+
+/// What the clients have asked, and what they were told.
+pub(crate) struct Crdts {
+    record: Arc<Record>,
+    machines: Arc<dyn Machines>,
+    calls: Mutex<BTreeMap<Object, Vec<Call>>>,
+}
+
+impl Crdts {
+    pub(crate) fn new(record: &Arc<Record>, machines: Arc<dyn Machines>) -> Self {
+        Self {
+            record: Arc::clone(record),
+            machines,
+            calls: Mutex::default(),
+        }
+    }
+
+    /// Makes up to twice as many calls as the other clients, while those work. Never completes.
+    pub(crate) async fn work(&self, store: impl Store) {
+        if self.record.plan().has(Fault::Crdts) {
+            join_all((0..CLIENTS).map(|number| self.client(&store, number))).await;
+        }
+        std::future::pending().await
+    }
+
+    async fn client(&self, store: &impl Store, number: usize) {
+        let plan = self.record.plan();
+        let mut dice = Dice::new(plan.seed, &format!("crdts {number}"));
+
+        for _ in 0..2 * plan.operations / CLIENTS {
+            sleep(dice.duration(Duration::ZERO, THINK_MAX)).await;
+            let object = self.present_object(Kind::ALL[dice.index(Kind::ALL.len())]);
+            let action = self.draw_action(object, &mut dice);
+            let attempts = if action.is_repeatable() {
+                ATTEMPTS_MAX
+            } else {
+                1
+            };
+            let index = self.begin(object, Call::new(action, self.draw_quorum(&mut dice)));
+
+            for _ in 0..attempts {
+                let place = dice.index(self.record.places());
+                let outcome = self.attempt(store, object, index, place).await;
+                if !outcome.is_err_and(|failure| may_be_applied(&failure)) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Returns the first object of a type that has room for a call.
+    fn present_object(&self, kind: Kind) -> Object {
+        let mut calls = self.calls.lock();
+        let mut object = Object { round: 0, kind };
+        while calls.entry(object).or_default().len() >= CALLS_AN_OBJECT {
+            object.round += 1;
+        }
+        object
+    }
+
+    fn draw_action(&self, object: Object, dice: &mut Dice) -> Action {
+        let mut names = object.names();
+        let name = names[dice.index(names.len())].clone();
+        names.retain(|other| *other == name || dice.chance(150));
+
+        let from = Bytes::new();
+        let takes_addition =
+            object.kind == Kind::Counter || name == "number" || name == "both" && dice.chance(700);
+        let removes = if object.kind == Kind::Set { 30 } else { 10 };
+
+        match dice.below(100) {
+            0..15 => Action::Get(object.names()),
+            15..22 => Action::List {
+                from,
+                limit: Some(dice.within(1, 4) as u32),
+            },
+            22..25 => Action::Delete { from },
+            drawn if drawn < 25 + removes => Action::Remove(names),
+            _ if takes_addition => {
+                let is_earlier = |call: &&Call| call.amount().is_some() && call.concerns(&name);
+                let earlier = self.calls.lock()[&object].iter().filter(is_earlier).count();
+                let sign = if dice.chance(300) { -1 } else { 1 };
+                let amount = sign * BASE.pow(earlier as u32);
+                Action::Add { name, amount }
+            }
+            _ => {
+                let text = format!("value {:x}", dice.number());
+                let entry = |name| match object.kind {
+                    Kind::Set => Entry::member(name),
+                    _ => Entry::field(name, text.clone()),
+                };
+                let ttl = Duration::from_millis(dice.within(1, TTL_MAX_MS));
+                Action::Put {
+                    entries: names.into_iter().map(entry).collect(),
+                    ttl: dice.chance(150).then_some(ttl),
+                }
+            }
+        }
+    }
+
+    fn draw_quorum(&self, dice: &mut Dice) -> Quorum {
+        let plan = self.record.plan();
+        let strict = dice.chance(500);
+        // A node that is away for the grace time returns without its hints.
+        let is_one_safe = !plan.loses_disks() && plan.grace.is_none();
+        let size = if !strict && is_one_safe && dice.chance(500) {
+            1
+        } else {
+            2
+        };
+        Quorum { size, strict }
+    }
+
+    /// Notes a call, and returns its index among those of its object.
+    fn begin(&self, object: Object, call: Call) -> usize {
+        let mut calls = self.calls.lock();
+        let calls = calls.entry(object).or_default();
+        if calls.is_empty() {
+            self.record.count(FURTHER_KEYS, object.names().len() as u64);
+        }
+
+        calls.push(call);
+        calls.len() - 1
+    }
+
+    fn with_call<R>(&self, object: Object, index: usize, work: impl FnOnce(&mut Call) -> R) -> R {
+        work(&mut self.calls.lock().entry(object).or_default()[index])
+    }
+
+    /// Sends a call once, and notes the outcome. That stays unknown if this future is dropped.
+    async fn attempt(
+        &self,
+        store: &impl Store,
+        object: Object,
+        index: usize,
+        place: usize,
+    ) -> Result<Elements, Failure> {
+        let record = &self.record;
+        let mut attempt = Attempt {
+            place,
+            sent: record.now(),
+            horizon: None,
+        };
+        let request = self.with_call(object, index, |call| {
+            call.attempts.push(attempt.clone());
+            request_of(object, index, call)
+        });
+
+        let operation = pb::call::Operation::Crdt(request.try_into()?);
+        let reply = store.send(place, object.to_string(), operation).await;
+        attempt.horizon = reply.is_ok().then(|| record.horizon(place));
+        let outcome = outcome_of(reply);
+
+        self.with_call(object, index, |call| {
+            call.attempts.pop();
+            let verdict = match &outcome {
+                Ok(response) => {
+                    call.attempts.push(attempt);
+                    call.answer = Some((record.now(), response.clone()));
+                    "acknowledged"
+                }
+                Err(failure) if may_be_applied(failure) => {
+                    call.attempts.push(attempt);
+                    "unknown"
+                }
+                Err(_) => "refused",
+            };
+
+            let what = call
+                .amount()
+                .map_or("other calls of CRDTs", |_| "additions");
+            record.count(&format!("{what} {verdict}"), 1);
+            record.note(
+                Place::Client(CLIENT),
+                format_args!("{object} {:?} {call}: {outcome:?}", call.quorum),
+            );
+        });
+        outcome
+    }
+
+    /// Reads and deletes all objects of a cluster that is at rest, and judges the whole run.
+    pub(crate) async fn end(&self, store: impl Store, places: &[usize]) {
+        if !self.record.plan().has(Fault::Crdts) {
+            return;
+        }
+
+        let checked = async {
+            self.read_and_delete_all(&store, places).await?;
+            self.judge()?;
+            self.await_collection().await
+        };
+        self.record.keep(checked.await.map_err(|story| Violation {
+            invariant: "crdts_merge",
+            key: None,
+            story,
+        }));
+    }
+
+    async fn read_and_delete_all(
+        &self,
+        store: &impl Store,
+        places: &[usize],
+    ) -> Result<(), String> {
+        let deadline = self.record.now() + ENDING_MAX;
+        let objects: Vec<Object> = self.calls.lock().keys().copied().collect();
+
+        for (object, place) in objects.into_iter().zip(places.iter().cycle()) {
+            while let Err(failure) = self.read_and_delete(store, object, *place).await {
+                // The operator of an upgrade may not have come that far.
+                if failure.reason == Reason::FeatureOff && self.record.plan().has(Fault::Upgrade) {
+                    break;
+                }
+                if self.record.now() >= deadline {
+                    return Err(format!("{object} fails after all faults: {failure}"));
+                }
+                sleep(BETWEEN_LOOKS).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_and_delete(
+        &self,
+        store: &impl Store,
+        object: Object,
+        place: usize,
+    ) -> Result<(), Failure> {
+        let quorum = Quorum {
+            size: self.record.plan().replicas,
+            strict: true,
+        };
+        let actions = [
+            Action::List {
+                from: Bytes::new(),
+                limit: None,
+            },
+            Action::Delete { from: Bytes::new() },
+            Action::Get(object.names()),
+        ];
+
+        for action in actions {
+            let call = Call {
+                is_at_rest: true,
+                ..Call::new(action, quorum)
+            };
+            self.attempt(store, object, self.begin(object, call), place)
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn judge(&self) -> Result<(), String> {
+        let plan = self.record.plan();
+        let copies = self.record.counts().get(COPIES).copied().unwrap_or(0);
+        // The clients of these two move clocks themselves.
+        let moves_clocks = plan.has(Fault::Expiry) || plan.has(Fault::Registers);
+
+        self.record.history(|history| {
+            let oracle = Oracle {
+                history,
+                copies: plan.replicas.max(copies as usize),
+                has_right_clocks: plan.has_right_clocks() && !moves_clocks,
+            };
+            let calls = self.calls.lock();
+            calls
+                .iter()
+                .try_for_each(|(object, calls)| oracle.check(*object, calls))
+        })
+    }
+
+    /// Waits until no node has a record of a deleted counter, if the grace time is short enough.
+    async fn await_collection(&self) -> Result<(), String> {
+        if self.record.plan().grace.is_none() {
+            return Ok(());
+        }
+
+        let deadline = self.record.now() + ENDING_MAX;
+        let sort = Bytes::from([SORT_PREFIX, b"c"].concat());
+        let is_counter = |key: &ObjectKey| key.sort() == Some(&sort);
+        while let Some(key) = self.machines.stored_keys().into_iter().find(is_counter) {
+            if self.record.now() >= deadline {
+                return Err(format!("the tombstone of {key} is not collected"));
+            }
+            self.record.count("waits for the collection of counters", 1);
+            sleep(BETWEEN_LOOKS).await;
+        }
+        Ok(())
+    }
+}
+
+fn request_of(object: Object, index: usize, call: &Call) -> Request {
+    let mut crdt = Crdt::new(object.kind, call.action.clone());
+    if call.action.is_repeatable() && !call.is_read() {
+        crdt.attempt.idempotency_key = format!("{object} {index}").into();
+        crdt.attempt.repeated = call.is_repeated();
+    }
+
+    let mut request = Request::new("", object.to_string(), crdt);
+    request.quorum = Some(call.quorum.size as u32);
+    if call.quorum.strict {
+        request.mode = QuorumMode::Strict;
+    }
+    request
+}
+
+fn outcome_of(reply: Result<pb::Reply, Unanswered>) -> Result<Elements, Failure> {
+    let reply = reply.map_err(|reason| {
+        let kind = match reason {
+            Unanswered::NotSent => ErrorKind::NotApplied,
+            _ => ErrorKind::Unknown,
+        };
+        Failure::new(kind, Reason::Other, format!("{reason:?}"))
+    })?;
+
+    match reply.outcome {
+        Some(Outcome::Crdt(message)) => {
+            let mut response = Elements::from(message);
+            response.degraded = reply.degraded;
+            Ok(response)
+        }
+        Some(Outcome::Failure(failure)) => Err(failure.into()),
+        _ => Err(Failure::mismatch()),
+    }
+}
+
+fn may_be_applied(failure: &Failure) -> bool {
+    matches!(failure.kind, ErrorKind::Unknown | ErrorKind::Internal)
+}
