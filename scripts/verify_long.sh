@@ -37,6 +37,9 @@ scripts/release.sh --allow-dirty
 step "one counter through a gateway, under faults"
 tests/counter.py target/release/dynamokv
 
+step "counters, sets and maps on five nodes, under partitions and kills"
+target/python/bin/python tests/crdts.py target/release/dynamokv
+
 step "client libraries of Redis"
 scripts/setup.sh npm
 tests/redis/libraries.py target/release/dynamokv
