@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::coordinator::View;
-use dynamokv::gossip::Feature;
+use dynamokv::gossip::{Feature, Gossip, Status};
 use dynamokv::ring::{NodeId, Placement, WriteRings};
 use dynamokv::storage::ObjectKey;
 use parking_lot::Mutex;
@@ -377,6 +377,17 @@ impl Machines for World {
         let parts = |place| self.host(place, |host| host.parts().cloned());
         let nodes = self.running().into_iter().filter_map(parts);
         nodes.flat_map(|parts| rest::stored_keys(&parts)).collect()
+    }
+
+    fn have_leaver(&self) -> bool {
+        let knows_one = |gossip: &Gossip| {
+            let mut members = gossip.members();
+            members.any(|member| member.profile.status == Status::Leaving)
+        };
+
+        let parts = |place| self.host(place, |host| host.parts().cloned());
+        let mut nodes = self.running().into_iter().filter_map(parts);
+        nodes.any(|parts| parts.gossip().with(|gossip| knows_one(gossip)))
     }
 
     fn have_receipts(&self) -> bool {

@@ -65,10 +65,10 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::DeadlineIgnored, [3, 4, 6]),
     (Bug::ForwardedOnce, [1, 2, 5]),
     (Bug::EmptyStandInIgnored, [1, 5, 7]),
-    (Bug::RemovedTotalsDropped, [1, 2, 3]),
-    (Bug::TotalsByNode, [1, 2, 3]),
+    (Bug::RemovedTotalsDropped, [1, 3, 6]),
+    (Bug::TotalsByNode, [1, 3, 5]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
-    (Bug::PresentMemberSkipped, [1, 2, 3]),
+    (Bug::PresentMemberSkipped, [3, 5, 6]),
 ];
 
 /// Tests of the node catch these, which need an accident too rare for a seed.
@@ -178,10 +178,9 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::RivalOrderIgnored | Bug::OrderNotAwaited => &[Fault::Orders],
         Bug::OldIncarnationTaken => &[Fault::KeyspaceDrop, Fault::Partition, Fault::Crash],
         bug if OF_RANGES.contains(&bug) => &[Fault::Ranges, Fault::FullDisk],
-        Bug::RemovedTotalsDropped
-        | Bug::TotalsByNode
-        | Bug::AdditionSentTwice
-        | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition, Fault::Loss],
+        Bug::RemovedTotalsDropped | Bug::PresentMemberSkipped => &[Fault::Crdts, Fault::Partition],
+        Bug::TotalsByNode => &[Fault::Crdts, Fault::EmptiedDisk],
+        Bug::AdditionSentTwice => &[Fault::Crdts, Fault::Partition, Fault::Loss],
         Bug::HintsNotScanned => &[Fault::Backups, Fault::Partition, Fault::Delay],
         Bug::ProgramRepeated => &[Fault::Registers, Fault::Redis, Fault::Loss, Fault::Crash],
         Bug::WatchIgnored => &[Fault::Registers, Fault::Redis],

@@ -314,7 +314,9 @@ impl Crdts {
 
     /// Waits until no node has a record of a deleted counter, if the grace time is short enough.
     async fn await_collection(&self) -> Result<(), String> {
-        if self.record.plan().grace.is_none() {
+        // A node may have lost its power before it could tell that it has left. All tombstones then
+        // wait until an operator removes it.
+        if self.record.plan().grace.is_none() || self.machines.have_leaver() {
             return Ok(());
         }
 

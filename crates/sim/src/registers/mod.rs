@@ -29,6 +29,9 @@ pub(crate) trait Machines: Send + Sync {
     /// Returns the keys of the records on all nodes, tombstones among them.
     fn stored_keys(&self) -> Vec<ObjectKey>;
 
+    /// Returns whether a node takes another one for leaving.
+    fn have_leaver(&self) -> bool;
+
     /// Returns whether every node has the switch `receipts` on.
     fn have_receipts(&self) -> bool;
 }

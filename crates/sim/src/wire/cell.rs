@@ -199,6 +199,11 @@ impl Machines for Vec<Arc<Cell>> {
             .collect()
     }
 
+    /// No node leaves on this path.
+    fn have_leaver(&self) -> bool {
+        false
+    }
+
     /// No cluster is upgraded on this path.
     fn have_receipts(&self) -> bool {
         true
