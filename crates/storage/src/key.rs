@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use dynamokv_ring::Token;
 
 use crate::keyspace::Keyspace;
-use crate::{Error, Result};
+use crate::{Error, Result, crdt};
 
 /// Greatest length of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 65_536;
@@ -292,9 +292,13 @@ impl Ord for ObjectKey {
 impl fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.keyspace, Shown(&self.key))?;
-        match &self.sort {
-            Some(sort) => write!(f, "[{}]", Shown(sort)),
-            None => Ok(()),
+        let Some(sort) = &self.sort else {
+            return Ok(());
+        };
+
+        match sort.strip_prefix(crdt::SORT_PREFIX) {
+            Some([_kind, name @ ..]) => write!(f, "{{{}}}", Shown(name)),
+            _ => write!(f, "[{}]", Shown(sort)),
         }
     }
 }

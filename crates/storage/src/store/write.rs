@@ -238,7 +238,13 @@ impl ObjectStore {
             .sync
             .write(batch)
             .inspect_err(|_| self.dots_in_doubt.store(true, Ordering::Release));
-        let seq = self.note_written([staged], written)?;
+        let seq = self
+            .note_written([staged], written)
+            .map_err(|error| match error {
+                // After this error another node would be asked, and could count the addition again.
+                Error::DiskFull { reason, .. } if is_addition => Error::Unsynced { reason },
+                error => error,
+            })?;
 
         self.notify_observer(Change {
             token: key.token(),

@@ -8,13 +8,16 @@ fn field() -> ObjectKey {
     ObjectKey::item("default", "cart", [SORT_PREFIX, b"mmilk"].concat()).unwrap()
 }
 
-fn add(store: &ObjectStore, amount: &str) -> Applied {
-    let addition = Value {
+fn addition(amount: &str) -> Value {
+    Value {
         content_type: Some(ADDITION.into()),
         ..value(amount)
-    };
+    }
+}
+
+fn add(store: &ObjectStore, amount: &str) -> Applied {
     store
-        .put(&field(), addition, &CausalContext::new(), |_| {})
+        .put(&field(), addition(amount), &CausalContext::new(), |_| {})
         .unwrap()
 }
 
@@ -69,4 +72,20 @@ fn a_remove_costs_no_actor() {
 
     store.join(&field(), &removed, |_| {}).unwrap();
     assert_eq!(add(&store, "1").dot.actor, first.dot.actor);
+}
+
+#[test]
+fn an_addition_whose_write_finds_the_disk_full_is_in_doubt() {
+    let disk = disk();
+    let store = open(&disk);
+    add(&store, "5");
+
+    disk.set_full(true);
+    let failed = store.put(&field(), addition("1"), &CausalContext::new(), |_| {});
+    assert!(matches!(failed, Err(Error::Unsynced { .. })), "{failed:?}");
+}
+
+#[test]
+fn messages_name_an_element_without_its_reserved_bytes() {
+    assert_eq!(field().to_string(), "default/cart{milk}");
 }
