@@ -125,7 +125,7 @@ reasons! {
     Refused "refused"
     /// The node has no memory for more keys.
     MemoryFull "memory_full"
-    /// The key is a counter, set or map, and the request is for another of these types.
+    /// The key has another type than the counter, set or map that the request is for.
     WrongType "wrong_type"
 }
 

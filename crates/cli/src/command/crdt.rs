@@ -236,7 +236,9 @@ impl Run<'_> {
 
 fn hint_for_refusal(reason: Reason) -> &'static str {
     match reason {
-        Reason::WrongType => "use the command of that type: `dynamokv counter`, `set` or `map`",
+        Reason::WrongType => {
+            "use the command of that type: `dynamokv counter`, `set`, `map` or `get`"
+        }
         Reason::NotANumber => "`dynamokv map get` shows the field, `dynamokv map set` replaces it",
         Reason::OutOfBounds => "use an amount that keeps the number within 64 bits",
         Reason::FeatureOff => "`dynamokv status --all` shows the release of each node",

@@ -230,6 +230,13 @@ impl View for Located {
         });
         text.push('\n');
 
+        let mut held = self.copies.iter().filter_map(|place| place.copy.as_ref());
+        if held.all(|held| held.state_hash.is_none()) {
+            text.push_str(
+                "only the plain value is shown, no item, counter, set or map of the key\n",
+            );
+        }
+
         for copy in &self.copies {
             if let Some(error) = &copy.error {
                 let line = format!("{}: {error}", copy.name);

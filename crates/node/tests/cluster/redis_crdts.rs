@@ -173,11 +173,11 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
     let nodes = cluster().await;
     let mut clients = [at(&nodes[0]).await, at(&nodes[1]).await];
     let keys = Vec::from_iter((0..240).map(|number| format!("k{number:03}")));
-    for key in &keys[..160] {
-        put(&nodes[0], key, None, "plain").await;
-    }
     for key in &keys[80..] {
         clients[0].check(&format!("SADD {key} m"), ":1").await;
+    }
+    for key in &keys[..160] {
+        put(&nodes[0], key, None, "plain").await;
     }
     put(&nodes[0], "k001", None, "sibling").await;
     put(&nodes[0], "items", Some("sort"), "item").await;
@@ -189,6 +189,7 @@ async fn plain_values_are_strings_and_listings_have_each_key_once() {
             "GET k000; TYPE k000; GET k001",
             "$5 plain; +string; -ERR…siblings",
         ),
+        ("INCR k000; SADD k000 m", "-WRONGTYPE…; -WRONGTYPE…"),
         ("TYPE k100; EXISTS k000 k001 k100 items", "+set; :3"),
         ("DEL k001 k100 items; EXISTS k001 k100", ":2; :0"),
         ("SELECT 1; FLUSHALL; SELECT 0; DBSIZE", "+OK; +OK; +OK; :0"),

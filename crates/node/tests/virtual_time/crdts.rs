@@ -316,3 +316,60 @@ async fn a_refused_request_changes_nothing() {
     shop.agrees_on(Kind::Map, "full#9223372036854775807 note=ring offer=5")
         .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_quota_refuses_all_members_of_a_request_or_none() {
+    let shop = Shop::open().await;
+    let members = |count| Action::Put {
+        entries: (0..count)
+            .map(|number| Entry::member(format!("{number}")))
+            .collect(),
+        ttl: None,
+    };
+    shop.send(OWNER, Kind::Set, members(100)).await.unwrap();
+    set_keyspace(&shop.nodes, "shop", &format!("keys-max=5 {QUORUMS}")).await;
+
+    // The quota holds once the nodes have counted.
+    until(async || {
+        shop.send(OWNER, Kind::Set, remove("probe")).await.unwrap();
+        shop.send(STAND_IN, Kind::Set, put("probe", "", 0))
+            .await
+            .is_err()
+    })
+    .await;
+
+    assert_eq!(
+        shop.refusal(Kind::Set, members(200)).await,
+        Reason::KeysQuota
+    );
+    assert_eq!(
+        shop.send(STAND_IN, Kind::Set, members(100))
+            .await
+            .unwrap()
+            .count,
+        0
+    );
+    let size = shop
+        .send(OWNER, Kind::Set, Action::Size { from: Bytes::new() })
+        .await;
+    assert_eq!(size.unwrap().count, 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_without_its_quorum_counts_once_and_advises_no_repeat() {
+    let shop = Shop::open().await;
+    let links = shop.nodes[1..]
+        .iter()
+        .map(|to| (shop.nodes[OWNER].id(), to.id()));
+    shop.network.mute_links.lock().extend(links);
+
+    let failure = shop
+        .send(OWNER, Kind::Counter, add("", 1))
+        .await
+        .unwrap_err();
+    assert_eq!(failure.reason, Reason::Unacknowledged);
+    assert!(!failure.message.contains("repeat"), "{failure}");
+
+    shop.network.mute_links.lock().clear();
+    shop.agrees_on(Kind::Counter, "#1").await;
+}

@@ -6,14 +6,19 @@
 use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
 use dynamokv_api::{ErrorKind, Reason};
-use dynamokv_coordinator::{Degrade, Error, Membership};
+use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership};
 use dynamokv_objects::ItemsRequest;
 use dynamokv_objects::crdt::{element_of, range_of};
-use dynamokv_storage::ItemRange;
 use dynamokv_storage::crdt::{SORT_END, SORT_PREFIX};
+use dynamokv_storage::{ItemRange, lives_until};
 
 use super::Run;
+use super::read::Purpose;
+use crate::requests::gate;
 use crate::requests::items::{self, OnLoss, Scope};
+
+/// A read for a check leaves most of the time to the write after it.
+const CHECK_SHARES: u32 = 4;
 
 impl Run<'_> {
     pub(super) async fn kinds(&mut self) -> Result<(), Error> {
@@ -24,7 +29,12 @@ impl Run<'_> {
 
     /// Checks once in a request that the key has this type, or none. `is_found` says whether the
     /// request has read an element that exists.
-    pub(super) async fn check_kind(&mut self, kind: Kind, is_found: bool) -> Result<(), Error> {
+    pub(super) async fn check_kind(
+        &mut self,
+        kind: Kind,
+        purpose: Purpose,
+        is_found: bool,
+    ) -> Result<(), Error> {
         if std::mem::replace(&mut self.has_checked_kind, true) || is_found {
             return Ok(());
         }
@@ -39,19 +49,33 @@ impl Run<'_> {
         }
 
         // Only a type that is seen is refused: a failure here must not make the key unwritable.
-        let found = Box::pin(self.find_kinds(Some(kind)))
-            .await
-            .unwrap_or_default();
-        match found.first() {
-            Some(other) if !found.contains(&kind) => {
-                let message = format!(
-                    "not applied: the key is a {other}, not a {kind}; use it as a {other}, or \
-                     delete the {other} first"
-                );
-                Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
+        let Ok(found) = Box::pin(self.find_kinds(Some(kind))).await else {
+            return Ok(());
+        };
+        let other = match found.first() {
+            Some(other) if !found.contains(&kind) => other.name(),
+            // Its writer would expect a counter to go on from the plain number.
+            None if purpose == Purpose::Write && Box::pin(self.has_plain_value()).await? => {
+                "plain value"
             }
-            _ => Ok(()),
-        }
+            _ => return Ok(()),
+        };
+
+        let message = format!(
+            "not applied: the key is a {other}, not a {kind}; use another key, or delete the \
+             {other} first"
+        );
+        Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
+    }
+
+    async fn has_plain_value(&self) -> Result<bool, Error> {
+        let request = GetRequest {
+            key: self.key.clone(),
+            options: self.read_options(CHECK_SHARES)?,
+        };
+
+        let read = gate::read_visible(self.core, self.keyspace, request, Degrade::Always).await;
+        Ok(read.is_ok_and(|found| lives_until(&found.state) > 0))
     }
 
     /// Reads the first element of each type, until it meets the `wanted` one.
@@ -68,8 +92,7 @@ impl Run<'_> {
                     reverse: false,
                 },
                 limit: 1,
-                // A check leaves most of the time to the write after it.
-                options: self.read_options(if wanted.is_some() { 3 } else { 1 })?,
+                options: self.read_options(if wanted.is_some() { CHECK_SHARES } else { 1 })?,
             };
             let scope = Scope::Elements(OnLoss::List);
             let read = items::page(

@@ -20,6 +20,7 @@ use super::data_path::DataPath;
 use super::time_left::TimeLeft;
 use crate::base::relayed::reported;
 use crate::cluster::settings::added::CRDTS;
+use crate::cluster::settings::first_use;
 
 /// Elements that are read or written at the same time. They share messages and syncs.
 const AT_ONCE: usize = 64;
@@ -30,10 +31,19 @@ pub(super) fn admit(
     keyspace: &KeyspaceSettings,
     name: &Keyspace,
 ) -> Result<(), Error> {
-    let failure = if keyspace.linearizable || keyspace.last_writer {
+    let obstacle = if keyspace.linearizable {
+        Some("is linearizable")
+    } else if keyspace.last_writer {
+        Some("lets the last writer win")
+    } else {
+        first_use::is_due(&core.keyspaces, name)
+            .then_some("is for a linearizable database of Redis")
+    };
+
+    let failure = if let Some(obstacle) = obstacle {
         let message = format!(
-            "keyspace: {} is linearizable or lets the last writer win; counters, sets and maps \
-             need one that keeps siblings, such as `default`",
+            "keyspace: {} {obstacle}; counters, sets and maps need one that keeps siblings, such \
+             as `default`",
             name.as_str()
         );
         Failure::new(ErrorKind::Invalid, Reason::KeyspaceKind, message)

@@ -157,7 +157,8 @@ impl Run<'_> {
         self.response.next = next.map(|(_, name)| name);
         self.response.degraded |= read.is_degraded;
         if from.is_empty() {
-            self.check_kind(kind, !read.page.items.is_empty()).await?;
+            self.check_kind(kind, purpose, !read.page.items.is_empty())
+                .await?;
         }
 
         let seen = |(key, state): (ObjectKey, State)| {
@@ -201,7 +202,8 @@ impl Run<'_> {
 
         // Without an owner, the search for another type would only use up the time of the write.
         if seen.iter().any(|seen| seen.owner.is_some()) {
-            self.check_kind(kind, count_present(&seen) > 0).await?;
+            self.check_kind(kind, purpose, count_present(&seen) > 0)
+                .await?;
         }
         Ok(seen)
     }

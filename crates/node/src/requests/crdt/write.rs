@@ -1,6 +1,7 @@
 //! Changes elements. Each write replaces what the read before it has seen, and no more.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +25,7 @@ impl Run<'_> {
     pub(super) async fn put(&mut self, kind: Kind, entries: Vec<Entry>) -> Result<(), Error> {
         let entries = entries.into_iter().map(|entry| (entry.name, entry.bytes));
         let (names, values): (Vec<_>, Vec<_>) = BTreeMap::from_iter(entries).into_iter().unzip();
+        self.check_room(kind, &names, &values).await?;
 
         for (names, values) in names.chunks(AT_ONCE).zip(values.chunks(AT_ONCE)) {
             let seen = self.read(kind, names, Purpose::Write).await?;
@@ -46,7 +48,6 @@ impl Run<'_> {
 
                 keyspaces::complete_ttl(self.keyspace, &mut write)?;
                 expiry::admit(&self.core.clock, &self.core.metadata, &mut write)?;
-                self.check_room(seen, &write)?;
                 writes.push(write);
             }
             self.write_all(writes).await?;
@@ -88,18 +89,22 @@ impl Run<'_> {
             return Err(self.refusal(ErrorKind::Invalid, Reason::KeyspaceKind, message));
         }
 
-        for mut seen in self.read(kind, &[name], Purpose::Write).await? {
+        let names = [name];
+        let body = Bytes::from(amount.to_string());
+        self.check_room(kind, &names, slice::from_ref(&body))
+            .await?;
+
+        for mut seen in self.read(kind, &names, Purpose::Write).await? {
             self.foresee(&mut seen, amount)?;
             let write = PutRequest {
                 key: seen.key.clone(),
-                value: Some(amount.to_string().into()),
+                value: Some(body.clone()),
                 content_type: Some(ADDITION.into()),
                 context: CausalContext::new(),
                 return_values: false,
                 idempotency_key: None,
                 options: self.time.limit(self.options)?,
             };
-            self.check_room(&seen, &write)?;
 
             // A silent owner would leave the outcome unknown, so only one that has answered is asked.
             let mut terms = Terms::default();
@@ -192,14 +197,32 @@ impl Run<'_> {
         })
     }
 
-    fn check_room(&self, seen: &Seen, write: &PutRequest) -> Result<(), Error> {
+    /// Checks the quotas for the whole request, so that they never stop it halfway. Only if its
+    /// elements would not fit as new ones, they are read to see what they replace.
+    async fn check_room(
+        &mut self,
+        kind: Kind,
+        names: &[Bytes],
+        values: &[Bytes],
+    ) -> Result<(), Error> {
         if !room::is_limited(self.keyspace) {
             return Ok(());
         }
 
-        let growth = Usage::of_values(&seen.key, &write.value) - Usage::of(&seen.key, &seen.state);
+        let mut growth = Usage::default();
+        for (name, value) in names.iter().zip(values) {
+            growth += Usage::of_values(&self.key_of(kind, name)?, [value]);
+        }
+
         let quotas = &self.core.metadata.quotas;
-        quotas.check_room(self.keyspace, self.key.keyspace(), growth)
+        let mut unread = names.chunks(AT_ONCE);
+        while let Err(refusal) = quotas.check_room(self.keyspace, self.key.keyspace(), growth) {
+            let names = unread.next().ok_or(refusal)?;
+            for seen in self.read(kind, names, Purpose::Write).await? {
+                growth -= Usage::of(&seen.key, &seen.state);
+            }
+        }
+        Ok(())
     }
 
     /// Writes one batch. Of several failures it returns one whose outcome is unknown.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::crdt::{ADDITION, Content, SORT_PREFIX};
-use crate::{Part, join_states};
+use crate::{Error, Part, join_states};
 
 fn field() -> ObjectKey {
     ObjectKey::item("default", "cart", [SORT_PREFIX, b"mmilk"].concat()).unwrap()
