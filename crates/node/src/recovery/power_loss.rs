@@ -14,7 +14,10 @@ const BOOT: &str = "cluster/boot";
 pub(crate) fn check(store: &ObjectStore, durability: DurabilityMode) -> Result<(), Error> {
     let boot = boot_id().unwrap_or_default();
     let before = store.meta_get(BOOT)?.unwrap_or_default();
-    if may_have_lost_writes(store.opened(), durability, &before, boot.as_bytes()) {
+
+    // A node that was killed in its first start has no boot id, but has acknowledged nothing either.
+    let has_served = !matches!(saved_state::facts_in(store.engine().as_ref()), Ok(None));
+    if has_served && may_have_lost_writes(store.opened(), durability, &before, boot.as_bytes()) {
         tracing::warn!(
             "the machine may have lost power, and `durability` does not wait for the disk: \
              all partitions are refilled"
@@ -50,7 +53,23 @@ fn boot_id() -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use dynamokv_storage::{Family, FaultEngine, StoreOptions};
+
     use super::*;
+
+    #[test]
+    fn a_kill_in_the_first_start_is_no_power_loss() {
+        let open = |disk| ObjectStore::open(Arc::new(disk), StoreOptions::new(1, 1)).unwrap();
+        let disk = FaultEngine::new(Family::CLUSTER);
+        let _killed = open(disk.clone());
+        let store = open(disk.kill());
+        assert_eq!(store.opened(), Opened::Unclean);
+
+        check(&store, DurabilityMode::Os).unwrap();
+        assert!(!saved_state::lacks_only_latest(&store).unwrap());
+    }
 
     #[test]
     fn writes_are_in_doubt_after_a_power_loss_without_fsync() {
