@@ -30,9 +30,22 @@ impl Token {
     /// # Errors
     /// [`Error::Token`] if there is none.
     pub fn create(cluster: u64) -> Result<Self> {
+        Self::beginning_with(&cluster.to_be_bytes())
+    }
+
+    /// As [`create`](Self::create), with an id that no other token of the cluster has.
+    ///
+    /// # Errors
+    /// As those of [`create`](Self::create).
+    pub fn create_with_id(cluster: u64, id: u64) -> Result<Self> {
+        Self::beginning_with([cluster, id].map(u64::to_be_bytes).as_flattened())
+    }
+
+    fn beginning_with(public: &[u8]) -> Result<Self> {
         let mut payload = [0; PAYLOAD_BYTES];
-        let (header, secret) = payload.split_at_mut(8);
-        header.copy_from_slice(&cluster.to_be_bytes());
+        let (header, secret) = payload.split_at_mut(public.len());
+        header.copy_from_slice(public);
+
         let random = SystemRandom::new().fill(secret);
         random.map_err(|_| Error::Token("the operating system has no random numbers"))?;
         let checksum = checksum(&payload);

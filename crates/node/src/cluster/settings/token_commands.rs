@@ -36,7 +36,7 @@ pub(crate) async fn create(
     check_roles(&identity)?;
     let mut proposer = metadata.proposer(base, within).await?;
 
-    let token = Token::create(base.cluster.fence().cluster);
+    let token = Token::create_with_id(base.cluster.fence().cluster, metadata.tokens.draw_id(base));
     let token = token.map_err(|error| AdminError::Precondition(error.to_string()))?;
     let now_s = base.clock.machine_ms() / 1_000;
     let record = TokenRecord {

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dynamokv_rpc::AdminError;
 use dynamokv_security::{TokenRecord, Tokens};
 use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::names::Name;
+use crate::base::Base;
 use crate::cluster::catalog::{CatalogRecord, Entry};
 
 /// Greatest number of valid tokens.
@@ -22,9 +25,19 @@ pub(crate) struct ClusterTokens {
     pub(crate) valid: Arc<Tokens>,
     /// For each token of the catalog, the end of its validity; 0 if it is revoked.
     ends_s: Mutex<BTreeMap<u64, u64>>,
+    ids_drawn: AtomicU64,
 }
 
 impl ClusterTokens {
+    /// Draws the id of a new token from the node's seed. Ids order the entries on the disk, so
+    /// those of the operating system would make a simulation differ from run to run.
+    pub(super) fn draw_id(&self, base: &Base) -> u64 {
+        let number = self.ids_drawn.fetch_add(1, Ordering::Relaxed);
+        let seed = base.store.options().random_seed;
+        let parts = [seed, base.me.0, base.clock.machine_ms(), number];
+        xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
+    }
+
     /// Applies the values of entries.
     pub(super) fn apply(&self, cluster: u64, values: Vec<(u64, Option<String>)>) {
         let mut ends_s = self.ends_s.lock();
