@@ -56,12 +56,14 @@ def cpu_seconds(nodes: Cluster) -> float:
 
 
 def fill(door: Door, key: str, size: int) -> None:
-    door.send("PUT", f"keys/{key}", "value")
     for first in range(0, size, 1_000):
         numbers = range(first, min(first + 1_000, size))
         elements = [{"name": f"user-{number}"} for number in numbers]
         request = {"op": "put", "type": "set", "key": key, "elements": elements}
         door.send("POST", "crdts?timeout_ms=60000", json.dumps(request))
+
+    # Under the same key, the plain value has the same owners.
+    door.send("PUT", f"keys/{key}", "value")
 
 
 def run(nodes: Cluster, door: Door, key: str, size: int) -> dict[str, float]:
