@@ -367,6 +367,12 @@ impl World {
 }
 
 impl Machines for World {
+    fn correct_clocks(&self) {
+        for place in self.occupied() {
+            self.host(place, |host| host.correct_clock());
+        }
+    }
+
     fn jump_clocks(&self, by_ms: i64) {
         for place in 0..self.places() {
             self.host(place, |host| host.jump_clock(by_ms));

@@ -254,6 +254,12 @@ impl Crdts {
                 if failure.reason == Reason::FeatureOff && self.record.plan().has(Fault::Upgrade) {
                     break;
                 }
+                // The jump of a clock outlasts the other faults, and nothing expires without a time.
+                if failure.reason == Reason::ClockDiffers
+                    && self.record.plan().has(Fault::ClockJump)
+                {
+                    self.machines.correct_clocks();
+                }
                 if self.record.now() >= deadline {
                     return Err(format!("{object} fails after all faults: {failure}"));
                 }

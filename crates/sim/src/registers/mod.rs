@@ -26,6 +26,9 @@ pub(crate) trait Machines: Send + Sync {
     /// Moves all wall clocks.
     fn jump_clocks(&self, by_ms: i64);
 
+    /// Sets all wall clocks right.
+    fn correct_clocks(&self);
+
     /// Returns the keys of the records on all nodes, tombstones among them.
     fn stored_keys(&self) -> Vec<ObjectKey>;
 

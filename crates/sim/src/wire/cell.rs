@@ -188,6 +188,12 @@ impl Cell {
 }
 
 impl Machines for Vec<Arc<Cell>> {
+    fn correct_clocks(&self) {
+        for cell in self {
+            cell.jump_clock(-cell.clock_skew_ms());
+        }
+    }
+
     fn jump_clocks(&self, by_ms: i64) {
         self.iter().for_each(|cell| cell.jump_clock(by_ms));
     }
