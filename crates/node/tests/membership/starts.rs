@@ -447,8 +447,8 @@ async fn a_copy_that_only_a_wrong_clock_makes_old_is_refilled_once_the_clock_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
-    let mut nodes = cluster(2).await;
-    let mut joining = config("n3");
+    let mut nodes = cluster(3).await;
+    let mut joining = config("n4");
     joining.seeds = vec![nodes[0].address().to_owned()];
     // Liveness records are written several times a second then.
     joining.hint_age_max_s = 1;
@@ -458,11 +458,12 @@ async fn heartbeats_of_a_newcomer_that_nobody_accepts_never_fall_back() {
     let client = nodes[0].client();
     client.await_setting("absent-members", Some("on")).await;
     nodes[1].kill().await;
+    nodes[2].kill().await;
 
     let mut newcomer = TestNode::start(joining).await;
     eventually("it knows the members", async || {
         let gossip = newcomer.running().parts().gossip();
-        gossip.with(|gossip| gossip.snapshot()).members.len() == 3
+        gossip.with(|gossip| gossip.snapshot()).members.len() == 4
     })
     .await;
     assert!(client.ring(None).await.open.is_none());
