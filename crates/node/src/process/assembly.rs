@@ -157,6 +157,7 @@ pub(super) fn assemble(
         replica,
         pauses,
         self_test: Default::default(),
+        witnesses: Default::default(),
     });
     Ok(Services {
         gate: Arc::new(Gate::new(Arc::clone(&core), refusals)),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::{Options, PauseDetector, Replica};
 
+use super::crdt::witnesses::Witnesses;
 use crate::base::hints::Hints;
 use crate::base::view::ViewPublisher;
 use crate::base::{Base, deref_to_base};
@@ -19,6 +20,7 @@ pub(crate) struct DataPath {
     pub(crate) replica: Arc<Replica<ViewPublisher, Hints>>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) self_test: SelfTest,
+    pub(crate) witnesses: Witnesses,
 }
 deref_to_base!(DataPath);
 

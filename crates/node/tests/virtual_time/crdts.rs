@@ -10,6 +10,7 @@ use dynamokv::api::{
 };
 use dynamokv::storage::ObjectKey;
 use dynamokv_objects::crdt::sort_key;
+use tokio::time::Instant;
 
 use crate::network::{Network, members, set_keyspace, until};
 
@@ -372,4 +373,34 @@ async fn an_addition_without_its_quorum_counts_once_and_advises_no_repeat() {
 
     shop.network.mute_links.lock().clear();
     shop.agrees_on(Kind::Counter, "#1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_witness_saves_the_search_for_the_type_only_while_it_exists() {
+    const SCAN: Duration = Duration::from_millis(20);
+
+    let shop = Shop::open().await;
+    *shop.network.delays.lock() = shop.nodes.iter().map(|node| (node.id(), SCAN)).collect();
+    let scans_for = async |name| {
+        let began = Instant::now();
+        shop.map(STAND_IN, add(name, 1)).await;
+        began.elapsed() >= SCAN
+    };
+
+    shop.map(OWNER, add("eggs", 1)).await;
+    assert!(scans_for("milk").await);
+    assert!(!scans_for("tea").await);
+    assert_eq!(
+        shop.refusal(Kind::Set, put("salt", "", 0)).await,
+        Reason::WrongType
+    );
+
+    shop.map(OWNER, delete()).await;
+    shop.send(OWNER, Kind::Set, put("eggs", "", 0))
+        .await
+        .unwrap();
+    assert_eq!(
+        shop.refusal(Kind::Map, add("tea", 1)).await,
+        Reason::WrongType
+    );
 }

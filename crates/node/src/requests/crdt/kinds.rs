@@ -10,12 +10,13 @@ use dynamokv_coordinator::{Degrade, Error, GetRequest, Membership};
 use dynamokv_objects::ItemsRequest;
 use dynamokv_objects::crdt::{element_of, range_of};
 use dynamokv_storage::crdt::{SORT_END, SORT_PREFIX};
-use dynamokv_storage::{ItemRange, lives_until};
+use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 
 use super::Run;
 use super::read::Purpose;
+use crate::repair::expiry;
 use crate::requests::gate;
-use crate::requests::items::{self, OnLoss, Scope};
+use crate::requests::items::{self, OnLoss};
 
 /// A read for a check leaves most of the time to the write after it.
 const CHECK_SHARES: u32 = 4;
@@ -68,6 +69,25 @@ impl Run<'_> {
         Err(self.refusal(ErrorKind::Precondition, Reason::WrongType, message))
     }
 
+    /// Returns the [witness](super::witnesses) that a read should take along.
+    pub(super) fn witness(&self, kind: Kind, purpose: Purpose) -> Option<ObjectKey> {
+        let is_needed = purpose == Purpose::Write && kind != Kind::Counter;
+        let has_own_copy = || self.core.cluster.view().answers(self.key.token());
+        if !is_needed || self.has_checked_kind || has_own_copy() {
+            return None;
+        }
+
+        let (_, name) = element_of(&self.core.witnesses.sort_key(&self.key)?)?;
+        self.key_of(kind, &name).ok()
+    }
+
+    /// Takes the type as checked if the witness exists.
+    pub(super) fn hear_witness(&mut self, witness: &ObjectKey, state: State) {
+        let state = expiry::visible_after_write(&self.core.clock, state);
+        self.core.witnesses.remember(witness, &state);
+        self.has_checked_kind |= lives_until(&state) > 0;
+    }
+
     async fn has_plain_value(&self) -> Result<bool, Error> {
         let request = GetRequest {
             key: self.key.clone(),
@@ -94,23 +114,18 @@ impl Run<'_> {
                 limit: 1,
                 options: self.read_options(if wanted.is_some() { CHECK_SHARES } else { 1 })?,
             };
-            let scope = Scope::Elements(OnLoss::List);
-            let read = items::page(
-                self.core,
-                request,
-                self.keyspace,
-                Degrade::IfInformed,
-                scope,
-            )
-            .await?;
-            self.response.degraded |= read.is_degraded;
+            let page = self.read_page(request, OnLoss::List).await?;
 
-            let first = read.page.items.first();
+            let first = page.items.first();
+            if let Some((element, state)) = first {
+                self.core.witnesses.remember(element, state);
+            }
+
             let kind = first
                 .and_then(|(key, _)| element_of(key.sort()?))
                 .map(|(kind, _)| kind);
             kinds.extend(kind);
-            from = match (kind, read.page.rest) {
+            from = match (kind, page.rest) {
                 (Some(kind), Some(_)) if Some(kind) != wanted => range_of(kind, b"").to,
                 (None, Some(rest)) if wanted.is_none() => rest.from,
                 (None, Some(_)) => return Err(Error::TooLate),

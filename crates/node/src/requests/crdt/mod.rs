@@ -6,6 +6,7 @@
 
 mod kinds;
 mod read;
+pub(super) mod witnesses;
 mod write;
 
 use bytes::Bytes;

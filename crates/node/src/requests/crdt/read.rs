@@ -8,6 +8,7 @@ use dynamokv_coordinator::{
 };
 use dynamokv_objects::ItemsRequest;
 use dynamokv_objects::crdt::{element_of, range_of};
+use dynamokv_rpc::ItemPage;
 use dynamokv_storage::crdt::Content;
 use dynamokv_storage::{ObjectKey, State};
 use futures_util::StreamExt;
@@ -140,24 +141,16 @@ impl Run<'_> {
             limit,
             options: self.read_options(purpose.shares())?,
         };
-        let scope = Scope::Elements(match purpose {
+        let on_loss = match purpose {
             Purpose::Answer => OnLoss::Fail,
             Purpose::Write | Purpose::Remove => OnLoss::List,
-        });
-        let read = items::page(
-            self.core,
-            request,
-            self.keyspace,
-            Degrade::IfInformed,
-            scope,
-        );
-        let read = Box::pin(read).await?;
+        };
+        let page = self.read_page(request, on_loss).await?;
 
-        let next = read.page.rest.and_then(|rest| element_of(&rest.from));
+        let next = page.rest.and_then(|rest| element_of(&rest.from));
         self.response.next = next.map(|(_, name)| name);
-        self.response.degraded |= read.is_degraded;
         if from.is_empty() {
-            self.check_kind(kind, purpose, !read.page.items.is_empty())
+            self.check_kind(kind, purpose, !page.items.is_empty())
                 .await?;
         }
 
@@ -167,7 +160,26 @@ impl Run<'_> {
                 ..Seen::of(key, state)?
             })
         };
-        read.page.items.into_iter().map(seen).collect()
+        page.items.into_iter().map(seen).collect()
+    }
+
+    pub(super) async fn read_page(
+        &mut self,
+        request: ItemsRequest,
+        on_loss: OnLoss,
+    ) -> Result<ItemPage, Error> {
+        let scope = Scope::Elements(on_loss);
+        let read = items::page(
+            self.core,
+            request,
+            self.keyspace,
+            Degrade::IfInformed,
+            scope,
+        );
+        let read = Box::pin(read).await?;
+
+        self.response.degraded |= read.is_degraded;
+        Ok(read.page)
     }
 
     /// Reads elements as one batch, and returns them in the order of `names`.
@@ -187,13 +199,23 @@ impl Run<'_> {
             true => Degrade::Always,
             false => Degrade::IfInformed,
         };
-        let reads = Vec::from_iter(keys.iter().cloned().map(|key| GetRequest { key, options }));
+        let witness = self
+            .witness(kind, purpose)
+            .filter(|key| !keys.contains(key));
+        let wanted = keys.iter().chain(&witness).cloned();
+        let reads = Vec::from_iter(wanted.map(|key| GetRequest { key, options }));
         let mut replies: Vec<_> = core
             .coordinator
             .read_all(reads.into_iter(), degrade)
             .collect()
             .await;
         replies.sort_by_key(|(index, _)| *index);
+
+        if let Some(witness) = witness
+            && let Some((_, Ok(reply))) = replies.pop()
+        {
+            self.hear_witness(&witness, reply.state);
+        }
 
         let mut seen = Vec::with_capacity(keys.len());
         for (key, (_, reply)) in keys.into_iter().zip(replies) {

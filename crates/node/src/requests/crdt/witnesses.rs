@@ -1,0 +1,44 @@
+//! Remembers one element of each set or map that this node has lately written without owning it.
+//!
+//! The read before a write takes that *witness* along, in the same messages. If it still exists, the
+//! key has its type, and no range must be read to check that. An outdated witness, or one of another
+//! key, is not found and proves nothing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dynamokv_storage::{ObjectKey, State};
+use parking_lot::Mutex;
+
+/// Keys share this many slots, by their tokens.
+const SLOTS: u64 = 16_384;
+
+/// Limit of the sort key and values of a witness, which must be cheap to keep and to read.
+const BYTES_MAX: usize = 1_024;
+
+/// The sort key of the witness in each slot.
+#[derive(Default)]
+pub(crate) struct Witnesses(Mutex<BTreeMap<u64, Bytes>>);
+
+impl Witnesses {
+    pub(super) fn sort_key(&self, key: &ObjectKey) -> Option<Bytes> {
+        self.0.lock().get(&slot(key)).cloned()
+    }
+
+    /// Makes an element the witness of its key. If it is too large, the key has none.
+    pub(super) fn remember(&self, element: &ObjectKey, state: &State) {
+        let bodies = state.values().filter_map(|(_, value)| value.body.as_ref());
+        let bytes: usize = bodies.chain(element.sort()).map(Bytes::len).sum();
+
+        let mut slots = self.0.lock();
+        match element.sort().filter(|_| bytes <= BYTES_MAX) {
+            // The copy releases the message that the sort key came in.
+            Some(sort) => slots.insert(slot(element), Bytes::copy_from_slice(sort)),
+            None => slots.remove(&slot(element)),
+        };
+    }
+}
+
+fn slot(key: &ObjectKey) -> u64 {
+    key.token().0 % SLOTS
+}
