@@ -368,7 +368,7 @@ impl World {
 
 impl Machines for World {
     fn correct_clocks(&self) {
-        for place in self.occupied() {
+        for place in 0..self.places() {
             self.host(place, |host| host.correct_clock());
         }
     }

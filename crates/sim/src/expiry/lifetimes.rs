@@ -16,6 +16,7 @@ use crate::dice::Dice;
 use crate::kv::{Kv, Unanswered};
 use crate::phone::Phone;
 use crate::plan::Fault;
+use crate::registers::Machines;
 use crate::run::FURTHER_KEYS;
 use crate::world::World;
 
@@ -166,9 +167,7 @@ impl Lifetimes {
 
     /// Sets all clocks right, and waits until the nodes have noticed it.
     pub(super) async fn correct_clocks(&self) {
-        for place in 0..self.world.places() {
-            self.world.host(place, |host| host.correct_clock());
-        }
+        self.world.correct_clocks();
         sleep(COMPARED).await;
     }
 
