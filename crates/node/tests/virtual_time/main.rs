@@ -3,6 +3,7 @@
 #![allow(deprecated, clippy::unwrap_used)]
 
 mod catalog;
+mod cleanup;
 mod crdts;
 mod creation;
 mod degraded;

@@ -149,7 +149,9 @@ async fn clean_up_range(
         // Send the page to the owners, except what hinted handoff will deliver.
         let mut unowned = Vec::with_capacity(page.entries.len());
         for (key, state) in page.entries {
-            if !hints.is_held(&key)? {
+            if hints.is_held(&key)? {
+                hold_for_absent_owners(hints, &view, &key)?;
+            } else {
                 unowned.push(Entry { key, state });
             }
         }
@@ -178,6 +180,18 @@ async fn clean_up_range(
             }
         }
     }
+}
+
+/// Adds a hint for each owner that is down. It may have gained the key in its absence, and hinted
+/// handoff deletes the local copy with its last hint.
+fn hold_for_absent_owners(hints: &Hints, view: &View, key: &ObjectKey) -> Result<(), crate::Error> {
+    for owner in view.current.owners(key.token()) {
+        let is_down = *owner != view.me && !view.live.contains(owner);
+        if is_down && !hints.is_held_for(key, *owner)? {
+            hints.hold(key, *owner)?;
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the local copy under the key's lock: only if it is still the state that all owners have
