@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv::ring::NodeId;
 use dynamokv::{Parts, Transport};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -19,7 +18,6 @@ use crate::expiry::Expiring;
 use crate::filling::Filling;
 use crate::history::Key;
 use crate::incarnations::Incarnations;
-use crate::invariants::stages_stay_in_step::Step;
 use crate::invariants::{self, Violation};
 use crate::kv::Kv;
 use crate::last_writer::LastWriter;
@@ -174,10 +172,7 @@ async fn work(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) {
                 for parts in world.running().iter().filter_map(parts) {
                     measure(world, &parts);
                 }
-                let knowing = world.knowing();
-                let steps = knowing.iter().filter_map(parts);
-                let steps = steps.filter_map(|parts| step(&parts));
-                world.see_steps(&steps.collect());
+                world.look_at_steps();
                 world.look_at_owners();
                 world.observe();
             }
@@ -361,19 +356,6 @@ async fn operations_ended(world: &World) {
     while world.running().iter().map(operations).sum::<usize>() > 0 && world.now() < deadline {
         sleep(BETWEEN_LOOKS).await;
     }
-}
-
-/// How far a node has come with the open change.
-fn step<T: Transport>(parts: &Parts<T>) -> Option<(NodeId, Step)> {
-    parts.gossip().with(|gossip| {
-        let step = Step {
-            facts: gossip.facts()?.clone(),
-            mark: gossip.local().stage_mark(),
-            excused: gossip.change_view().excused,
-            is_chosen: gossip.is_chosen(),
-        };
-        Some((gossip.id(), step))
-    })
 }
 
 /// Looks at what must be bounded on a node.

@@ -20,6 +20,7 @@ use crate::horizons::Horizons;
 use crate::host::{self, Host};
 use crate::invariants::acknowledged_copies_stay_durable::Disks;
 use crate::invariants::owners_have_acknowledged_writes::{self, NodeDisks};
+use crate::invariants::stages_stay_in_step::Step;
 use crate::network::{Fate, Network, Place};
 use crate::plan::{Fault, Plan};
 use crate::record::Record;
@@ -213,6 +214,9 @@ impl World {
         };
         self.note(Place::Node(place), format_args!("crashes: {crash:?}"));
 
+        // After its restart, the node has its stage before it knows again that the change is chosen.
+        self.see_steps(&self.step(place).into_iter().collect());
+
         let operations = self.host(place, |host| host.parts().map(|parts| parts.operations()));
         self.count("crashes during operations", (operations > Some(0)).into());
         self.host(place, |host| host.crash(crash));
@@ -300,6 +304,28 @@ impl World {
         (0..self.places())
             .map(|place| self.host(place, |host| host.safe_copies(keys, power_may_go)))
             .collect()
+    }
+
+    /// Checks that no node runs ahead in a membership change.
+    pub(crate) fn look_at_steps(&self) {
+        let steps = self
+            .knowing()
+            .into_iter()
+            .filter_map(|place| self.step(place));
+        self.see_steps(&steps.collect());
+    }
+
+    fn step(&self, place: usize) -> Option<(NodeId, Step)> {
+        let parts = self.host(place, |host| host.parts().cloned())?;
+        parts.gossip().with(|gossip| {
+            let step = Step {
+                facts: gossip.facts()?.clone(),
+                mark: gossip.local().stage_mark(),
+                excused: gossip.change_view().excused,
+                is_chosen: gossip.is_chosen(),
+            };
+            Some((gossip.id(), step))
+        })
     }
 
     /// Checks that the owners in each ring that a node reads from have the acknowledged writes.
