@@ -4,14 +4,10 @@
 #
 #   benches/instructions.sh                     fails if a path takes 5 % more or less
 #   benches/instructions.sh accept              accepts what is counted now, for the commit that makes the change
-#   benches/instructions.sh build               only compiles
 #   benches/instructions.sh profile PATH FILE   counts one path, and keeps callgrind's output in FILE, relative to the repository
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-counter=(--quiet --release -p dynamokv-instructions --features mimalloc)
-[ "${1:-}" != build ] || exec cargo build "${counter[@]}"
-
 [ $# -gt 1 ] || set -- "${1:-check}" benches/instructions/accepted.toml
 scripts/setup.sh valgrind
-cargo run "${counter[@]}" -- "$@"
+cargo run --quiet --release -p dynamokv-instructions --features mimalloc -- "$@"

@@ -26,8 +26,8 @@ case $build in
     full) PATH=$(cd "$(dirname "$0")" && pwd)/unity:$PATH ;;
     sim)
         set -- --no-default-features \
-            --config profile.dev.package.dynamokv-node.opt-level=2 \
-            --config profile.dev.package.dynamokv-sim.opt-level=2 "$@"
+            --config profile.dev.package.dynamokv-node.opt-level=1 \
+            --config profile.dev.package.dynamokv-sim.opt-level=1 "$@"
         ;;
     *) usage ;;
 esac

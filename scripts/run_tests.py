@@ -56,8 +56,6 @@ def find_programs() -> Programs:
             else:
                 programs.lean.add(argument)
 
-    # A name selects the programs of all packages that have it, so they run in one build.
-    programs.lean -= programs.sim
     return programs
 
 

@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # As in .ci/run, or the workspace would be compiled again.
-[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 
 step() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
 

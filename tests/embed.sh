@@ -9,6 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
 target=$root/target/embed
+export CARGO_PROFILE_DEV_DEBUG=false
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -65,6 +66,6 @@ done
 if [ $# -gt 1 ]; then
     printf '%s\n' "-- dynamokv-cli"
     (cd "$work"/packages/dynamokv-cli-[0-9]* &&
-        cargo build --quiet --no-default-features --features s3,scripts --config profile.dev.debug=false --target-dir "$target")
+        cargo build --quiet --no-default-features --features s3,scripts --target-dir "$target")
     tests/restart.py "$target/debug/dynamokv" log
 fi
