@@ -11,7 +11,7 @@ mod server;
 
 use std::collections::BTreeSet;
 
-use dynamokv_redis_core::{Group, Protocol, Spec};
+use dynamokv_redis_core::{Command, Group, Protocol, Spec};
 use fastrand::Rng;
 
 use pair::Pair;
@@ -103,10 +103,14 @@ fn unknown_commands_are_quoted_alike() {
     let long = "x".repeat(100);
     for line in [
         "nothing",
-        "get\0 k",
+        "no\0thing k",
         "no a\r\nb  c\0d",
         &format!("{long}{long} {long} {long} y"),
     ] {
         assert_eq!(pair.run(&words(line)), Some(false));
     }
+
+    // Redis is no oracle for this name: it compares up to the zero byte, so it finds GET whenever
+    // its random hash puts both into one bucket.
+    assert!(Command::parse(words("get\0 k")).is_err());
 }
