@@ -249,6 +249,9 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for file in files(from) {
-        fs::copy(&file, to.join(file.file_name().unwrap())).unwrap();
+        // An open engine may delete an obsolete file meanwhile, as RocksDB does after its start.
+        if let Err(error) = fs::copy(&file, to.join(file.file_name().unwrap())) {
+            assert!(!file.exists(), "{}: {error}", file.display());
+        }
     }
 }
