@@ -44,8 +44,12 @@ function summary(cluster, { joining, leaving, removing, altered }) {
 function progress(cluster, change, window) {
   const stageOf = (/** @type {Member} */ { mark }) => (mark?.startsWith(`${change.number}/`) ? Number(mark.split("/").at(-1)) : 0);
   const involved = cluster.members.filter(({ id, partitions }) => !change.removing.includes(id) && (partitions > 0 || change.joining.includes(id)));
-  const reached = Math.min(...involved.map(stageOf));
-  const away = involved.filter(isAway);
+
+  // A change goes on without members that are away, unless the nodes say that it needs them.
+  const needed = involved.filter((member) => !isAway(member) || change.blocked_by.includes(member.id));
+  const reached = Math.min(...needed.map(stageOf));
+  const away = needed.filter(isAway);
+
   const row = (/** @type {Member} */ member) => {
     const { transfers } = member;
     return [
@@ -62,7 +66,7 @@ function progress(cluster, change, window) {
   return [
     h("p.lead", {}, `${summary(cluster, change)}.`),
     first
-      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}: every member must take part. `), commands(first.state === "down" ? `Start ${first.name} again, or \`dynamokv remove ${quoted(first.name)}\` if it is gone for good.` : "Mend the network between the nodes."))
+      ? h("p.stale", {}, h("b", {}, `It waits for ${names(cluster, away.map(({ id }) => id))}. `), commands(first.state === "down" ? `Start ${first.name} again, or \`dynamokv remove ${quoted(first.name)}\` if it is gone for good.` : "Mend the network between the nodes."))
       : h("p", {}, change.blocked_by.length > 0 ? `It waits for ${names(cluster, change.blocked_by)}.` : change.duty && `It waits until ${change.duty}.`),
     h("ol.stages", {}, STAGES.map((stage, at) => h(`li.${at < reached ? "past" : ""}`, { "aria-current": at === reached && "step" }, stage))),
     window.show(last, (some) => table("Progress", ["Node", "State", "Stage", "Receives"], some.map(row))),

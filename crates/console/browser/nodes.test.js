@@ -172,4 +172,10 @@ test("1,000 nodes and 65,536 partitions fit each page", async (t) => {
   await page.getByRole("link", { name: "Changes", exact: true }).click();
   await page.getByText("and 95 others join").waitFor();
   await inspect("changes-large");
+
+  // Of the members that are down, only one that the change needs is blamed.
+  assert.equal(await page.getByText("It waits for").count(), 0);
+  change.blocked_by.push("102");
+  await page.getByText("It waits for storage-102.eu-central-1.example.org. Start").waitFor();
+  await inspect("changes-waiting");
 });

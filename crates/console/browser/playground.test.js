@@ -4,7 +4,7 @@ import { readdirSync } from "node:fs";
 import test from "node:test";
 import { World, eventually } from "./support.js";
 
-test("the playground shows a crash, a join that waits, a hot key and siblings, and leaves nothing", async (t) => {
+test("the playground shows a crash, a join that goes on, a hot key and siblings, and leaves nothing", async (t) => {
   const world = new World(t);
   const playground = await world.start("playground", "--port", "0");
   const { page, inspect } = await world.open(playground.url);
@@ -23,9 +23,9 @@ test("the playground shows a crash, a join that waits, a hot key and siblings, a
   await inspect("overview-down");
 
   await press("Add a node");
+  await go("Events");
+  await see("n6 joined the ring");
   await go("Changes");
-  await see(/It waits for .*n3/);
-  await inspect("changes-waiting");
   await press("Start n3");
   await see("The members are not changing.");
   await press("leave");
