@@ -20,7 +20,7 @@ command=$2
 shift 2
 
 features=dynamokv-cli/s3,dynamokv-cli/scripts,dynamokv-handoff/default,dynamokv-outbox/default
-features=$features,dynamokv-quorum/default,dynamokv-sim/planted-bugs
+features=$features,dynamokv-coordinator/serde,dynamokv-quorum/default,dynamokv-sim/planted-bugs
 case $build in
     lean) set -- --no-default-features "$@" ;;
     full) PATH=$(cd "$(dirname "$0")" && pwd)/unity:$PATH ;;

@@ -4,6 +4,8 @@
 mod config;
 mod coordinator;
 mod deprecated;
+#[cfg(feature = "serde")]
+pub mod engine_store;
 mod idempotency;
 mod object;
 mod object_store;

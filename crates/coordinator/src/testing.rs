@@ -23,7 +23,7 @@ pub async fn check_transport<M: Membership, H: HintSink>(
 ) {
     let transport = ObjectTransport(transport);
     let replica = &*replica.general;
-    replication::testing::check_transport(&transport, replica, absent, &keys(), &objects()).await;
+    replication::testing::check_calls(&transport, replica, absent, &keys(), &objects()).await;
 }
 
 fn keys() -> Vec<ObjectKey> {

@@ -5,6 +5,8 @@ mod batch;
 mod config;
 mod deliver;
 mod delivery_config;
+#[cfg(feature = "file")]
+pub mod encoding;
 mod error;
 #[cfg(feature = "file")]
 mod file_store;

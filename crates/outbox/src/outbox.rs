@@ -266,6 +266,20 @@ impl<M, S: Store<M>> Outbox<M, S> {
         self.discard_within(receiver, ALL)
     }
 
+    /// Deletes messages that later ones have made needless, with one sync. The back-off of
+    /// `receiver` goes on. A batch that is under way keeps its copies.
+    pub fn withdraw(&self, receiver: &str, mut ids: Vec<u64>) -> Result<(), Error> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        ids.sort_unstable();
+
+        let mut state = lock(&self.state);
+        state.store.remove(receiver, &ids)?;
+        state.queues.remove(receiver, &ids);
+        Ok(())
+    }
+
     /// Closes the outbox and returns its store.
     pub fn into_store(self) -> S {
         let state = self.state.into_inner();

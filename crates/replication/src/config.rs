@@ -32,7 +32,8 @@ pub struct Config {
     /// missing copies become hints at once, which is durable but costs a delivery. Default: 4,096.
     pub background_max: NonZeroUsize,
     /// Greatest number of hints that a [started](crate::Coordinator::start) node holds for each
-    /// other node. Beyond it that node misses writes, until reads repair them. Default: 100,000.
+    /// other node, one for a key. Beyond it that node misses writes, until reads repair them.
+    /// Default: 100,000.
     pub hints_max: usize,
 }
 

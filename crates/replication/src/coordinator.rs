@@ -5,7 +5,7 @@
 //!   quorum. [`asking`] and [`writing`] time one attempt; [`quorums`] finds its R or W.
 //! - [`driver`] runs a batch of attempts, and [`verdicts`] brings their results to the caller.
 //! - [`scan`] and [`range`] read many keys, each with a loop of its own over [`calls`].
-//! - [`repairs`] and [`delivery`] bring replicas what they have missed.
+//! - [`repairs`], [`delivery`] and [`rebalance`] bring replicas what they have missed.
 //!
 //! Invariant: each attempt runs under one view, and holds a [`DrainGuard`] for it.
 
@@ -18,6 +18,7 @@ mod latencies;
 mod quorums;
 mod range;
 mod read;
+mod rebalance;
 mod repairs;
 mod scan;
 mod verdicts;

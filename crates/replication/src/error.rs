@@ -1,6 +1,6 @@
 //! Errors of a start. Those of requests are [`QuorumError`](crate::QuorumError).
 
-use crate::{outbox, ring};
+use crate::{ReplicaError, StoreError, outbox, ring};
 
 /// Why a node cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -18,4 +18,26 @@ pub enum SetupError {
     /// The store of the hints has messages to this receiver. Use another one.
     #[error("the outbox has messages to {0:?}, which is no node; give hints a store of their own")]
     ForeignMessages(String),
+    /// The store of the values has failed. The cause says what to do.
+    #[error("the store has failed: {0}")]
+    Store(StoreError),
+    /// The store's record of its ring is damaged or of a later release. Use that release, or an
+    /// empty store.
+    #[error(
+        "the store's record of its ring is damaged or of a later release; \
+         use that release, or an empty store"
+    )]
+    UnreadableRing,
+    /// A present or former member has not sent its data. Start it, or rebalance without it.
+    #[error(
+        "the node {name:?} has not sent its data: {cause}; \
+         start it with the same members, or name it in `rebalance_without`"
+    )]
+    #[non_exhaustive]
+    Source {
+        /// The name of that node.
+        name: String,
+        /// Its last failure.
+        cause: ReplicaError,
+    },
 }

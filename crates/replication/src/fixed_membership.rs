@@ -1,4 +1,4 @@
-//! Members that never change.
+//! Members that do not change while a node runs.
 
 use std::sync::Arc;
 
@@ -35,7 +35,20 @@ impl FixedMembership {
         if members.iter().all(|member| member.name != me) {
             return Err(SetupError::NotListed(me.to_owned()));
         }
+        Self::leaving(me, members, copies)
+    }
 
+    /// As [`new`](Self::new), for a node that is no longer among the `members`. It takes no
+    /// requests, but gives the members its values and hints.
+    ///
+    /// # Errors
+    /// [`SetupError::Members`].
+    pub fn leaving(
+        me: &str,
+        members: impl IntoIterator<Item = impl Into<NamedMember>>,
+        copies: usize,
+    ) -> Result<Self, SetupError> {
+        let members: Vec<NamedMember> = members.into_iter().map(Into::into).collect();
         let ring = NamedRing::new(PARTITIONS, copies.min(members.len()), members)?;
         let mut view = View::fixed(NodeId::from_name(me), Arc::new(ring.placement().clone()));
         // No gossip would ever reconcile two different lists, so they count as two clusters, whose
@@ -46,6 +59,11 @@ impl FixedMembership {
             ring: Arc::new(ring),
             view: Arc::new(view),
         })
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let members = self.view.current.members().iter();
+        members.filter_map(|member| self.ring.name(member.id))
     }
 }
 

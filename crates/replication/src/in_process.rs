@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 
 use crate::{
-    Coordinator, Found, Hints, Membership, NodeId, Read, Replica, ReplicaError, Transport, Write,
+    Coordinator, Found, Hints, Membership, NodeId, Page, Read, Replica, ReplicaError, Transfer,
+    Transport, Write,
 };
 
 /// A [`Transport`] by function calls, for tests and examples. Clones reach the same nodes.
@@ -21,6 +22,7 @@ type Nodes<K, V> = BTreeMap<NodeId, Weak<dyn Served<K, V>>>;
 trait Served<K, V>: Send + Sync {
     fn write(&self, request: Write<K, V>) -> BoxFuture<'_, Result<(), ReplicaError>>;
     fn read(&self, request: Read<&K>) -> Result<Found<V>, ReplicaError>;
+    fn transfer(&self, request: Transfer<K>) -> BoxFuture<'_, Result<Page<K, V>, ReplicaError>>;
 }
 
 impl<S: Hints, M: Membership> Served<S::Key, S::Value> for Replica<S, M> {
@@ -30,6 +32,13 @@ impl<S: Hints, M: Membership> Served<S::Key, S::Value> for Replica<S, M> {
 
     fn read(&self, request: Read<&S::Key>) -> Result<Found<S::Value>, ReplicaError> {
         Replica::read(self, request)
+    }
+
+    fn transfer(
+        &self,
+        request: Transfer<S::Key>,
+    ) -> BoxFuture<'_, Result<Page<S::Key, S::Value>, ReplicaError>> {
+        Box::pin(Replica::transfer(self, request))
     }
 }
 
@@ -95,5 +104,14 @@ impl<K: Send + 'static, V: Send + 'static> Transport<K, V> for InProcess<K, V> {
         _: Duration,
     ) -> Result<Found<V>, ReplicaError> {
         self.reach(to)?.read(request.as_ref())
+    }
+
+    async fn transfer(
+        &self,
+        to: NodeId,
+        request: Transfer<K>,
+        _: Duration,
+    ) -> Result<Page<K, V>, ReplicaError> {
+        self.reach(to)?.transfer(request).await
     }
 }

@@ -7,14 +7,17 @@ mod coordinator;
 mod drain;
 mod error;
 mod fixed_membership;
+mod hint_queue;
 mod hinted;
 mod in_process;
 mod membership;
 mod memory_store;
 mod pause;
 mod replica;
+mod ring_record;
 mod store;
 pub mod testing;
+mod tracked;
 mod transport;
 
 pub use config::{Config, Options};
@@ -28,8 +31,9 @@ pub use membership::Membership;
 pub use memory_store::MemoryStore;
 pub use pause::{Clock, PauseDetector, RunPeriod};
 pub use replica::Replica;
-pub use store::{Hints, Store, StoreError};
-pub use transport::{Read, Transport, Write};
+pub use store::{Hints, Listing, Store, StoreError};
+pub use tracked::Tracked;
+pub use transport::{Page, Read, Transfer, Transport, Write};
 
 pub use dynamokv_quorum::{
     Answer, AnswerKind, Degrade, ErrorKind, Fence, Found, Key, LocalRole, Merge, QuorumError,

@@ -12,8 +12,8 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, OptionFuture, join_all};
 
 use crate::{
-    Fence, Found, Hints, Key, Membership, NodeId, Read, Refusal, ReplicaError, StoreError, View,
-    Write,
+    Fence, Found, Hints, Key, Membership, NodeId, Page, Read, Refusal, ReplicaError, StoreError,
+    Transfer, View, Write,
 };
 
 /// Serves the requests of coordinators: checks that the sender's view is new enough and that this
@@ -151,6 +151,18 @@ impl<S: Hints, M: Membership> Replica<S, M> {
         let mut found = self.store.get(&admitted);
         let answer = |check: Result<(), _>| check.and_then(|()| next_found(&mut found));
         checks.into_iter().map(answer).collect()
+    }
+
+    /// Reads a page for a node that [rebalances](crate::Coordinator::rebalance).
+    ///
+    /// # Errors
+    /// A [`Refusal`] if that node has other members, or a failure of the store.
+    pub async fn transfer(
+        &self,
+        request: Transfer<S::Key>,
+    ) -> Result<Page<S::Key, S::Value>, ReplicaError> {
+        admit(&self.view(), &request.fence, Some(request.to))?;
+        self.store.serve_transfer(request).await.map_err(failed)
     }
 }
 

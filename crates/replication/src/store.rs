@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use crate::{Found, Key, Merge, NodeId, Read};
+use crate::{Found, Key, Merge, NodeId, Page, Read, Transfer};
 
 /// Why a [`Store`] failed. Callers get its text, as the answer of this node.
 pub type StoreError = Box<dyn Error + Send + Sync>;
@@ -29,6 +29,34 @@ pub trait Store: Send + Sync + 'static {
         &self,
         changes: Vec<(Self::Key, Self::Value)>,
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Answers a node that rebalances. Implement [`Listing`] instead, from which
+    /// [`Tracked`](crate::Tracked) answers.
+    fn serve_transfer(
+        &self,
+        _request: Transfer<Self::Key>,
+    ) -> impl Future<Output = Result<Page<Self::Key, Self::Value>, StoreError>> + Send {
+        async { Err("this node was started by `Coordinator::start` instead of `open`".into()) }
+    }
+}
+
+/// A store that can list its values and remember its ring, so that the members can change. See
+/// [`Coordinator::open`](crate::Coordinator::open).
+pub trait Listing: Store {
+    /// Returns the entries that follow the key `after` in a fixed order of the store's choice: as
+    /// many as suit one message, and none only at the end.
+    #[allow(clippy::type_complexity)]
+    fn list(
+        &self,
+        after: Option<Self::Key>,
+    ) -> impl Future<Output = Result<Vec<(Self::Key, Self::Value)>, StoreError>> + Send;
+
+    /// Returns the record that was saved last. Returns `None` if there is none, or if the store has
+    /// lost values since.
+    fn load_ring(&self) -> impl Future<Output = Result<Option<Vec<u8>>, StoreError>> + Send;
+
+    /// Replaces the record of the ring atomically, and completes when it is durable.
+    fn save_ring(&self, record: Vec<u8>) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
 
 /// A store that also keeps hints: values for replicas that are not reachable.

@@ -4,6 +4,7 @@
 //! store does not know, and `values` at least three, of which no two are the same. Races show
 //! best with values that do not contain each other, and with many keys.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt};
 
 use crate::{
-    Fence, Found, Hints, Membership, Merge, NodeId, Read, Refusal, Replica, ReplicaError, Store,
-    Transport, Write,
+    Fence, Found, Hints, Listing, Membership, Merge, NodeId, Read, Refusal, Replica, ReplicaError,
+    Store, Transport, Write,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -122,6 +123,31 @@ async fn check_hash<S: Store<Value: Debug>>(store: &S, key: &S::Key, more: &S::V
     );
 }
 
+/// Checks the [`Listing`] of an empty store. Give it more keys than one page has.
+pub async fn check_listing<S: Listing>(store: &S, keys: &[S::Key], values: &[S::Value]) {
+    let load = async || succeeds(store.load_ring().await, "load_ring");
+    assert_eq!(load().await, None, "a new store has no record");
+    for record in [vec![0, 255, 10, 0], vec![1]] {
+        succeeds(store.save_ring(record.clone()).await, "save_ring");
+        assert_eq!(load().await, Some(record), "the last record must be loaded");
+    }
+
+    let values = values.iter().cycle().cloned();
+    let entries: Vec<_> = keys.iter().cloned().zip(values).collect();
+    succeeds(store.merge(entries.clone()).await, "merge");
+
+    let mut unlisted = BTreeMap::from_iter(entries);
+    let mut page = succeeds(store.list(None).await, "list");
+    while let Some(last) = page.last().map(|(key, _)| key.clone()) {
+        for (key, value) in page {
+            let is_expected = unlisted.remove(&key) == Some(value);
+            assert!(is_expected, "a key must be listed once, with its value");
+        }
+        page = succeeds(store.list(Some(last)).await, "list");
+    }
+    assert!(unlisted.is_empty(), "all keys must be listed");
+}
+
 /// Checks a store with [`Hints`], whose node does not deliver them meanwhile.
 pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], values: &[S::Value]) {
     let [one, two, three] = first_three(keys);
@@ -151,6 +177,35 @@ pub async fn check_hints<S: Hints<Value: Debug>>(store: &S, keys: &[S::Key], val
 
 /// Checks a [`Transport`] that reaches `replica`, which owns the keys, and does not reach `absent`.
 pub async fn check_transport<S: Hints<Value: Debug>, M: Membership>(
+    transport: &impl Transport<S::Key, S::Value>,
+    replica: &Replica<S, M>,
+    absent: NodeId,
+    keys: &[S::Key],
+    values: &[S::Value],
+) {
+    check_calls(transport, replica, absent, keys, values).await;
+
+    // Requests for another node reach this one, as they do through a wrong address.
+    let view = replica.view();
+    let mut write = Write::new(view.fence, keys[0].clone(), values[0].clone());
+    let mut read = Read::new(view.fence, keys[0].clone());
+    write.to = Some(absent);
+    read.to = Some(absent);
+
+    let writes = transport.write_all(view.me, [(write.clone(), TIMEOUT)].into_iter());
+    let reads = transport.read_all(view.me, [(read.clone(), TIMEOUT)].into_iter());
+    let refused = [
+        matches!(in_order(writes).await[..], [(_, Err(_))]),
+        matches!(in_order(reads).await[..], [(_, Err(_))]),
+        transport.write(view.me, write, TIMEOUT).await.is_err(),
+        transport.read(view.me, read, TIMEOUT).await.is_err(),
+    ];
+    assert_eq!(refused, [true; 4], "`to` must arrive");
+}
+
+/// As [`check_transport`], for a transport that checks the identity of its peers itself, and so
+/// need not carry `to`.
+pub async fn check_calls<S: Hints<Value: Debug>, M: Membership>(
     transport: &impl Transport<S::Key, S::Value>,
     replica: &Replica<S, M>,
     absent: NodeId,

@@ -1,5 +1,6 @@
 //! Interface of the coordinator to other nodes, and the requests between them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::batch::{Stream, each};
@@ -52,6 +53,18 @@ pub trait Transport<K, V>: Send + Sync + 'static {
         V: Send + 'static,
     {
         each(requests.map(move |(request, timeout)| self.read(to, request, timeout)))
+    }
+
+    /// Calls [`Replica::transfer`](crate::Replica::transfer) on the node `to`. Only
+    /// [`rebalance`](crate::Coordinator::rebalance) needs it.
+    fn transfer(
+        &self,
+        _to: NodeId,
+        _request: Transfer<K>,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<Page<K, V>, ReplicaError>> + Send {
+        let reason = "the transport does not implement `transfer`";
+        async { Err(ReplicaError::Unreachable(reason.to_owned())) }
     }
 }
 
@@ -125,4 +138,26 @@ impl<K> Read<K> {
             known: self.known,
         }
     }
+}
+
+/// Request for a page of the values that the sender owns. A transport passes it on unchanged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Transfer<K> {
+    pub(crate) fence: Fence,
+    pub(crate) to: NodeId,
+    pub(crate) owner: NodeId,
+    pub(crate) after: Option<K>,
+    /// The nodes that may have data, as far as the sender knows.
+    pub(crate) sources: BTreeSet<String>,
+}
+
+/// The answer to a [`Transfer`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Page<K, V> {
+    pub(crate) entries: Vec<(K, V)>,
+    /// The key after which the next page begins; `None` at the end.
+    pub(crate) next: Option<K>,
+    pub(crate) sources: BTreeSet<String>,
 }

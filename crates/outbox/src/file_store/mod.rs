@@ -1,6 +1,5 @@
 //! The store in a folder.
 
-mod body;
 mod disk;
 mod frame;
 mod index;
@@ -20,7 +19,7 @@ use self::disk::failed_at;
 use self::index::Place;
 use self::log::Log;
 use self::record::{APPENDED, Entry, REMOVED};
-use crate::{Error, Message, Store};
+use crate::{Error, Message, Store, encoding};
 
 const LOG: &str = "outbox.log";
 const DRAFT: &str = "outbox.new";
@@ -87,7 +86,7 @@ impl FileStore {
             .places
             .get(&id)
             .ok_or_else(|| Error::missing(id))?;
-        self.with_entry(place, |entry| match body::decode(entry.body) {
+        self.with_entry(place, |entry| match encoding::decode(entry.body) {
             Ok(body) => Ok((Message::new(id, body), place.length)),
             Err(cause) => Err(Error::undecodable(entry.receiver, id, cause)),
         })
@@ -125,7 +124,7 @@ impl<M: Serialize + DeserializeOwned> Store<M> for FileStore {
     fn append(&mut self, messages: Vec<(String, Message<M>)>) -> Result<(), Error> {
         let mut record = vec![APPENDED];
         for (receiver, message) in &messages {
-            let body = &body::encode(&message.body)?;
+            let body = &encoding::encode(&message.body)?;
             Entry {
                 id: message.id,
                 receiver,

@@ -74,6 +74,7 @@ impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted
         self.stop.send_replace(());
         self.stop.closed().await;
         self.shared.drain.ended_before(u64::MAX).await;
+        self.replica().store().hints.written().await;
     }
 }
 

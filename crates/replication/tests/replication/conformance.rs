@@ -28,6 +28,7 @@ async fn values_stores_and_members_conform() {
     check_merge(&values().map(|set| BTreeMap::from([(set.len(), set)])));
     check_store(&MemoryStore::new(), &KEYS, &values()).await;
     check_store(&hinted(), &KEYS, &values()).await;
+    check_listing(&MemoryStore::new(), &Vec::from_iter(0..600_u64), &values()).await;
     check_hints(&hinted(), &KEYS, &values()).await;
     check_membership(&members(1, 5));
 }
@@ -77,6 +78,12 @@ async fn the_transport_in_one_process_conforms_also_through_json() {
 #[should_panic(expected = "`hint_for` and `held` must arrive")]
 async fn a_transport_that_loses_a_field_fails() {
     check_json(|write| write.hint_for = None).await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "`to` must arrive")]
+async fn a_transport_that_loses_the_receiver_fails() {
+    check_json(|write| write.to = None).await;
 }
 
 #[test]

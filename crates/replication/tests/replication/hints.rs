@@ -98,7 +98,7 @@ async fn hints_on_disk_survive_a_restart() {
         let hints = FileStore::open(folder.path()).unwrap();
         let setup = (Config::default(), members(0, 3));
         nodes.insert(0, start(&network, setup, store.clone(), hints));
-        assert_eq!(nodes[0].hints_waiting(), number as usize);
+        assert_eq!(nodes[0].hints_waiting(), usize::from(number > 0));
         nodes[0].put(1_u64, [number].into()).await.unwrap();
     }
     network.heal();

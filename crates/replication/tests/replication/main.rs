@@ -4,6 +4,7 @@
 mod batches;
 mod conformance;
 mod faults;
+mod hint_writes;
 mod hints;
 mod requests;
 mod scans;

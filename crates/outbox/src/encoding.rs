@@ -1,16 +1,16 @@
-//! The encoding of a message: MessagePack with the names of fields.
+//! The encoding of a message in a store: MessagePack with the names of fields.
 //!
 //! Types take their human-readable form, because serde reads no other within untagged enums and
 //! flattened fields.
 
-use rmp_serde::{Deserializer, Serializer, decode};
+use rmp_serde::{Deserializer, Serializer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Error;
 
 /// Encodes a body, and refuses one that could never be delivered.
-pub(super) fn encode<M: Serialize + DeserializeOwned>(body: &M) -> Result<Vec<u8>, Error> {
+pub fn encode<M: Serialize + DeserializeOwned>(body: &M) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let mut serializer = Serializer::new(&mut bytes)
         .with_struct_map()
@@ -25,6 +25,10 @@ pub(super) fn encode<M: Serialize + DeserializeOwned>(body: &M) -> Result<Vec<u8
     }
 }
 
-pub(super) fn decode<M: DeserializeOwned>(bytes: &[u8]) -> Result<M, decode::Error> {
-    M::deserialize(&mut Deserializer::from_read_ref(bytes).with_human_readable())
+/// Decodes a body. The error is the cause for [`Error::undecodable`].
+pub fn decode<M: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<M, Box<dyn std::error::Error + Send + Sync>> {
+    let mut deserializer = Deserializer::from_read_ref(bytes).with_human_readable();
+    Ok(M::deserialize(&mut deserializer)?)
 }

@@ -1,0 +1,138 @@
+//! Fills a [`Tracked`] store from its sources. The module of that store has the invariants.
+//!
+//! 1. Ask each source for a page, until that brings the name of no further source.
+//! 2. Allow writes, and copy all pages of each source.
+//! 3. Save that the store is complete.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Coordinator;
+use crate::{
+    Config, FixedMembership, Hinted, Listing, NodeId, Page, ReplicaError, SetupError, Tracked,
+    Transfer, Transport, outbox,
+};
+
+const RETRY_WAIT: Duration = Duration::from_millis(200);
+
+impl<S: Listing, T: Transport<S::Key, S::Value>>
+    Coordinator<Hinted<Tracked<S>>, FixedMembership, T>
+{
+    /// As [`start`](Self::start), for a cluster whose members may change between starts. Make the
+    /// node reachable, and then call [`rebalance`](Self::rebalance).
+    ///
+    /// # Errors
+    /// As those of [`start`](Self::start), and [`SetupError::Store`] or
+    /// [`SetupError::UnreadableRing`].
+    pub async fn open(
+        config: Config,
+        members: FixedMembership,
+        transport: T,
+        store: S,
+        hints: impl outbox::Store<(S::Key, S::Value)> + 'static,
+    ) -> Result<Self, SetupError> {
+        let store = Tracked::open(store, &members).await?;
+        Self::start(config, members, transport, store, hints)
+    }
+
+    /// Copies the keys that this node owns from all present and former members, if its store is new
+    /// or the members have changed. Otherwise returns at once. Each of those nodes reads its whole
+    /// store.
+    ///
+    /// # Errors
+    /// [`SetupError::Source`] if a node has failed for [`Config::timeout_max`], or
+    /// [`SetupError::Store`]. The call can be repeated, also after a crash.
+    pub async fn rebalance(&self) -> Result<(), SetupError> {
+        self.rebalance_without(&[]).await
+    }
+
+    /// As [`rebalance`](Self::rebalance), without the nodes with these names. That misses no
+    /// acknowledged write if they and the nodes that have lost their stores are fewer than W, and
+    /// fewer than R.
+    ///
+    /// # Errors
+    /// As those of [`rebalance`](Self::rebalance).
+    pub async fn rebalance_without(&self, absent: &[&str]) -> Result<(), SetupError> {
+        let store = self.store();
+        let is_member = self.replica().view().has_member(self.id());
+        let is_asked = |name: &&str| !absent.contains(name) && NodeId::from_name(name) != self.id();
+
+        while is_member && !store.is_complete() {
+            let sources = store.sources().await;
+            let asked: Vec<&str> = sources
+                .iter()
+                .map(String::as_str)
+                .filter(is_asked)
+                .collect();
+
+            try_join_all(asked.iter().map(|source| self.fetch_page(source, None))).await?;
+            if store.sources().await != sources {
+                continue;
+            }
+
+            store.allow_writes();
+            try_join_all(asked.iter().map(|source| self.copy_from(source))).await?;
+            store.finish(&sources).await.map_err(SetupError::Store)?;
+        }
+        Ok(())
+    }
+
+    async fn copy_from(&self, source: &str) -> Result<(), SetupError> {
+        let mut after = None;
+        loop {
+            let page = self.fetch_page(source, after).await?;
+            if !page.entries.is_empty() {
+                let merged = self.store().store().merge(page.entries).await;
+                merged.map_err(SetupError::Store)?;
+            }
+
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Fetches a page, and saves the sources that it names.
+    async fn fetch_page(
+        &self,
+        source: &str,
+        after: Option<S::Key>,
+    ) -> Result<Page<S::Key, S::Value>, SetupError> {
+        let request = Transfer {
+            fence: self.replica().view().fence,
+            to: NodeId::from_name(source),
+            owner: self.id(),
+            after,
+            sources: self.store().sources().await,
+        };
+
+        // The source may be about to start with the new members.
+        let began = Instant::now();
+        let page = loop {
+            match self.send_transfer(request.clone()).await {
+                Ok(page) => break page,
+                Err(cause) if began.elapsed() >= self.shared.config.timeout_max => {
+                    let name = source.to_owned();
+                    return Err(SetupError::Source { name, cause });
+                }
+                Err(_) => sleep(RETRY_WAIT).await,
+            }
+        };
+
+        let saved = self.store().add_sources(&page.sources).await;
+        saved.map_err(SetupError::Store)?;
+        Ok(page)
+    }
+
+    async fn send_transfer(
+        &self,
+        request: Transfer<S::Key>,
+    ) -> Result<Page<S::Key, S::Value>, ReplicaError> {
+        let limit = self.shared.config.timeout;
+        let sent = timeout(limit, self.transport().transfer(request.to, request, limit)).await;
+        sent.unwrap_or_else(|late| Err(ReplicaError::Lost(late.to_string())))
+    }
+}

@@ -1,0 +1,156 @@
+//! A store that knows whether it has all the data that its ring gives it.
+//!
+//! A store that is new, or is opened under another ring, is *incomplete*, and saves that before it
+//! serves anything. It becomes complete when it has copied its keys from every *source*: each
+//! member, and each node that another source names. Incomplete nodes exchange and save these names
+//! with each page, so that the first node to finish does not take them along.
+//!
+//! Invariants: only a complete store answers reads. A store takes writes only after each source has
+//! answered under this ring: a node that had not seen the ring would still count as complete after
+//! a return to the former one, and lack those writes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::Mutex;
+
+use crate::ring_record::RingRecord;
+use crate::{
+    FixedMembership, Found, Key, Listing, Membership, Page, Read, SetupError, Store, StoreError,
+    Transfer, View,
+};
+
+const INCOMPLETE: &str = "the store is new or the members have changed; wait for `rebalance`";
+
+/// A store that fails instead of answering "absent" for keys that it has yet to get.
+/// [`Coordinator::open`](crate::Coordinator::open) makes one.
+pub struct Tracked<S> {
+    store: S,
+    view: Arc<View>,
+    /// The record as it is saved. The lock orders the saves.
+    record: Mutex<RingRecord>,
+    /// The record of a complete store under this ring.
+    complete: RingRecord,
+    is_complete: AtomicBool,
+    is_writable: AtomicBool,
+}
+
+impl<S: Listing> Tracked<S> {
+    pub(crate) async fn open(store: S, members: &FixedMembership) -> Result<Self, SetupError> {
+        // The node is a part of the fingerprint, since another node's store has other keys.
+        let view = members.view();
+        let complete = RingRecord {
+            complete_for: Some(view.fence.fingerprint ^ view.me.0),
+            sources: members.names().map(str::to_owned).collect(),
+        };
+
+        let mut record = match store.load_ring().await.map_err(SetupError::Store)? {
+            Some(bytes) => RingRecord::decode(&bytes).ok_or(SetupError::UnreadableRing)?,
+            None => RingRecord::default(),
+        };
+        let is_complete = record == complete;
+        if !is_complete {
+            record.complete_for = None;
+            record.sources.extend(complete.sources.iter().cloned());
+            let saved = store.save_ring(record.encode()).await;
+            saved.map_err(SetupError::Store)?;
+        }
+
+        Ok(Self {
+            store,
+            view,
+            record: Mutex::new(record),
+            complete,
+            is_complete: is_complete.into(),
+            is_writable: is_complete.into(),
+        })
+    }
+
+    /// The store of the values.
+    pub fn store(&self) -> &S {
+        &self.store
+    }
+
+    /// Returns whether the store has all its data, and so answers reads.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::Acquire)
+    }
+
+    pub(crate) async fn sources(&self) -> BTreeSet<String> {
+        self.record.lock().await.sources.clone()
+    }
+
+    /// Saves the sources that another node knows, unless this store needs none.
+    pub(crate) async fn add_sources(&self, names: &BTreeSet<String>) -> Result<(), StoreError> {
+        let mut record = self.record.lock().await;
+        if self.is_complete() || names.is_subset(&record.sources) {
+            return Ok(());
+        }
+
+        let extended = RingRecord {
+            complete_for: None,
+            sources: &record.sources | names,
+        };
+        self.store.save_ring(extended.encode()).await?;
+        *record = extended;
+        Ok(())
+    }
+
+    pub(crate) fn allow_writes(&self) {
+        self.is_writable.store(true, Ordering::Release);
+    }
+
+    /// Makes the store complete, unless it has learned of a source beyond those that were `copied`.
+    pub(crate) async fn finish(&self, copied: &BTreeSet<String>) -> Result<(), StoreError> {
+        let mut record = self.record.lock().await;
+        if record.sources.is_subset(copied) {
+            self.store.save_ring(self.complete.encode()).await?;
+            record.clone_from(&self.complete);
+            self.is_complete.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+impl<S: Listing> Store for Tracked<S> {
+    type Key = S::Key;
+    type Value = S::Value;
+
+    fn get(
+        &self,
+        reads: &[Read<&S::Key>],
+    ) -> impl Iterator<Item = Result<Found<S::Value>, StoreError>> {
+        let is_complete = self.is_complete();
+        self.store.get(reads).map(move |found| match is_complete {
+            true => found,
+            false => Err(INCOMPLETE.into()),
+        })
+    }
+
+    async fn merge(&self, changes: Vec<(S::Key, S::Value)>) -> Result<(), StoreError> {
+        if !self.is_writable.load(Ordering::Acquire) {
+            return Err(INCOMPLETE.into());
+        }
+        self.store.merge(changes).await
+    }
+
+    async fn serve_transfer(
+        &self,
+        request: Transfer<S::Key>,
+    ) -> Result<Page<S::Key, S::Value>, StoreError> {
+        // The sources are read before the values: a page that names no former member has their data.
+        self.add_sources(&request.sources).await?;
+        let sources = self.sources().await;
+
+        let mut entries = self.store.list(request.after).await?;
+        let next = entries.last().map(|(key, _)| key.clone());
+        entries.retain(|(key, _)| self.view.stores(request.owner, key.token()));
+
+        Ok(Page {
+            entries,
+            next,
+            sources,
+        })
+    }
+}
