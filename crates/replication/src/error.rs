@@ -28,10 +28,10 @@ pub enum SetupError {
          use that release, or an empty store"
     )]
     UnreadableRing,
-    /// A present or former member has not sent its data. Start it, or rebalance without it.
+    /// A present or former member has not sent its data. Correct the cause, or leave it out.
     #[error(
         "the node {name:?} has not sent its data: {cause}; \
-         start it with the same members, or name it in `rebalance_without`"
+         correct that or, if the node is lost, name it in `rebalance_without`"
     )]
     #[non_exhaustive]
     Source {

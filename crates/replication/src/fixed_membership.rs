@@ -18,6 +18,7 @@ const PARTITIONS: u32 = 1024;
 pub struct FixedMembership {
     ring: Arc<NamedRing>,
     view: Arc<View>,
+    pub(crate) leavers: Arc<[String]>,
 }
 
 impl FixedMembership {
@@ -31,24 +32,26 @@ impl FixedMembership {
         members: impl IntoIterator<Item = impl Into<NamedMember>>,
         copies: usize,
     ) -> Result<Self, SetupError> {
-        let members: Vec<NamedMember> = members.into_iter().map(Into::into).collect();
-        if members.iter().all(|member| member.name != me) {
-            return Err(SetupError::NotListed(me.to_owned()));
-        }
-        Self::leaving(me, members, copies)
+        Self::with_leavers(me, members, &[], copies)
     }
 
-    /// As [`new`](Self::new), for a node that is no longer among the `members`. It takes no
-    /// requests, but gives the members its values and hints.
+    /// As [`new`](Self::new), while former members leave. They take no requests, but
+    /// [give the members](crate::Coordinator::rebalance) their values and hints. `me` may be one of
+    /// them.
     ///
     /// # Errors
-    /// [`SetupError::Members`].
-    pub fn leaving(
+    /// As those of [`new`](Self::new).
+    pub fn with_leavers(
         me: &str,
         members: impl IntoIterator<Item = impl Into<NamedMember>>,
+        leavers: &[&str],
         copies: usize,
     ) -> Result<Self, SetupError> {
         let members: Vec<NamedMember> = members.into_iter().map(Into::into).collect();
+        if members.iter().all(|member| member.name != me) && !leavers.contains(&me) {
+            return Err(SetupError::NotListed(me.to_owned()));
+        }
+
         let ring = NamedRing::new(PARTITIONS, copies.min(members.len()), members)?;
         let mut view = View::fixed(NodeId::from_name(me), Arc::new(ring.placement().clone()));
         // No gossip would ever reconcile two different lists, so they count as two clusters, whose
@@ -58,6 +61,7 @@ impl FixedMembership {
         Ok(Self {
             ring: Arc::new(ring),
             view: Arc::new(view),
+            leavers: leavers.iter().copied().map(str::to_owned).collect(),
         })
     }
 

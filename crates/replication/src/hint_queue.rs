@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use dynamokv_outbox::{self as outbox, Batch, Order, Outbox};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 
-use crate::{Key, Merge, NodeId, SetupError, StoreError};
+use crate::{Drain, Key, Merge, NodeId, SetupError, StoreError};
 
 /// Greatest wait before a node that did not answer is offered its hints again.
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -31,8 +32,10 @@ pub(crate) struct HintQueue<K, V> {
     index: Mutex<BTreeMap<NodeId, BTreeMap<K, Held<V>>>>,
     /// Held while outbox and index change, so that no hint is settled before the index has it.
     changing: Mutex<()>,
-    /// Has a receiver for each task that writes.
-    writers: watch::Sender<()>,
+    /// Number of groups that were begun.
+    groups: AtomicU64,
+    /// The tasks that write, by the number of their group.
+    writers: Arc<Drain>,
 }
 
 /// The hints of one key for one node that wait for the disk.
@@ -64,7 +67,8 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
             unwritten: Mutex::default(),
             index: Mutex::default(),
             changing: Mutex::default(),
-            writers: watch::Sender::new(()),
+            groups: AtomicU64::new(0),
+            writers: Arc::default(),
         };
 
         // Build the index from the hints of earlier runs.
@@ -96,7 +100,8 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
         // The first hint of a group starts its writer, so one thread writes and at most one waits.
         if unwritten.is_empty() {
             let queue = Arc::clone(self);
-            let running = self.writers.subscribe();
+            let group = self.groups.fetch_add(1, Ordering::AcqRel);
+            let (running, ()) = self.writers.enter(|| (group, ()));
             tokio::task::spawn_blocking(move || {
                 queue.write_group();
 
@@ -117,9 +122,10 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
         async move { Ok(written.await??) }
     }
 
-    /// Completes when no hint waits for the disk.
+    /// Completes when all hints so far are written. Other nodes may never cease to send more.
     pub(crate) async fn written(&self) {
-        self.writers.closed().await;
+        let begun = self.groups.load(Ordering::Acquire);
+        self.writers.ended_before(begun).await;
     }
 
     /// Deletes the hints of a batch that `target` has accepted. Waits for the disk.

@@ -2,8 +2,8 @@
 //!
 //! A store that is new, or is opened under another ring, is *incomplete*, and saves that before it
 //! serves anything. It becomes complete when it has copied its keys from every *source*: each
-//! member, and each node that another source names. Incomplete nodes exchange and save these names
-//! with each page, so that the first node to finish does not take them along.
+//! member and leaver, and each node that another source names. Incomplete nodes exchange and save
+//! these names with each page, so that a change that interrupts another one overlooks no node.
 //!
 //! Invariants: only a complete store answers reads. A store takes writes only after each source has
 //! answered under this ring: a node that had not seen the ring would still count as complete after
@@ -53,6 +53,7 @@ impl<S: Listing> Tracked<S> {
         if !is_complete {
             record.complete_for = None;
             record.sources.extend(complete.sources.iter().cloned());
+            record.sources.extend(members.leavers.iter().cloned());
             let saved = store.save_ring(record.encode()).await;
             saved.map_err(SetupError::Store)?;
         }

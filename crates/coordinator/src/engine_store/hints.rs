@@ -26,14 +26,19 @@ impl HintStore {
 
     fn visit_all(&self, visit: &mut dyn FnMut(&str, u64)) -> Result<u64, StoreError> {
         let snapshot = self.disk.engine.snapshot();
+        let saved = snapshot.get(&Family::META, LAST_ID)?;
+        let mut last_id: u64 = saved.map_or(Ok(0), |bytes| decode(&bytes))?;
+
         for entry in snapshot.range(&Family::HINTS, EVERYTHING)? {
             let (key, _) = entry?;
             let (id, receiver) = key.split_first_chunk().ok_or("a hint has no id")?;
-            visit(str::from_utf8(receiver)?, u64::from_be_bytes(*id));
-        }
+            let id = u64::from_be_bytes(*id);
+            visit(str::from_utf8(receiver)?, id);
 
-        let last_id = snapshot.get(&Family::META, LAST_ID)?;
-        last_id.map_or(Ok(0), |bytes| decode(&bytes))
+            // Damage may have taken the saved id, and left the hint.
+            last_id = last_id.max(id);
+        }
+        Ok(last_id)
     }
 }
 

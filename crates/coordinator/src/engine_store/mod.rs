@@ -55,7 +55,8 @@ pub const FAMILIES: [Family; 3] = [Family::DEFAULT, Family::HINTS, Family::META]
 const RING: &[u8] = b"replication/ring";
 
 /// Opens the two stores of a node. If the engine has lost synced writes, the next `rebalance`
-/// refills it.
+/// refills it. If it finds damage later, requests for those keys fail on this node: start it with an
+/// empty engine.
 ///
 /// # Errors
 /// [`SetupError::Store`] if the engine fails, or lacks one of the [`FAMILIES`].
@@ -67,9 +68,14 @@ pub fn open<K, V>(engine: Arc<dyn Engine>) -> Result<(ValueStore<K, V>, HintStor
     }
 
     let disk = Arc::new(Disk::new(engine));
-    if disk.engine.lost_synced_writes() {
+    let losses = disk.engine.losses();
+    if disk.engine.lost_synced_writes() || !losses.is_empty() {
+        // Entries without a value fail each read and merge until they are deleted.
         let mut batch = Batch::new();
         batch.delete(&Family::META, RING);
+        for (family, key) in losses.into_iter().filter_map(|loss| loss.entry) {
+            batch.delete(&family, key);
+        }
         disk.commit(batch).map_err(SetupError::Store)?;
     }
 

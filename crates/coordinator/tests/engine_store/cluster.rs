@@ -69,6 +69,8 @@ impl Transport<u64, Set> for Link {
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<&'static str, Node>,
     pub(crate) disks: BTreeMap<&'static str, FaultEngine>,
+    /// The leavers of which all nodes are told. Each other one is known only to itself.
+    pub(crate) leavers: Vec<&'static str>,
     network: InProcess<u64, Set>,
     cut_off: Arc<Mutex<BTreeSet<NodeId>>>,
 }
@@ -100,7 +102,9 @@ impl Cluster {
                 .or_insert_with(|| FaultEngine::new(FAMILIES));
             let (values, hints) = engine_store::open(Arc::new(disk.clone())).unwrap();
 
-            let members = FixedMembership::leaving(name, members.iter().copied(), 3).unwrap();
+            let leavers = [&self.leavers[..], &[*name]].concat();
+            let members =
+                FixedMembership::with_leavers(name, members.iter().copied(), &leavers, 3).unwrap();
             let link = Link {
                 me: NodeId::from_name(name),
                 nodes: self.network.clone(),

@@ -141,3 +141,13 @@ async fn a_read_has_all_acknowledged_writes_or_fails_whatever_lists_the_nodes_ha
         "{answered} answered, {failed} failed"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn all_members_can_be_replaced_at_once() {
+    let mut cluster = filled(&NAMES[..4]).await;
+    cluster.leavers = NAMES[..4].into();
+    cluster.restart(&NAMES, &NAMES[4..]).await;
+
+    cluster.rebalance().await;
+    assert_all_owners_have_their_keys(&cluster);
+}

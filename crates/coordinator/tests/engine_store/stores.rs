@@ -5,7 +5,9 @@ use std::sync::Arc;
 use dynamokv_coordinator::engine_store::{self, FAMILIES, HintStore, ValueStore};
 use dynamokv_coordinator::replication::outbox::{self, Message, Store as _};
 use dynamokv_coordinator::replication::{Listing, Store, testing};
-use dynamokv_coordinator::storage::{Engine, Failing, Family, FaultEngine, FaultPoint};
+use dynamokv_coordinator::storage::{
+    Engine, Failing, Family, FaultEngine, FaultPoint, LogEngine, LogOptions,
+};
 
 use crate::cluster::Set;
 
@@ -73,4 +75,39 @@ async fn format_1_is_pinned() {
     );
     assert_eq!(stored(Family::META, b"replication/last-hint"), [5]);
     assert_eq!(stored(Family::META, b"replication/ring"), [9]);
+}
+
+#[tokio::test]
+async fn values_of_a_missing_file_can_be_written_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let open_log = || {
+        let engine = LogEngine::open(folder.path(), FAMILIES, &LogOptions::default());
+        Arc::new(engine.unwrap())
+    };
+
+    // The checkpoint completes the first file, whose keys then stay known.
+    let engine = open_log();
+    let (values, _) = engine_store::open::<u64, Set>(engine.clone()).unwrap();
+    values
+        .merge(vec![(1, (0..30_000).collect())])
+        .await
+        .unwrap();
+    engine.checkpoint(&folder.path().join("copy")).unwrap();
+    values.save_ring(vec![1]).await.unwrap();
+    drop((values, engine));
+
+    let files = folder
+        .path()
+        .read_dir()
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    let logs = files.filter(|file| file.to_string_lossy().contains("/log-"));
+    std::fs::remove_file(logs.min().unwrap()).unwrap();
+    let engine = open_log();
+    assert!(engine.get(&Family::DEFAULT, &[1]).is_err());
+
+    let (values, _) = engine_store::open::<u64, Set>(engine).unwrap();
+    assert_eq!(values.load_ring().await.unwrap(), None);
+    values.merge(vec![(1, [1].into())]).await.unwrap();
+    assert_eq!(values.list(None).await.unwrap(), [(1, [1].into())]);
 }
