@@ -65,4 +65,4 @@ fn hash_of(key: &str) -> String {
 
 const SEPARATOR: &str = ",";
 /// Greatest size of a collection, in bytes.
-pub(crate) const COLLECTION_BYTES_MAX: usize = crate::node::KEYS_MAX * (16 + SEPARATOR.len());
+pub(crate) const COLLECTION_BYTES_MAX: usize = crate::node::ITEMS_MAX * (16 + SEPARATOR.len());

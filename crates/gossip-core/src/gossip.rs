@@ -16,6 +16,7 @@ mod probing;
 mod reconcile;
 mod removal;
 mod rounds;
+mod stopping;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
@@ -32,8 +33,8 @@ use crate::node::too_long;
 use crate::node_table::{NodeTable, Row};
 use crate::timestamp::Timestamp;
 use crate::{
-    AddedSetting, ClusterFacts, Config, Error, Event, KEY_STOPPING, LocalNode, NodeState, Profile,
-    Refusal, Result, Seen, Snapshot, Status,
+    AddedSetting, ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal,
+    Result, Seen, Snapshot, Status,
 };
 
 use clock::Clocks;
@@ -41,6 +42,7 @@ use forgetting::Forgetting;
 use membership::PartialFacts;
 use memory::RememberedNode;
 use probing::Probing;
+use stopping::SentState;
 
 pub use clock::ClockCheck;
 pub use cluster_time::ClusterTime;
@@ -77,6 +79,7 @@ pub struct Gossip {
     heard_at: Timestamp,
     probing: Probing,
     forgetting: Forgetting,
+    sent: SentState,
     /// The latest version of this node's state that each peer is known to have.
     known_versions: BTreeMap<NodeId, u64>,
     /// The peers that have accepted the present generation of this node.
@@ -172,6 +175,7 @@ impl Gossip {
             own_learned: began,
             heard_at: began,
             probing: Probing::default(),
+            sent: SentState::default(),
             known_versions: BTreeMap::new(),
             accepted_by: BTreeSet::new(),
             first_heartbeat,
@@ -281,6 +285,11 @@ impl Gossip {
 
     /// Returns how many peers are known to have the latest state of this node.
     pub fn up_to_date_peers(&self) -> usize {
+        // A late response to a `Syn` from before the stop looks like a confirmation.
+        if self.is_stop_unsent() {
+            return 0;
+        }
+
         let latest = self.local.version;
         self.known_versions
             .values()
@@ -337,9 +346,8 @@ impl Gossip {
     /// such as [`KEY_CHANGE`](crate::KEY_CHANGE), in a cluster that has [facts](Self::set_facts).
     ///
     /// # Errors
-    /// [`Error::TooLong`] for more than 256 bytes of key, 8 KiB of value, or 256 keys, of which gossip
-    /// itself takes up to two; deleted keys do not count. [`Error::Malformed`] for a key that begins
-    /// with `"\0gossip:"`.
+    /// [`Error::TooLong`] for more than 256 bytes of key, 8 KiB of value, or 256 keys; deleted
+    /// keys do not count. [`Error::Malformed`] for a key that begins with `"\0gossip:"`.
     pub fn set_kv(&mut self, key: impl Into<String>, value: impl Into<String>) -> Result<bool> {
         self.local.set(key.into(), value.into())
     }
@@ -384,13 +392,6 @@ impl Gossip {
         profile.validate()?;
         self.local.set_profile(profile);
         Ok(true)
-    }
-
-    /// Announces that this process is about to end, so that the others mark it as down at once.
-    pub fn announce_stop(&mut self) {
-        // This fails only on a node with 256 other keys; the failure detector notices the stop
-        // then.
-        let _ = self.local.set(KEY_STOPPING.to_owned(), "1".to_owned());
     }
 
     /// Makes this node silent: it receives, but starts no exchange and sends no response. If
@@ -454,6 +455,9 @@ impl Gossip {
             if let Some(id) = knows.map(|peer| peer.state.id) {
                 self.record_known_version(id, self.local.version);
             }
+        }
+        if refusal == Refusal::WrongClusterName {
+            self.forgetting.drop_address(address);
         }
         self.push(Event::Refused {
             address: address.to_owned(),

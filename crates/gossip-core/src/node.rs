@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dynamokv_ring::{Member, NodeId, Zone};
 
-use crate::own_keys::{KEY_COLLECTED, check_settable, is_own};
+use crate::own_keys::{check_settable, is_own};
 use crate::{Change, ChangeId, Error, KEY_STOPPING, Result, StageMark, Status};
 
 /// Key of a node's stage in a membership change: a [`StageMark`].
@@ -24,8 +24,10 @@ pub const KEY_LEARNER: &str = "learner";
 pub const TEXT_BYTES_MAX: usize = 256;
 /// Greatest size of a gossiped value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 8 * 1024;
-/// Greatest number of keys of one node, with tombstones and those of gossip itself.
+/// Greatest number of keys of a node's program, and of items in a delta.
 pub(crate) const KEYS_MAX: usize = 256;
+/// Greatest number of items in a state: the keys or their tombstones, a collection and a stop.
+pub(crate) const ITEMS_MAX: usize = KEYS_MAX + 2;
 
 /// Gossiped state of one node. Only the node itself changes it; all others pass it on.
 ///
@@ -132,12 +134,9 @@ impl NodeState {
             return Ok(false);
         }
 
+        // Peers of earlier releases hold `KEYS_MAX` items of any kind, so tombstones go at that size.
         if known.is_none() && self.kv.len() >= KEYS_MAX {
-            // The collection needs a key too.
-            let stays = |(key, entry): &(&String, &Versioned)| {
-                !entry.value.is_empty() && *key != KEY_COLLECTED
-            };
-            if self.kv.iter().filter(stays).count() + 1 >= KEYS_MAX {
+            if !is_own(&key) && self.entries().count() >= KEYS_MAX {
                 return Err(too_long("keys", KEYS_MAX + 1, KEYS_MAX));
             }
             self.collect(self.version);
@@ -167,7 +166,7 @@ impl NodeState {
             self.drop_collected();
         }
         // Only a faulty peer sends more keys than the limit.
-        while self.kv.len() > KEYS_MAX
+        while self.kv.len() > ITEMS_MAX
             && let Some(key) = added.pop()
         {
             self.kv.remove(&key);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 use crate::updates::Diagnosis;
-use crate::{Error, Gossip, GossipHandle, KEY_STOPPING, NodeState, Result, Updates};
+use crate::{Error, GossipHandle, NodeState, Result, Updates};
 
 pub use builder::DiscoveryBuilder;
 
@@ -37,7 +37,8 @@ impl Discovery {
     /// Sets a key of this node, and tells the peers at once. An empty value deletes it.
     ///
     /// # Errors
-    /// [`Error::TooLong`] for more than 254 keys; otherwise as for [`Gossip::set_kv`].
+    /// [`Error::TooLong`] for more than 254 keys; otherwise as for
+    /// [`Gossip::set_kv`](crate::Gossip::set_kv).
     pub fn set(&self, key: impl Into<String>, value: impl Into<String>) -> Result<()> {
         let key = key.into();
         let value = value.into();
@@ -77,7 +78,6 @@ impl Discovery {
 
     /// Tells the peers that this node stops, and releases its port. Takes at most two seconds.
     pub async fn stop(mut self) {
-        self.handle.with(set_stopping);
         self.handle.stop().await;
         // A panic of the task was reported when it happened.
         let _ = (&mut self.gossiping).await;
@@ -92,17 +92,5 @@ impl Drop for Discovery {
     }
 }
 
-/// Sets the key that announces a stop. Keys that were set through the handle may have taken its
-/// room; the node ends, so they can go.
-fn set_stopping(gossip: &mut Gossip) {
-    while gossip.set_kv(KEY_STOPPING, "1").is_err() {
-        let last = gossip.local().entries().last();
-        let last = last.map(|(key, _)| key.to_owned());
-        if last.is_none_or(|key| gossip.set_kv(key, "").is_err()) {
-            return;
-        }
-    }
-}
-
-/// Gossip itself needs two of a node's 256 keys: for the stop, and for collecting deleted keys.
+/// Peers of earlier releases hold 256 keys of a node, and count the two of gossip itself.
 const KEYS_MAX: usize = 254;

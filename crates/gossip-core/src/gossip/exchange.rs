@@ -280,6 +280,7 @@ impl Gossip {
         let wanted = self.wanted(&digests, room / WANTED_SHARE);
         let part = self.facts_for(facts, room / PART_SHARE);
         let deltas = self.deltas(&ids, &theirs, room / DELTAS_SHARE);
+        self.note_sent(&header, &deltas);
 
         let empty = deltas.is_empty() && wanted.is_empty() && part.is_none();
         Ok((!empty).then(|| Ack {
@@ -313,6 +314,7 @@ impl Gossip {
         let ids: Vec<NodeId> = theirs.keys().copied().collect();
         let room = self.config.max_message_bytes - self.config.max_message_bytes / WANTED_SHARE;
         let deltas = self.deltas(&ids, &theirs, room);
+        self.note_sent(&header, &deltas);
         Ok((!deltas.is_empty()).then(|| Ack {
             header: self.header(),
             deltas,

@@ -3,13 +3,16 @@
 //! A forgotten node leaves no tombstone. Instead, the state of a silent node travels with the length
 //! of its silence. So all nodes forget it at the same moment, those that learned of it late too, and
 //! none accepts it afterwards. A node that was only cut off returns as any new one does.
+//!
+//! The seeds may be gone by then, so a bounded list of forgotten addresses is tried like seeds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
+use super::rounds::seed_chance;
 use crate::own_keys::KEY_SILENCE;
 use crate::timestamp::Timestamp;
 use crate::{Config, Error, Event, Result, Versioned};
@@ -26,6 +29,8 @@ pub(super) struct Forgetting {
     pause: Option<(Timestamp, Timestamp)>,
     /// Whether a full table was reported in this round.
     reported_full: bool,
+    /// Addresses of forgotten nodes that may only be cut off, oldest first.
+    addresses: VecDeque<String>,
 }
 
 impl Forgetting {
@@ -36,14 +41,28 @@ impl Forgetting {
             swept_version: 0,
             pause: None,
             reported_full: false,
+            addresses: VecDeque::new(),
         }
+    }
+
+    pub(super) fn drop_address(&mut self, address: &str) {
+        self.addresses.retain(|kept| kept != address);
+    }
+
+    fn keep_address(&mut self, address: &str) {
+        self.drop_address(address);
+        if self.addresses.len() >= ADDRESSES_MAX {
+            self.addresses.pop_front();
+        }
+        self.addresses.push_back(address.to_owned());
     }
 }
 
 impl Gossip {
     /// Sets how long a dead node outside the rings stays known after its last sign of life, 24 h by
     /// default. It must be the same on all nodes. Groups that were separated for longer find each
-    /// other only through the seeds. Deleted keys are collected after one to two such times.
+    /// other through the seeds, the members of a ring, or the last 64 forgotten addresses. Deleted
+    /// keys are collected after one to two such times.
     ///
     /// # Errors
     /// [`Error::Config`] for less than 64 intervals.
@@ -71,6 +90,23 @@ impl Gossip {
         if now.since(self.forgetting.swept_at) >= after {
             self.sweep();
         }
+    }
+
+    /// Returns a forgotten address to contact, in as many rounds as a node with peers contacts a
+    /// seed. A cluster with a ring needs none, since its members are never forgotten.
+    pub(super) fn forgotten_address(&mut self) -> Option<String> {
+        let count = self.forgetting.addresses.len();
+        if count == 0 || self.facts.is_some() || !self.chance(seed_chance(self.live_count())) {
+            return None;
+        }
+
+        let index = self.random_below(count);
+        let address = self.forgetting.addresses.get(index)?.clone();
+        if self.members().any(|known| known.profile.address == address) {
+            self.forgetting.drop_address(&address);
+            return None;
+        }
+        Some(address)
     }
 
     /// Makes room for an unknown node if the table is full, and returns whether there is room. A node
@@ -143,7 +179,12 @@ impl Gossip {
     }
 
     fn forget(&mut self, id: NodeId) {
-        self.peers.remove(&id);
+        if let Some(peer) = self.peers.remove(&id)
+            && !peer.state.is_stopping()
+        {
+            self.forgetting.keep_address(&peer.state.profile.address);
+        }
+
         self.unmet.remove(&id);
         self.nodes.remove(id);
         self.known_versions.remove(&id);
@@ -193,6 +234,7 @@ pub(super) fn take_silence(kv: &mut Vec<(String, Versioned)>) -> Duration {
     Duration::from_millis(millis.unwrap_or(0))
 }
 
+const ADDRESSES_MAX: usize = 64;
 const AFTER: Duration = Duration::from_secs(24 * 3600);
 const AFTER_INTERVALS_MIN: u32 = 64;
 /// Intervals by which two nodes may differ in how long they find a third one silent.

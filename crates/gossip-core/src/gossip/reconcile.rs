@@ -281,6 +281,7 @@ impl Gossip {
         }
 
         self.clear_suspicion(id);
+        self.sent.note_known(id);
         self.nodes
             .put(Row::new(id, generation, state.version, liveness));
         let learned = self.timestamp();

@@ -25,8 +25,8 @@ impl Gossip {
     /// Runs one round: advances the own heartbeat, updates the liveness of all nodes, and returns
     /// the exchanges to start now. O(nodes).
     ///
-    /// They go to some random live peers; now and then also to a seed and to a node that is down,
-    /// so that separated parts of the cluster find each other again.
+    /// They go to some random live peers; now and then also to a seed and to a node that is down
+    /// or forgotten, so that separated parts of the cluster find each other again.
     pub fn tick(&mut self, now: Instant) -> Vec<Outgoing> {
         self.advance(now);
 
@@ -60,6 +60,9 @@ impl Gossip {
         if let Some(seed) = self.seed(&outgoing) {
             outgoing.push(seed);
         }
+        if let Some(address) = self.forgotten_address() {
+            outgoing.push(self.syn_to_seed(address));
+        }
         outgoing
     }
 
@@ -70,6 +73,9 @@ impl Gossip {
         self.advance(now);
         if self.is_removed || self.silent {
             return Vec::new();
+        }
+        if let Some(receiver) = self.sole_receiver_of_stop() {
+            return self.syns(vec![receiver.clone()]);
         }
         let chosen = self.random_peers(true, self.config.kick_fanout);
         self.syns_to(chosen)
@@ -210,7 +216,7 @@ impl Gossip {
 /// Returns the probability that a round also contacts a seed. A few visits a round by all nodes
 /// together are enough to reconnect separated parts; more would only load the seeds of a large
 /// cluster.
-fn seed_chance(live: usize) -> f64 {
+pub(super) fn seed_chance(live: usize) -> f64 {
     SEED_CHANCE_MAX.min(SEED_VISITS / live.max(1) as f64)
 }
 

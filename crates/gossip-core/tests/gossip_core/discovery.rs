@@ -111,3 +111,63 @@ fn a_stop_is_announced_under_the_word_that_earlier_releases_know() {
     one.handle(now, Message::decode(&ack).unwrap()).unwrap();
     assert!(one.member(NodeId(2)).unwrap().is_stopping());
 }
+
+#[test]
+fn the_keys_of_gossip_itself_take_none_of_the_256() {
+    let now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    for shard in 0..300 {
+        if shard >= 256 {
+            assert!(two.set_kv("more", "v").is_err());
+            two.set_kv(format!("shard{}", shard - 256), "").unwrap();
+        }
+        two.set_kv(format!("shard{shard}"), "mine").unwrap();
+        exchange_encoded(&mut two, &mut one, now);
+    }
+    two.announce_stop();
+    assert!(two.local().is_stopping());
+
+    let newcomer = machine(3, &[2], now);
+    for mut peer in [one, newcomer] {
+        exchange_encoded(&mut peer, &mut two, now);
+        exchange_encoded(&mut peer, &mut two, now);
+        assert_eq!(peer.member(NodeId(2)), Some(two.local()));
+    }
+}
+
+#[test]
+fn a_stop_reaches_a_seed_whose_state_has_not_arrived() {
+    let now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    let syn = syn_of(&mut two, address(1), now);
+    let syn_ack = one.handle(now, syn).unwrap().unwrap();
+    let ack = two.handle(now, syn_ack).unwrap().unwrap();
+    let _lost = one.handle(now, ack).unwrap();
+    assert!(one.is_live(NodeId(2)));
+
+    two.announce_stop();
+    for outgoing in two.spread(now) {
+        assert_eq!(outgoing.to, address(1));
+        deliver(&mut two, &mut one, outgoing.message, now);
+    }
+    assert!(!one.is_live(NodeId(2)));
+}
+
+#[test]
+fn a_response_from_before_a_stop_does_not_confirm_it() {
+    let now = Instant::now();
+    let mut one = machine(1, &[], now);
+    let mut two = machine(2, &[1], now);
+    exchange(&mut two, &mut one, now);
+    let syn = syn_of(&mut two, address(1), now);
+
+    two.announce_stop();
+    deliver(&mut two, &mut one, syn, now);
+    assert_eq!(two.up_to_date_peers(), 0);
+
+    exchange(&mut two, &mut one, now);
+    exchange(&mut two, &mut one, now);
+    assert_eq!(two.up_to_date_peers(), 1);
+}

@@ -1,9 +1,9 @@
 //! Deleted keys and dead nodes go for good, under churn and faults in virtual time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::*;
-use dynamokv_gossip_core::{Event, Gossip, NodeId};
+use dynamokv_gossip_core::{Event, Gossip, NodeId, Refusal};
 
 const FORGET_S: u32 = 64;
 
@@ -48,8 +48,8 @@ fn churn_leaves_nothing(visitors: u64) {
     let fresh = after_churn(0);
     let used = after_churn(visitors);
     println!("bytes of heap and of traffic: fresh {fresh:?}, used {used:?}");
-    // The collection stays, and heartbeats are greater numbers.
-    assert!(used.0 <= fresh.0 + 128 && used.1 <= fresh.1 + fresh.1 / 10);
+    // The collection and 64 addresses stay, and heartbeats are greater numbers.
+    assert!(used.0 <= fresh.0 + 128 + 64 * 40 && used.1 <= fresh.1 + fresh.1 / 10);
 }
 
 #[test]
@@ -126,4 +126,39 @@ fn nothing_returns_under_loss_partitions_pauses_and_restarts() {
         };
         assert!(cluster.all(agrees), "seed {seed}");
     }
+}
+
+#[test]
+fn groups_that_forgot_each_other_meet_again_without_their_seed() {
+    for seed in 0..10 {
+        let mut cluster = Cluster::new(seed);
+        (1..=5).for_each(|id| start(&mut cluster, id, 1));
+        cluster.run(20 * SECOND);
+        cluster.crash(1);
+        cluster.island.extend([(NodeId(4), 1), (NodeId(5), 1)]);
+        cluster.run(3 * FORGET_S * SECOND);
+        assert!(cluster.all(|node| node.members().count() == 2));
+
+        cluster.island.clear();
+        cluster.run(60 * SECOND);
+        assert!(cluster.all(|node| node.live_count() == 4), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_address_is_given_up_after_a_stop_or_a_refusal_by_another_cluster() {
+    let mut cluster = Cluster::new(1);
+    (1..=4).for_each(|id| start(&mut cluster, id, 1));
+    cluster.run(20 * SECOND);
+    cluster.node(2).announce_stop();
+    cluster.run(5 * SECOND);
+    (2..=4).for_each(|id| cluster.crash(id));
+    cluster.run(2 * FORGET_S * SECOND);
+
+    let now = cluster.now;
+    let node = cluster.node(1);
+    node.refused(&address(3), Refusal::WrongClusterName);
+    let sent = (1..500).flat_map(|round| node.tick(now + round * SECOND));
+    let contacted: BTreeSet<String> = sent.map(|outgoing| outgoing.to).collect();
+    assert_eq!(contacted, BTreeSet::from([address(4)]));
 }

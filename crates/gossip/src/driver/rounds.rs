@@ -130,10 +130,7 @@ impl<T: GossipTransport> Rounds<T> {
         {
             self.begin(Gossip::spread);
             self.finish_exchanges(deadline).await;
-            wanted = self.handle.with(|gossip| {
-                let peers = gossip.live_count() - 1;
-                peers.min(gossip.config().kick_fanout)
-            });
+            wanted = self.handle.with(|gossip| gossip.stop_fanout());
             if self.handle.with(|gossip| gossip.up_to_date_peers()) < wanted {
                 // The transport may deliver the responses later.
                 sleep_until(deadline.min(Instant::now() + STOP_ANNOUNCEMENT_RETRY)).await;

@@ -191,8 +191,6 @@ async fn a_node_with_all_its_keys_announces_its_stop() {
         }
         web.set("k", "new").unwrap();
         until(&mut seed.updates(), has("new")).await;
-        // A stop is told only to the peers that the node knows as live.
-        until(&mut web.updates(), is_up).await;
         let id = web.handle().with(|own| own.id());
         let mut events = seed.handle().events();
         web.stop().await;

@@ -233,6 +233,52 @@ async fn a_stop_is_known_before_the_loop_ends_despite_loss() {
     assert_eq!(nodes[4].0.with(|gossip| gossip.up_to_date_peers()), 4);
 }
 
+/// Returns at once, as UDP does. Each message of the exchange takes 10 ms.
+struct Datagrams(Network);
+
+impl GossipTransport for Datagrams {
+    async fn exchange(
+        &self,
+        to_address: &str,
+        mut message: Message,
+    ) -> Result<Option<Message>, TransportError> {
+        let nodes = self.0.nodes.clone();
+        let mut to = to_address.to_owned();
+        tokio::spawn(async move {
+            loop {
+                sleep(Duration::from_millis(10)).await;
+                let receiver = nodes.lock().get(&to).cloned();
+                to = message.header().address.clone();
+                match receiver.and_then(|node| node.receive(message).unwrap()) {
+                    Some(response) => message = response,
+                    None => break,
+                }
+            }
+        });
+        Ok(None)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_is_seen_at_any_moment_of_the_first_exchanges() {
+    for millis in (0..1_200).step_by(5) {
+        let network = Network::default();
+        let [seed, web] = [1, 2].map(|id| {
+            let gossip = machine(id, &[1], Instant::now().into_std());
+            let (handle, _) = spawn(gossip, Arc::new(Datagrams(network.clone())));
+            network.nodes.lock().insert(address(id), handle.clone());
+            handle
+        });
+
+        sleep(Duration::from_millis(millis)).await;
+        web.stop().await;
+        network.nodes.lock().remove(&address(2));
+        sleep(SECOND / 10).await;
+        assert_eq!(live(&seed), 1, "stopped after {millis} ms");
+        seed.stop().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stop_without_peers_ends() {
     let (network, nodes) = cluster(2).await;
