@@ -1,8 +1,8 @@
-//! What keeps nodes from meeting.
+//! What keeps nodes from meeting, or from sharing their keys.
 
 use crate::{NodeId, Refusal};
 
-/// A lasting fault that keeps nodes from meeting. It prints as a sentence that says what to do.
+/// A lasting fault that hinders gossip. It prints as a sentence that says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Problem {
@@ -58,6 +58,19 @@ pub enum Problem {
     TableFull {
         /// The first node that was ignored.
         ignored: NodeId,
+    },
+    /// Ten large datagrams in a row were lost between two nodes while small ones arrived, so keys
+    /// do not spread. Both nodes report it, and again only after a peer came up.
+    #[error(
+        "datagrams of {bytes} bytes get lost between this node and {address}, while small ones \
+         arrive: set `mtu` to 1280 on all nodes"
+    )]
+    #[non_exhaustive]
+    LargeDatagramsLost {
+        /// Address of the peer.
+        address: String,
+        /// Size of the smallest lost datagram.
+        bytes: usize,
     },
 }
 

@@ -1,8 +1,14 @@
-//! Gossip over UDP: one message a datagram.
+//! Gossip over UDP: the socket, and what it sends.
 
+mod datagram;
+mod losses;
+mod parts;
+mod receiver;
 #[cfg(feature = "encryption")]
 mod shared_key;
 
+use std::borrow::Cow;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,15 +16,19 @@ use std::sync::Arc;
 use tokio::net::{ToSocketAddrs, UdpSocket, lookup_host};
 use tokio::task::JoinHandle;
 
-use crate::{
-    Error, Gossip, GossipHandle, GossipTransport, Message, NodeId, Refusal, Result, TransportError,
-};
+use crate::{Error, Gossip, GossipHandle, GossipTransport, Message, Result, TransportError};
+
+use datagram::Datagram;
+use receiver::Receiver;
 
 /// A UDP socket for gossip. Without a shared key, any sender that reaches it can join the cluster.
+///
+/// A host name is looked up for each exchange, and up to eight of its addresses are contacted.
 #[derive(Debug)]
 pub struct UdpTransport {
     socket: UdpSocket,
     address: SocketAddr,
+    mtu: usize,
     #[cfg(feature = "encryption")]
     key: Option<shared_key::SharedKey>,
 }
@@ -36,6 +46,7 @@ impl UdpTransport {
         Ok(UdpTransport {
             address: socket.local_addr()?,
             socket,
+            mtu: DATAGRAM_BYTES_MAX,
             #[cfg(feature = "encryption")]
             key: None,
         })
@@ -47,6 +58,22 @@ impl UdpTransport {
     pub fn with_key(self, key: [u8; 32]) -> Self {
         let key = Some(shared_key::SharedKey::new(key));
         UdpTransport { key, ..self }
+    }
+
+    /// Splits messages so that no IP packet exceeds this size, for paths that drop IP fragments.
+    /// 1,280 bytes suit nearly every path. The receiver needs no setting, but a release that has
+    /// this method.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for less than 576 or more than 65,535 bytes.
+    pub fn with_mtu(self, mtu: usize) -> Result<Self> {
+        if !(MTU_MIN..=DATAGRAM_BYTES_MAX).contains(&mtu) {
+            return Err(Error::Config {
+                field: "mtu",
+                limit: "576..=65535 bytes",
+            });
+        }
+        Ok(UdpTransport { mtu, ..self })
     }
 
     /// Returns the address of the socket.
@@ -71,51 +98,77 @@ impl UdpTransport {
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = crate::run(running.clone(), udp.clone()) => {}
-                () = udp.serve(&running) => {}
+                () = Receiver::new(&udp, &running).run() => {}
             }
         });
         Ok((handle, task))
     }
 
-    async fn serve(&self, handle: &GossipHandle) {
-        let mut buffer = vec![0; usize::from(u16::MAX)];
-        loop {
-            // Some systems report an earlier datagram as undeliverable here, so no error is final.
-            if let Err(error) = self.serve_one(handle, &mut buffer).await {
-                tracing::debug!(%error, "gossip datagram dropped");
-            }
+    /// Sends a message to the addresses of one name; of many, to a sample that changes with each
+    /// round. Fails only if it could be sent to none.
+    async fn send_to_host(
+        &self,
+        message: &Message,
+        mut addresses: Vec<SocketAddr>,
+    ) -> io::Result<()> {
+        let header = message.header();
+        // A socket of IPv6 may reach IPv4 too, but not the reverse.
+        addresses.retain(|to| to.is_ipv4() || self.address.is_ipv6());
+        addresses.sort_by_key(|to| hash_of((header.process, header.heartbeat, *to)));
+        addresses.dedup();
+        addresses.truncate(ADDRESSES_AT_ONCE);
+
+        let message = message.encode();
+        let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
+        for to in addresses {
+            let sent = self.send_message(&message, to).await;
+            outcome = outcome.or(sent);
         }
+        outcome
     }
 
-    async fn serve_one(&self, handle: &GossipHandle, buffer: &mut [u8]) -> io::Result<()> {
-        let (length, from) = self.socket.recv_from(buffer).await?;
-        let datagram = &buffer[..length];
-        #[cfg(feature = "encryption")]
-        let opened = self.key.as_ref().map(|key| key.open(datagram));
-        #[cfg(feature = "encryption")]
-        let opened = opened.transpose()?;
-        #[cfg(feature = "encryption")]
-        let datagram = opened.as_deref().unwrap_or(datagram);
-        match respond(handle, from, datagram)? {
-            Some(response) => self.send(response, from).await,
-            None => Ok(()),
+    /// Sends an encoded message, in parts if the MTU requires it.
+    async fn send_message(&self, message: &[u8], to: SocketAddr) -> io::Result<()> {
+        let room = self.mtu - IP_AND_UDP_BYTES - ENCRYPTION_BYTES - Datagram::PART_HEADER_BYTES;
+        if message.len() <= room {
+            return self.send(Datagram::Message(message), to).await;
         }
+
+        for part in parts::split(message, room).ok_or(io::ErrorKind::InvalidInput)? {
+            self.send(Datagram::Part(part), to).await?;
+        }
+        Ok(())
     }
 
-    async fn send(&self, datagram: Vec<u8>, to: SocketAddr) -> io::Result<()> {
+    /// Sends a datagram, after a notice if some paths are too narrow for it.
+    async fn send(&self, datagram: Datagram<'_>, to: SocketAddr) -> io::Result<()> {
+        let sealed = self.seal(datagram)?;
+
+        // No part is larger than the first, so one notice serves a message.
+        let is_later_part = matches!(datagram, Datagram::Part(part) if part.index > 0);
+        if sealed.len() + IP_AND_UDP_BYTES > SAFE_MTU && !is_later_part {
+            let bytes = u16::try_from(sealed.len()).map_err(io::Error::other)?;
+            let notice = self.seal(Datagram::Notice { bytes })?;
+            self.socket.send_to(&notice, to).await?;
+        }
+
+        self.socket.send_to(&sealed, to).await.map(drop)
+    }
+
+    fn seal(&self, datagram: Datagram<'_>) -> io::Result<Vec<u8>> {
         #[cfg(feature = "encryption")]
-        let datagram = match &self.key {
-            Some(key) => key.seal(&datagram)?,
-            None => datagram,
-        };
-        self.socket.send_to(&datagram, to).await.map(drop)
+        if let Some(key) = &self.key {
+            return key.seal(&datagram.encode());
+        }
+        Ok(datagram.encode())
     }
 
-    async fn send_message(&self, to: &str, message: &Message) -> io::Result<()> {
-        let same_family = |to: &SocketAddr| to.is_ipv4() == self.address.is_ipv4();
-        let to = lookup_host(to).await?.max_by_key(same_family);
-        let to = to.ok_or(io::ErrorKind::AddrNotAvailable)?;
-        self.send(datagram_of(message), to).await
+    fn open<'a>(&self, sealed: &'a [u8]) -> io::Result<Cow<'a, [u8]>> {
+        #[cfg(feature = "encryption")]
+        if let Some(key) = &self.key {
+            return key.open(sealed).map(Cow::Owned);
+        }
+        Ok(Cow::Borrowed(sealed))
     }
 }
 
@@ -125,48 +178,61 @@ impl GossipTransport for UdpTransport {
         to_address: &str,
         message: Message,
     ) -> std::result::Result<Option<Message>, TransportError> {
-        let sent = self.send_message(to_address, &message).await;
-        sent.map(|()| None)
-            .map_err(|error| TransportError::Unreachable {
-                reason: error.to_string(),
-            })
+        let unreachable = |error: io::Error| TransportError::Unreachable {
+            reason: error.to_string(),
+        };
+        let addresses = lookup_host(to_address).await.map_err(unreachable)?;
+        let sent = self.send_to_host(&message, addresses.collect()).await;
+        sent.map(|()| None).map_err(unreachable)
     }
 }
 
-fn datagram_of(message: &Message) -> Vec<u8> {
-    [&[MESSAGE], &*message.encode()].concat()
+/// Returns a hash that no other process needs to reproduce.
+fn hash_of(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
-/// Processes a datagram, and returns the one to send back.
-fn respond(handle: &GossipHandle, from: SocketAddr, bytes: &[u8]) -> io::Result<Option<Vec<u8>>> {
-    match bytes {
-        [MESSAGE, message @ ..] => {
-            let message = Message::decode(message).map_err(io::Error::other)?;
-            let sender = message.header().from.0.to_le_bytes();
-            Ok(match handle.receive(message) {
-                Ok(response) => response.as_ref().map(datagram_of),
-                Err(error) => {
-                    Some([&[REFUSAL], &sender[..], error.refusal().as_str().as_bytes()].concat())
-                }
-            })
+/// A name may stand for all nodes of a large cluster, and each that is contacted responds.
+const ADDRESSES_AT_ONCE: usize = 8;
+const DATAGRAM_BYTES_MAX: usize = 65_535;
+const MTU_MIN: usize = 576;
+/// The packet size that every path of IPv6 carries.
+const SAFE_MTU: usize = 1_280;
+/// The headers of UDP and of IPv6, whose header is longer than that of IPv4.
+const IP_AND_UDP_BYTES: usize = 48;
+/// The nonce and the tag of an encrypted datagram.
+const ENCRYPTION_BYTES: usize = 40;
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::{Config, LocalNode, NodeId};
+
+    #[tokio::test]
+    async fn few_addresses_of_a_name_are_reached_at_once_and_many_in_time() {
+        for (count, rounds) in [(ADDRESSES_AT_ONCE, 1), (2 * ADDRESSES_AT_ONCE, 40)] {
+            let mut seeds = Vec::new();
+            for _ in 0..count {
+                seeds.push(UdpTransport::bind("127.0.0.1:0").await.unwrap());
+            }
+
+            let udp = UdpTransport::bind("127.0.0.1:0").await.unwrap();
+            let local = LocalNode::new(NodeId(1), 1, udp.address().to_string());
+            let now = Instant::now();
+            let names = vec!["seeds:1".to_owned()];
+            let mut gossip = Gossip::new(Config::new("c"), local, names, 1, now).unwrap();
+            for syn in (0..rounds).flat_map(|_| gossip.tick(now)) {
+                let addresses = seeds.iter().map(UdpTransport::address).collect();
+                udp.send_to_host(&syn.message, addresses).await.unwrap();
+            }
+
+            for seed in seeds {
+                let sender =
+                    tokio::time::timeout(Duration::from_secs(60), seed.socket.peek_sender());
+                assert_eq!(sender.await.unwrap().unwrap(), udp.address());
+            }
         }
-        [REFUSAL, rest @ ..] => {
-            let (id, name) = rest.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;
-            let refusal = str::from_utf8(name).ok().and_then(Refusal::from_name);
-            let refusal = refusal.ok_or(io::ErrorKind::InvalidData)?;
-            handle.with(|gossip| {
-                // The refusal may be meant for an earlier node at this address.
-                if gossip.id() == NodeId(u64::from_le_bytes(*id)) {
-                    gossip.refused(&from.to_string(), refusal);
-                }
-            });
-            Ok(None)
-        }
-        _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
-
-/// First byte of a datagram with a message.
-const MESSAGE: u8 = 1;
-/// First byte of a datagram with the id of a refused node and the name of the refusal.
-const REFUSAL: u8 = 2;

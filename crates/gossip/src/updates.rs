@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::{Event, GossipHandle, NodeId, NodeState, Problem};
@@ -27,7 +28,7 @@ pub enum Update {
     Changed(Arc<NodeState>),
     /// A peer is no longer live. The state is the last one that was reported.
     Down(Arc<NodeState>),
-    /// A fault keeps nodes from meeting. The node keeps trying.
+    /// A lasting fault hinders gossip. The node keeps trying.
     Problem(Problem),
 }
 
@@ -41,6 +42,7 @@ type Next = Pin<Box<dyn Future<Output = (Option<Update>, Reader)> + Send + Sync>
 struct Reader {
     handle: GossipHandle,
     events: broadcast::Receiver<Event>,
+    transport_problem: watch::Receiver<Option<Problem>>,
     reported: BTreeMap<NodeId, Arc<NodeState>>,
     pending: VecDeque<Update>,
     diagnosis: Diagnosis,
@@ -58,6 +60,7 @@ impl GossipHandle {
         let reader = Reader {
             handle: self.clone(),
             events: self.events(),
+            transport_problem: self.transport_problem(),
             reported: BTreeMap::new(),
             pending: VecDeque::new(),
             diagnosis,
@@ -150,6 +153,11 @@ impl Reader {
         });
         self.pending
             .extend(problems.into_iter().map(Update::Problem));
+
+        let problem = self.transport_problem.borrow_and_update();
+        if problem.has_changed() && self.diagnosis.note_transport_problem() {
+            self.pending.extend(problem.clone().map(Update::Problem));
+        }
     }
 
     fn compare(&mut self) {

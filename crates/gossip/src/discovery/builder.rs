@@ -19,6 +19,7 @@ pub struct DiscoveryBuilder {
     seeds: Vec<String>,
     advertised: Option<String>,
     forget_after: Option<Duration>,
+    mtu: Option<usize>,
 }
 
 impl DiscoveryBuilder {
@@ -33,10 +34,12 @@ impl DiscoveryBuilder {
             seeds: Vec::new(),
             advertised: None,
             forget_after: None,
+            mtu: None,
         }
     }
 
-    /// Adds the `host:port` of a node to contact first. It may start later.
+    /// Adds the `host:port` of a node to contact first. It may start later. A host name may stand
+    /// for several nodes, and is looked up at each attempt.
     pub fn seed(mut self, address: impl Into<String>) -> Self {
         self.seeds.push(address.into());
         self
@@ -52,6 +55,12 @@ impl DiscoveryBuilder {
     /// [`Gossip::set_forget_after`].
     pub fn forget_after(mut self, time: Duration) -> Self {
         self.forget_after = Some(time);
+        self
+    }
+
+    /// Splits messages so that no IP packet exceeds this size: see [`UdpTransport::with_mtu`].
+    pub fn mtu(mut self, bytes: usize) -> Self {
+        self.mtu = Some(bytes);
         self
     }
 
@@ -75,7 +84,7 @@ impl DiscoveryBuilder {
     /// # Errors
     /// As for [`Gossip::new`]; [`Error::Config`] for a socket on all interfaces without an
     /// [advertised](Self::advertise) address; [`Error::Malformed`] for a seed or an advertised
-    /// address that is not `host:port`.
+    /// address that is not `host:port`; as for [`UdpTransport::with_mtu`].
     pub fn start(self, udp: UdpTransport) -> crate::Result<Discovery> {
         for seed in &self.seeds {
             check_address("seed (write it as host:port)", seed)?;
@@ -83,6 +92,11 @@ impl DiscoveryBuilder {
         if let Some(address) = &self.advertised {
             check_address("advertised address (write it as host:port)", address)?;
         }
+
+        let udp = match self.mtu {
+            Some(mtu) => udp.with_mtu(mtu)?,
+            None => udp,
+        };
 
         let bound = Some(udp.address()).filter(|bound| !bound.ip().is_unspecified());
         let address = self.advertised.or(bound.map(|bound| bound.to_string()));

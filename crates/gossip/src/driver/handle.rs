@@ -5,7 +5,7 @@ use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
 use super::metrics::{Counters, Metrics, count_message};
-use crate::{Event, Gossip, Message, Result, Snapshot};
+use crate::{Event, Gossip, Message, Problem, Result, Snapshot};
 
 /// A running [`Gossip`]. It is cheap to clone and can be called from any thread. No call blocks for
 /// longer than one pass over the nodes.
@@ -27,6 +27,8 @@ struct Shared {
     changed: Notify,
     /// Signals that there are messages besides those of rounds and responses.
     outgoing: Notify,
+    /// The latest problem that the transport has found.
+    transport_problem: watch::Sender<Option<Problem>>,
     counters: Counters,
 }
 
@@ -44,6 +46,7 @@ impl GossipHandle {
                 snapshots: watch::Sender::default(),
                 changed: Notify::new(),
                 outgoing: Notify::new(),
+                transport_problem: watch::Sender::new(None),
                 counters: Counters::default(),
             }),
         }
@@ -142,6 +145,14 @@ impl GossipHandle {
 
     pub(crate) fn stop_requested(&self) -> watch::Receiver<bool> {
         self.shared.stop.subscribe()
+    }
+
+    pub(crate) fn report_transport_problem(&self, problem: Problem) {
+        self.shared.transport_problem.send_replace(Some(problem));
+    }
+
+    pub(crate) fn transport_problem(&self) -> watch::Receiver<Option<Problem>> {
+        self.shared.transport_problem.subscribe()
     }
 
     pub(super) fn set_stopped(&self) {

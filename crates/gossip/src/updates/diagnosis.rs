@@ -16,6 +16,7 @@ pub(crate) struct Diagnosis {
     silent_at: Option<Instant>,
     reported_silence: bool,
     reported_full: bool,
+    reported_transport: bool,
     /// The latest reported refusal of each address.
     refusals: BTreeMap<String, Refusal>,
     /// The first and the latest time that this node was refused for its id.
@@ -37,6 +38,7 @@ impl Diagnosis {
         self.silent_at = None;
         self.reported_silence = false;
         self.reported_full = false;
+        self.reported_transport = false;
         self.refusals.clear();
         self.id_refused = None;
     }
@@ -51,6 +53,11 @@ impl Diagnosis {
             }
             _ => None,
         }
+    }
+
+    /// Records a problem of the transport, and returns whether to report it.
+    pub(super) fn note_transport_problem(&mut self) -> bool {
+        !std::mem::replace(&mut self.reported_transport, true)
     }
 
     /// Returns the problems that have lasted long enough by now.

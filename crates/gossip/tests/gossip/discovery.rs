@@ -6,20 +6,20 @@ use dynamokv_gossip::{
     Discovery, DiscoveryBuilder, Error, Event, Problem, Refusal, UdpTransport, Update, Updates,
 };
 
-const ANY: &str = "127.0.0.1:0";
+pub(crate) const ANY: &str = "127.0.0.1:0";
 
-fn node(cluster: &str, name: &str) -> DiscoveryBuilder {
+pub(crate) fn node(cluster: &str, name: &str) -> DiscoveryBuilder {
     Discovery::builder(cluster, name)
         .config(|config| config.with_interval(Duration::from_millis(20)))
 }
 
-async fn until(updates: &mut Updates, holds: impl Fn(&Update) -> bool) {
+pub(crate) async fn until(updates: &mut Updates, holds: impl Fn(&Update) -> bool) {
     let found = async { while !holds(&updates.next().await.unwrap()) {} };
     let limit = Duration::from_secs(20);
     tokio::time::timeout(limit, found).await.expect("in time");
 }
 
-fn has(value: &str) -> impl Fn(&Update) -> bool {
+pub(crate) fn has(value: &str) -> impl Fn(&Update) -> bool {
     move |update| matches!(update, Update::Up(peer) | Update::Changed(peer) if peer.value("k") == Some(value))
 }
 

@@ -3,3 +3,4 @@
 
 mod discovery;
 mod driver;
+mod narrow_path;
