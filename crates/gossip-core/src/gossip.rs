@@ -94,6 +94,8 @@ pub struct Gossip {
     absent: BTreeSet<NodeId>,
     /// See [`define_settings`](Self::define_settings).
     pub(crate) added_settings: &'static [AddedSetting],
+    /// See [`set_local_setting`](Self::set_local_setting).
+    pub(crate) local_settings: BTreeMap<String, String>,
     rng: ChaCha8Rng,
     /// A random number that tells this process from others with the same node id.
     process: u64,
@@ -181,6 +183,7 @@ impl Gossip {
             barrier: None,
             absent: BTreeSet::new(),
             added_settings: &[],
+            local_settings: BTreeMap::new(),
             process: rng.next_u64(),
             rng,
             generation_reported: None,

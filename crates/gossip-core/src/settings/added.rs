@@ -66,7 +66,7 @@ impl Gossip {
     /// As [`features_to_come`](Self::features_to_come), for the names of the added switches.
     pub fn added_switches_to_come(&self) -> Vec<&'static str> {
         let is_to_come = |name: &&str| {
-            let settings = self.settings();
+            let settings = self.gossiped_settings();
             settings.is_on(Feature::Catalog) && self.is_to_come(&settings, name)
         };
         self.added_switches().filter(is_to_come).collect()

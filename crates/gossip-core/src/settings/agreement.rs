@@ -11,8 +11,23 @@ use crate::{
 };
 
 impl Gossip {
-    /// Returns the cluster settings that this node uses, which it has made durable.
+    /// Returns the cluster settings that this node uses, which it has made durable. They include
+    /// the [local ones](Self::set_local_setting). O(settings).
     pub fn settings(&self) -> ClusterSettings {
+        self.gossiped_settings().with(self.local_settings.clone())
+    }
+
+    /// Adds a value to [`settings`](Self::settings) without gossiping it; `None` deletes it. This is
+    /// for what the nodes agree on elsewhere, such as the keyspaces of a [catalog](Feature::Catalog).
+    pub fn set_local_setting(&mut self, name: String, value: Option<String>) {
+        match value {
+            Some(value) => self.local_settings.insert(name, value),
+            None => self.local_settings.remove(&name),
+        };
+    }
+
+    /// Returns the record that this node gossips: its settings without the local ones.
+    pub fn gossiped_settings(&self) -> ClusterSettings {
         parse(self.kv(self.id(), KEY_SETTINGS)).unwrap_or_default()
     }
 
@@ -23,7 +38,7 @@ impl Gossip {
         let others = self.members().map(|state| state.value(KEY_SETTINGS));
         // Nearly always, all nodes have the same text.
         let greatest = others.filter(|text| *text != own).filter_map(parse).max()?;
-        (greatest > self.settings()).then_some(greatest)
+        (greatest > self.gossiped_settings()).then_some(greatest)
     }
 
     /// Uses these settings, which must be durable, and gossips them.
@@ -77,7 +92,9 @@ impl Gossip {
         &self,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<ClusterSettings> {
-        let known = self.newer_settings().unwrap_or_else(|| self.settings());
+        let known = self
+            .newer_settings()
+            .unwrap_or_else(|| self.gossiped_settings());
         self.order_settings_on(&known, changes)
     }
 
@@ -192,7 +209,7 @@ impl Gossip {
     /// Returns the features that were never set and that all members support. They may be switched
     /// on automatically after [a delay](ClusterSettings::feature_delay_s).
     pub fn features_to_come(&self) -> Vec<Feature> {
-        let settings = self.settings();
+        let settings = self.gossiped_settings();
         Feature::KNOWN
             .iter()
             .copied()

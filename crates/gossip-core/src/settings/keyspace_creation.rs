@@ -58,7 +58,7 @@ impl Gossip {
     pub fn creation_waits_for(&self) -> Vec<NodeId> {
         let mut members = self.with_other_settings();
         if members.is_empty() {
-            let id = self.settings().id();
+            let id = self.gossiped_settings().id();
             members = self.needed();
             members.retain(|node| self.kv(*node, KEY_CHECKED) != Some(&id));
         }

@@ -84,7 +84,7 @@ impl Gossip {
     /// Returns the drops on which all members agree: each refuses requests for the keyspace, so its
     /// data may be deleted. O(members) for each drop.
     pub fn agreed_drops(&self) -> KeyspaceDrops {
-        let drops = self.settings().drops();
+        let drops = self.gossiped_settings().drops();
         drops.filter(|keyspace, number| {
             self.has_purged(self.id(), keyspace, number)
                 || (self.facts().is_some() && self.unaware_of_drop(keyspace, number).is_empty())
@@ -107,7 +107,9 @@ impl Gossip {
     /// finished; `None` if there are none. Make them durable, then [use them](Self::set_settings).
     pub fn settings_after_drops(&self) -> Option<ClusterSettings> {
         self.facts()?;
-        let known = self.newer_settings().unwrap_or_else(|| self.settings());
+        let known = self
+            .newer_settings()
+            .unwrap_or_else(|| self.gossiped_settings());
         let is_finished = |keyspace: &str, number| self.drop_waits_for(keyspace, number).is_empty();
         let finished = known.drops().filter(is_finished);
         (!finished.is_empty()).then(|| known.freed(self.id(), &finished))
@@ -117,7 +119,7 @@ impl Gossip {
     /// so its data directory is an older copy, or that of a removed node, and may have data of the
     /// dropped keyspaces.
     pub fn has_missed_drop(&self, newer: &ClusterSettings) -> bool {
-        let own = self.settings();
+        let own = self.gossiped_settings();
         let last = newer.last_drop();
         let known = newer.drops();
         let is_left = |(keyspace, number)| {
@@ -131,7 +133,7 @@ impl Gossip {
     /// Returns the drops whose data this node has deleted, with one more. Make them durable, then
     /// [gossip them](Self::set_purged). Older ones are left out once no record should have them.
     pub fn purged_with(&self, keyspace: &str, number: u64) -> KeyspaceDrops {
-        let open = self.settings().drops();
+        let open = self.gossiped_settings().drops();
         let mut purged = self.purged_by(self.id());
         purged.0.insert(keyspace.to_owned(), number);
         while purged.0.len() > PURGED_MAX {
@@ -167,7 +169,7 @@ impl Gossip {
 
     fn unaware_of_drop(&self, keyspace: &str, number: u64) -> Vec<NodeId> {
         let own = self.kv(self.id(), KEY_SETTINGS);
-        let own_has = self.settings().drops().number(keyspace) == Some(number);
+        let own_has = self.gossiped_settings().drops().number(keyspace) == Some(number);
         let knows = |id: NodeId| {
             let settings = self.kv(id, KEY_SETTINGS);
             // Nearly always, all nodes have the same text.

@@ -53,6 +53,12 @@ impl ClusterSettings {
         }
     }
 
+    /// Returns the same version with further values.
+    pub(super) fn with(mut self, mut values: BTreeMap<String, String>) -> Self {
+        self.values.append(&mut values);
+        self
+    }
+
     /// Returns the version, which grows with each change; 0 if nothing was ever set.
     pub fn version(&self) -> u64 {
         self.version

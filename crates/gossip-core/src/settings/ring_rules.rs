@@ -8,7 +8,7 @@ use crate::{ClusterSettings, Feature, Gossip, KEY_SETTINGS};
 
 impl RingRules for Gossip {
     fn ordered_replicas(&self) -> Option<usize> {
-        let ordered = self.settings().replicas();
+        let ordered = self.gossiped_settings().replicas();
         ordered.filter(|_| self.unaware_of(Feature::Replicas).is_empty())
     }
 
@@ -22,11 +22,11 @@ impl RingRules for Gossip {
         let lacks = |name| !self.supports(id, name);
         let lacks_switch = self
             .lasting_switches()
-            .any(|name| lacks(name) && self.settings().get(name) == Some(ON));
+            .any(|name| lacks(name) && self.gossiped_settings().get(name) == Some(ON));
 
         !(lacks_switch
-            || lacks(Feature::Linearizable.name()) && self.settings().has_linearizable()
-            || lacks(Feature::KeyspaceLimits.name()) && self.settings().has_limits())
+            || lacks(Feature::Linearizable.name()) && self.gossiped_settings().has_linearizable()
+            || lacks(Feature::KeyspaceLimits.name()) && self.gossiped_settings().has_limits())
     }
 
     fn needs_most_owners(&self) -> bool {

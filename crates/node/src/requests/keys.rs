@@ -8,6 +8,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dynamokv_antientropy::Ranges;
 use dynamokv_coordinator::{
     Degrade, Error, GetRequest, Membership, Options, QuorumMode, Refusal, ReplicaError, Scan,
@@ -17,7 +18,7 @@ use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::{PartitionId, Placement, Token, TokenRange};
 use dynamokv_rpc::{ItemsRequest, KeyPage, KeyScan, KeyState, KeyStates, KeysRequest};
 use dynamokv_storage::{
-    ItemRange, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
+    ItemRange, Keyspace, ObjectKey, ScannedRecord, State, StateHash, lives_until, visible_values,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -92,6 +93,28 @@ pub(super) async fn list(
         }
     }
     Ok(page)
+}
+
+/// Returns whether a listing finds a key or an item in the keyspace; `false` also if it fails, or
+/// finds none in 30 s. O(data).
+pub(crate) async fn finds_any(core: &DataPath, keyspace: Keyspace) -> bool {
+    let settings = core.keyspaces.get(&keyspace);
+    for partition_keys in [false, true] {
+        let listing = dynamokv_objects::Listing {
+            keyspace: keyspace.clone(),
+            prefix: Bytes::new(),
+            partition_keys,
+            after: None,
+            is_from_token: false,
+            limit: None,
+            options: Options::default(),
+        };
+        let page = listing.page(|scan| list(core, scan, &settings, &listing));
+        if page.await.is_ok_and(|page| !page.keys.is_empty()) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns how many of the keys fit into a page; at least one.

@@ -220,3 +220,116 @@ async fn a_denial_takes_effect_in_a_minority_and_outranks_an_earlier_end_of_one(
     network.apart.lock().clear();
     until(async || is_denied(&nodes[0]).await).await;
 }
+
+async fn change_all(through: &Parts<Network>, changes: &[(&str, &str)]) -> Result<(), AdminError> {
+    let changes = changes.iter().map(|&(name, value)| SettingChange {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    });
+    let request = ChangeSettingsRequest {
+        changes: changes.collect(),
+        ..Default::default()
+    };
+    through.service().change_settings(request).await.map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_with_a_refused_change_has_no_effect() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(2, &network).await;
+    order(&nodes[0], "carts", "create").await.unwrap();
+    let key = ObjectKey::new("used", "key").unwrap();
+    let item = ObjectKey::new("feeds", "key").unwrap();
+    for key in [key, item.with_sort(&b"sort"[..]).unwrap()] {
+        put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
+    }
+
+    let version = async |node: &Parts<Network>| {
+        let settings = node.service().settings(SettingsRequest::default()).await;
+        settings.unwrap().version
+    };
+    for refused in [
+        ("keyspace/used", "linearizable"),
+        ("keyspace/feeds", "ttl-max-s=60"),
+        ("keyspace/carts", "create"),
+        ("keyspace/first", "create"),
+        ("keyspace/first", "update read-quorum=1"),
+        ("keyspace/missing", "update strict"),
+        ("token/1", "revoked"),
+        ("linearizable-loss", "accepted"),
+    ] {
+        // One of the nodes has no copy of the key.
+        for node in &nodes {
+            let before = version(node).await;
+            let changes = [
+                ("keyspace/first", "linearizable"),
+                refused,
+                ("feature-delay-s", "7"),
+            ];
+            let error = change_all(node, &changes).await.unwrap_err();
+            assert!(
+                matches!(
+                    error,
+                    AdminError::Precondition(_) | AdminError::InvalidArgument(_)
+                ),
+                "{refused:?}: {error:?}"
+            );
+            assert_eq!(version(node).await, before, "{refused:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_change_of_a_command_applies_to_the_result_of_those_before() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+    order(&nodes[0], "used", "create").await.unwrap();
+    let key = ObjectKey::new("used", "key").unwrap();
+    put(&nodes[0], &key, Some("v"), CausalContext::new()).await;
+
+    let changes = [
+        ("keyspace/used", "drop"),
+        ("keyspace/used", "create linearizable"),
+        ("keyspace/brief", "create linearizable"),
+        ("keyspace/brief", "drop"),
+        ("keyspace/new", "create"),
+        ("keyspace/new", "update strict"),
+    ];
+    change_all(&nodes[0], &changes).await.unwrap();
+
+    assert_eq!(keyspace(&nodes[1], "used").await.unwrap(), "linearizable");
+    assert_eq!(keyspace(&nodes[1], "brief").await, None);
+    assert_eq!(keyspace(&nodes[1], "new").await.unwrap(), "strict");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_creation_that_waits_holds_back_no_other_change() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+    network.apart.lock().insert(NodeId(3));
+
+    let changes = [
+        ("keyspace/locks", "linearizable"),
+        ("keyspace/carts", "strict"),
+    ];
+    let waited = change_all(&nodes[0], &changes).await;
+
+    assert!(matches!(waited, Err(AdminError::Unknown(_))), "{waited:?}");
+    assert_eq!(keyspace(&nodes[1], "carts").await.unwrap(), "strict");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_settings_of_gossip_show_keyspaces_that_are_not_gossiped() {
+    let network = Network::default();
+    let nodes: [_; 3] = members(3, &network).await;
+
+    for (command, shown) in [("create strict", Some("strict")), ("drop", None)] {
+        order(&nodes[0], "carts", command).await.unwrap();
+        for node in &nodes {
+            node.gossip().with(|gossip| {
+                assert_eq!(gossip.settings().get("keyspace/carts"), shown);
+                assert!(gossip.gossiped_settings().keyspaces().is_empty());
+            });
+        }
+    }
+}

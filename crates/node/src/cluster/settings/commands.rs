@@ -1,11 +1,13 @@
 //! Carries out the commands of operators.
 //!
-//! 1. All changes of a command are checked, so that a mistyped one stops it before any effect.
-//! 2. One change after the other, a majority decides the new entry by the [`rules`].
-//! 3. The entry is confirmed. A new keyspace that must be empty also waits until it is open.
+//! 1. A [dry run](super::dry_run) checks all changes, so that a wrong one stops the command before
+//!    any effect.
+//! 2. One change after the other, a majority decides the new entry by the [`rules`], and confirms it.
+//! 3. The command waits until its new keyspaces that must be empty are open. That may take all its
+//!    time, and so comes last.
 //!
 //! Invariant: after a successful command, its entries are durable on a majority, and in force on
-//! all members that can be reached. A command of several changes is not atomic.
+//! all members that can be reached. A command that a fault or a rival interrupts ends as unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,12 +16,12 @@ use dynamokv_coordinator::View;
 use dynamokv_gossip::KeyspaceSettings;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::AdminError;
-use dynamokv_security::serial_number;
 
+use super::dry_run::DryRun;
 use super::in_force::settings_in;
 use super::keyspace_command::KeyspaceCommand;
 use super::names::{DENIED, Name, ON};
-use super::rules::{self, Change, invalid};
+use super::rules::{self, Assumed, Change};
 use super::{Metadata, late_keys, majority_loss, token_commands};
 use crate::base::Base;
 use crate::cluster::catalog::{Entry, Proposer, fetch, reachable};
@@ -41,6 +43,21 @@ pub(crate) enum CommandError {
         keyspace: String,
     },
     Other(AdminError),
+}
+
+impl CommandError {
+    /// Returns the error of a command whose change of `name` has failed after `done` others. A
+    /// refusal would tell the caller that nothing has changed.
+    fn after(self, done: usize, name: &str) -> Self {
+        if done == 0 {
+            return self;
+        }
+        let error = AdminError::from(self);
+        AdminError::Unknown(format!(
+            "{name}: {error}; {done} other changes are confirmed"
+        ))
+        .into()
+    }
 }
 
 impl From<AdminError> for CommandError {
@@ -76,73 +93,42 @@ pub(crate) async fn change(
         return Ok(changed);
     }
 
-    // Cluster settings come first, since a keyspace of the same command may need them.
-    let names = check(base, metadata, changes)?;
-    let mut changes: Vec<_> = std::iter::zip(&names, changes)
-        .map(|(name, change)| Change { name, ..*change })
-        .collect();
-    changes.sort_by_key(|change| !is_of_setting(change));
-
+    let steps = DryRun::of(base, metadata, changes)?.steps;
     let mut replaced = BTreeMap::new();
-    for (done, change) in changes.into_iter().enumerate() {
-        let name = change.name;
-        match carry_out(base, metadata, change, &mut proposer).await {
-            Ok(before) => replaced.extend(before.map(|value| (name.to_owned(), value))),
-            Err(error) if done == 0 => return Err(error),
-            Err(error) => {
-                let error = AdminError::from(error);
-                let reason = format!("{name}: {error}; the {done} changes before it hold");
-                return Err(AdminError::Unknown(reason).into());
-            }
-        }
+    let mut pending = Vec::new();
+    for (done, step) in steps.iter().enumerate() {
+        let change = Change {
+            name: &step.name,
+            value: step.value,
+        };
+        let before = carry_out(base, metadata, change, &mut pending, &mut proposer)
+            .await
+            .map_err(|error| error.after(done, change.name))?;
+        replaced.extend(before.map(|value| (step.name.clone(), value)));
+    }
+
+    for keyspace in pending {
+        await_creation(base, metadata, &keyspace, &mut proposer)
+            .await
+            .map_err(|error| error.after(steps.len() - 1, &KeyspaceSettings::name_of(&keyspace)))?;
     }
 
     let lacking = std::mem::take(&mut proposer.lacking);
     Ok(Changed { replaced, lacking })
 }
 
-/// Refuses a command with an invalid change. Returns the name of each change as the catalog has it.
-fn check(
-    base: &Base,
-    metadata: &Metadata,
-    changes: &[Change<'_>],
-) -> Result<Vec<String>, AdminError> {
-    let settings: Vec<_> = changes.iter().copied().filter(is_of_setting).collect();
-    let mut names = Vec::new();
-
-    for &Change { name, value } in changes {
-        let name = match Name::of(name) {
-            Name::Certificate(text) => {
-                Name::Certificate(&serial_number(text).map_err(invalid)?).to_string()
-            }
-            _ => name.to_owned(),
-        };
-
-        // This node's entry may be stale, so a failed precondition counts only in the vote.
-        let entry = metadata.catalog.entry(&name);
-        let checked = rules::next(base, &settings, Change { name: &name, value }, &entry);
-        if let Err(error @ AdminError::InvalidArgument(_)) = checked {
-            return Err(error);
-        }
-        names.push(name);
-    }
-    Ok(names)
-}
-
-fn is_of_setting(change: &Change<'_>) -> bool {
-    matches!(Name::of(change.name), Name::Setting(_))
-}
-
-/// Decides and confirms one change. Returns the value that it has replaced.
+/// Decides and confirms one change. Returns the value that it has replaced. `pending` lists the
+/// keyspaces of the command whose creation is still to be awaited.
 async fn carry_out(
     base: &Base,
     metadata: &Metadata,
     change: Change<'_>,
+    pending: &mut Vec<String>,
     proposer: &mut Proposer<'_>,
 ) -> Result<Option<String>, CommandError> {
     match Name::of(change.name) {
         Name::Keyspace(keyspace) => {
-            change_keyspace(base, metadata, keyspace, change, proposer).await
+            change_keyspace(base, metadata, keyspace, change, pending, proposer).await
         }
         Name::Token(id) => {
             token_commands::revoke_by(base, metadata, id, proposer).await?;
@@ -157,7 +143,7 @@ async fn carry_out(
             Ok(None)
         }
         _ => {
-            let next = |entry: &Entry| rules::next(base, &[], change, entry);
+            let next = |entry: &Entry| rules::next(base, &Assumed::default(), change, entry);
             let before = proposer.decide(change.name, next).await?;
             proposer.confirm(change.name, |_, _| true).await?;
 
@@ -175,13 +161,20 @@ async fn change_keyspace(
     metadata: &Metadata,
     keyspace: &str,
     change: Change<'_>,
+    pending: &mut Vec<String>,
     proposer: &mut Proposer<'_>,
 ) -> Result<Option<String>, CommandError> {
+    // A second change of a keyspace applies to the outcome of its creation.
+    if let Some(at) = pending.iter().position(|name| name == keyspace) {
+        pending.remove(at);
+        await_creation(base, metadata, keyspace, proposer).await?;
+    }
     mark_database(base, metadata, keyspace, proposer).await?;
 
     let mut proposed = None;
     let next = |entry: &Entry| {
-        rules::next(base, &[], change, entry).inspect(|next| proposed.clone_from(next))
+        rules::next(base, &Assumed::default(), change, entry)
+            .inspect(|next| proposed.clone_from(next))
     };
     let before = proposer.decide(change.name, next).await?;
     let was = settings_in(&before);
@@ -196,7 +189,7 @@ async fn change_keyspace(
 
     let after = proposed.map_or(was, |next| next.value?.parse().ok());
     if after.is_some_and(|after| after.pending) {
-        await_creation(base, metadata, keyspace, proposer).await?;
+        pending.push(keyspace.to_owned());
     }
 
     let was_created = was.is_some_and(|was| was.dropped.is_none());

@@ -56,7 +56,7 @@ impl Rollout {
     /// Turns on the switches that are due.
     pub(super) async fn step(&mut self, base: &Base, metadata: &Metadata, worker: &Worker) {
         let (coming, delay_s, leads) = base.cluster.gossip().with(|gossip| {
-            let delay_s = gossip.settings().feature_delay_s();
+            let delay_s = gossip.gossiped_settings().feature_delay_s();
             (switches_to_come(gossip), delay_s, gossip.is_proposer())
         });
         self.supported_since

@@ -164,6 +164,7 @@ impl InForce {
             .settings
             .get(ClusterSettings::REQUIRE_KEYSPACES)
             .is_some_and(|value| value == ON);
+        self.show_in_gossip(&defined);
         self.define(TableUpdate {
             changed: defined,
             is_all: changes.is_all,
@@ -171,6 +172,17 @@ impl InForce {
             requires_creation,
         });
         self.publish(&self.record_of(&listed));
+    }
+
+    /// Lets a program that embeds this node find the keyspaces in `Gossip::settings`.
+    fn show_in_gossip(&self, changed: &[Defined]) {
+        self.cluster.gossip().with(|gossip| {
+            for defined in changed {
+                let name = KeyspaceSettings::name_of(defined.keyspace.as_str());
+                let value = defined.settings.map(|settings| settings.to_string());
+                gossip.set_local_setting(name, value);
+            }
+        });
     }
 
     /// Returns the settings as a record for gossip, which plans membership changes by them and

@@ -44,17 +44,23 @@ pub(super) async fn accept(
     proposer: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
     fetch::catch_up(base, &metadata.catalog).await;
+    check_reported(metadata)?;
+
+    if unaccepted(metadata).is_some() {
+        proposer.declare_next(ENTRY, next_rank(base, metadata), Some(ACCEPTED.to_owned()));
+    }
+    proposer.confirm(ENTRY, |_, _| true).await
+}
+
+/// Fails if this node knows of no loss to accept.
+pub(super) fn check_reported(metadata: &Metadata) -> Result<(), AdminError> {
     if metadata.catalog.entry(ENTRY).value.is_none() {
         return Err(AdminError::Precondition(format!(
             "{}: none is reported; accept one when `dynamokv status` shows it",
             Name::Loss
         )));
     }
-
-    if unaccepted(metadata).is_some() {
-        proposer.declare_next(ENTRY, next_rank(base, metadata), Some(ACCEPTED.to_owned()));
-    }
-    proposer.confirm(ENTRY, |_, _| true).await
+    Ok(())
 }
 
 fn next_rank(base: &Base, metadata: &Metadata) -> u64 {

@@ -16,6 +16,7 @@ pub(crate) mod added;
 pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
+pub(crate) mod dry_run;
 mod features;
 pub(crate) mod first_use;
 pub(crate) mod gossiped;

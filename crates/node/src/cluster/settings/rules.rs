@@ -29,11 +29,19 @@ pub(crate) struct Change<'a> {
     pub(crate) value: Option<&'a str>,
 }
 
-/// Returns what a change makes of an entry, as if the `assumed` changes of cluster settings were in
-/// force; `None` if there is nothing to vote on.
+/// The earlier changes of a command, which a dry run takes to be in force.
+#[derive(Default)]
+pub(super) struct Assumed<'a> {
+    /// Those of cluster settings.
+    pub(super) settings: Vec<Change<'a>>,
+    /// The number of keyspaces that they create, less those that they drop.
+    pub(super) keyspaces: isize,
+}
+
+/// Returns what a change makes of an entry; `None` if there is nothing to vote on.
 pub(super) fn next(
     base: &Base,
-    assumed: &[Change<'_>],
+    assumed: &Assumed<'_>,
     change: Change<'_>,
     entry: &Entry,
 ) -> Result<Option<Next>, AdminError> {
@@ -76,7 +84,7 @@ pub(super) fn next(
 /// Returns the new value of a cluster setting, if all keyspaces can follow it.
 fn next_setting(
     base: &Base,
-    assumed: &[Change<'_>],
+    assumed: &Assumed<'_>,
     change: Change<'_>,
 ) -> Result<Option<String>, AdminError> {
     // Keyspaces with the same settings allow the same changes, so one of each kind is checked.
@@ -109,7 +117,7 @@ fn without_quotas(mut settings: KeyspaceSettings) -> KeyspaceSettings {
 
 fn next_keyspace(
     base: &Base,
-    assumed: &[Change<'_>],
+    assumed: &Assumed<'_>,
     keyspace: &str,
     value: Option<&str>,
     entry: &Entry,
@@ -162,15 +170,22 @@ fn next_keyspace(
         return Ok(None);
     }
 
-    if before.is_none() && base.keyspaces.table().created().count() >= KEYSPACES_MAX {
+    let created = || base.keyspaces.table().created().count();
+    if before.is_none() && created().saturating_add_signed(assumed.keyspaces) >= KEYSPACES_MAX {
         return Err(AdminError::Precondition(format!(
             "the cluster has {KEYSPACES_MAX} keyspaces, which is the limit; drop one first"
         )));
     }
 
     let replaces = matches!(command, KeyspaceCommand::Replace(_));
-    let knows_late_keys = |gossip: &mut Gossip| gossip.settings().get(ABSENT_MEMBERS) == Some(ON);
-    if replaces && !base.cluster.gossip().with(knows_late_keys) {
+    let knows_late_keys =
+        |gossip: &mut Gossip| gossip.gossiped_settings().get(ABSENT_MEMBERS) == Some(ON);
+    let switches_on =
+        |change: &Change<'_>| change.name == ABSENT_MEMBERS && change.value == Some(ON);
+    if replaces
+        && !assumed.settings.iter().any(switches_on)
+        && !base.cluster.gossip().with(knows_late_keys)
+    {
         return Err(AdminError::Precondition(format!(
             "the keys of keyspace {keyspace:?} cannot be set aside before `dynamokv settings {ABSENT_MEMBERS}=on`"
         )));
@@ -187,7 +202,7 @@ fn next_keyspace(
 fn checked_value(
     gossip: &Gossip,
     keyspaces: BTreeMap<String, String>,
-    assumed: &[Change<'_>],
+    assumed: &Assumed<'_>,
     change: Change<'_>,
 ) -> Result<Option<String>, AdminError> {
     // Left in the record, these could be reset by an operator.
@@ -195,7 +210,7 @@ fn checked_value(
         ClusterSettings::HAS_LINEARIZABLE,
         ClusterSettings::LAST_DROP,
     ];
-    let record = gossip.settings();
+    let record = gossip.gossiped_settings();
     let values = record
         .iter()
         .filter(|(name, _)| !kept_by_nodes.contains(name))
@@ -204,7 +219,7 @@ fn checked_value(
         .collect();
     let known = ClusterSettings::new(record.version(), record.writer(), values);
 
-    let changes = assumed.iter().copied().chain([change]);
+    let changes = assumed.settings.iter().copied().chain([change]);
     let changed = gossip
         .order_settings_on(&known, changes.map(|change| (change.name, change.value)))
         .map_err(refusal)?;

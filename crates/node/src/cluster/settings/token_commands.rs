@@ -146,7 +146,7 @@ async fn publish(token: &TokenRecord, proposer: &mut Proposer<'_>) -> Result<(),
         .await
 }
 
-fn find(metadata: &Metadata, id: u64) -> Option<TokenRecord> {
+pub(super) fn find(metadata: &Metadata, id: u64) -> Option<TokenRecord> {
     metadata
         .catalog
         .entry(&Name::Token(id).to_string())

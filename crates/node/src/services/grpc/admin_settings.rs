@@ -6,13 +6,15 @@ use std::time::Duration;
 use dynamokv_gossip::{ClusterSettings, Definition, Feature, Gossip, KeyspaceSettings};
 use dynamokv_rpc::{AdminError, pb};
 use dynamokv_storage::Keyspace;
+use tokio::time::{Instant, timeout};
 
 use super::admin_format::names;
 use crate::cluster::settings::added::ADDED;
 use crate::cluster::settings::names::{DENIED, Name};
 use crate::cluster::settings::rules::Change;
-use crate::cluster::settings::{COMMAND_WAIT, commands, late_keys};
+use crate::cluster::settings::{COMMAND_WAIT, commands, dry_run, late_keys};
 use crate::requests::data_path::DataPath;
+use crate::requests::keys;
 
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
@@ -39,8 +41,19 @@ pub(super) async fn change(
             value: change.value.as_deref(),
         })
         .collect();
-    let mut changed =
-        commands::change(core, &core.metadata, &changes, wait(request.wait_ms)).await?;
+
+    // A single change has no others that its refusal could leave behind.
+    let mut within = wait(request.wait_ms);
+    if changes.len() > 1 {
+        let began = Instant::now();
+        let has_keys = |keyspace| keys::finds_any(core, keyspace);
+        let refusal = Box::pin(dry_run::refusal(core, &core.metadata, &changes, has_keys));
+        if let Ok(Some(refusal)) = timeout(within / 2, refusal).await {
+            return Err(refusal);
+        }
+        within = within.saturating_sub(began.elapsed());
+    }
+    let mut changed = commands::change(core, &core.metadata, &changes, within).await?;
 
     let named = changes
         .iter()
@@ -68,7 +81,8 @@ pub(super) async fn change(
 pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::SettingsResponse {
     let metadata = &core.metadata;
     let gossip = core.cluster.gossip();
-    let (record, mut settings) = gossip.with(|gossip| (gossip.settings(), of_cluster(gossip)));
+    let (record, mut settings) =
+        gossip.with(|gossip| (gossip.gossiped_settings(), of_cluster(gossip)));
 
     let table = core.keyspaces.table();
     for (keyspace, of) in table
@@ -133,7 +147,7 @@ fn with_usage(
 
 /// Returns the settings that are not those of keyspaces.
 fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
-    let record = gossip.settings();
+    let record = gossip.gossiped_settings();
     let known = Definition::KNOWN.iter().map(
         |&Definition {
              name,

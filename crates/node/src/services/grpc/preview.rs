@@ -46,7 +46,7 @@ pub(super) fn preview(
         let ordered = core
             .cluster
             .gossip()
-            .with(|gossip| gossip.settings().replicas());
+            .with(|gossip| gossip.gossiped_settings().replicas());
         let going = core
             .cluster
             .gossip()

@@ -28,8 +28,11 @@ impl Gossiped<'_> {
         let gossip = self.base.cluster.gossip();
 
         while let Some(mut locked) = self.lock().await.map_err(failed)? {
-            let known =
-                gossip.with(|gossip| gossip.newer_settings().unwrap_or_else(|| gossip.settings()));
+            let known = gossip.with(|gossip| {
+                gossip
+                    .newer_settings()
+                    .unwrap_or_else(|| gossip.gossiped_settings())
+            });
             let record = self.next_record(&known, changes)?;
 
             if record.is_on(Feature::Catalog) {

@@ -44,7 +44,7 @@ impl Gossiped<'_> {
         let me = self.base.me;
         let gossip = self.base.cluster.gossip();
         let search = gossip.with(|gossip| Search {
-            record: gossip.settings(),
+            record: gossip.gossiped_settings(),
             all_have_record: gossip.with_other_settings().is_empty(),
         });
         let record = &search.record;
@@ -60,7 +60,7 @@ impl Gossiped<'_> {
             if let Some(keyspace) = in_use(keyspaces.collect()).await?.first() {
                 tracing::warn!(%keyspace, "keyspace not created: it has keys");
                 let withdraw = |gossip: &Gossip| {
-                    (gossip.settings() == *record)
+                    (gossip.gossiped_settings() == *record)
                         .then(|| record.creation_withdrawn(me, keyspace.as_str()))
                 };
                 self.advance(withdraw).await?;
@@ -80,7 +80,8 @@ impl Gossiped<'_> {
 
         // Open the keyspaces once all members have reported.
         let open = |gossip: &Gossip| {
-            let is_agreed = gossip.settings() == *record && gossip.creation_waits_for().is_empty();
+            let is_agreed =
+                gossip.gossiped_settings() == *record && gossip.creation_waits_for().is_empty();
             (is_agreed && gossip.is_proposer()).then(|| record.creation_finished(me))
         };
         self.advance(open).await?;

@@ -70,7 +70,9 @@ impl Gossiped<'_> {
         }
 
         // Free the names whose data all members have deleted.
-        if gossip.with(|gossip| !gossip.settings().drops().is_empty() && gossip.is_proposer()) {
+        if gossip
+            .with(|gossip| !gossip.gossiped_settings().drops().is_empty() && gossip.is_proposer())
+        {
             self.advance(Gossip::settings_after_drops).await?;
         }
         Ok(true)
@@ -98,7 +100,7 @@ pub(super) fn refuse_writes(base: &Base) {
 
         // A drop stays agreed even if gossip no longer shows that, as after the restart of a
         // member.
-        let drops = gossip.settings().drops();
+        let drops = gossip.gossiped_settings().drops();
         let drops = drops.iter().filter_map(|(name, number)| {
             let keyspace = Keyspace::new(name).ok()?;
             let is_refused = refused.get(&keyspace) == Some(&number);

@@ -47,7 +47,11 @@ impl Gossiped<'_> {
         }
 
         let table = self.base.keyspaces.table();
-        let record = self.base.cluster.gossip().with(|gossip| gossip.settings());
+        let record = self
+            .base
+            .cluster
+            .gossip()
+            .with(|gossip| gossip.gossiped_settings());
         let mut values: BTreeMap<_, _> = record
             .iter()
             .map(|(name, value)| (name.to_owned(), value.to_owned()))

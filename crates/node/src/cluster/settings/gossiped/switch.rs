@@ -29,7 +29,7 @@ pub(super) struct Obstacle {
 
 /// Returns `None` if the catalog can be switched on.
 pub(super) fn obstacle(gossip: &Gossip) -> Option<Obstacle> {
-    let record = gossip.settings();
+    let record = gossip.gossiped_settings();
     let needed = gossip
         .facts()
         .map(|facts| facts.needed())
@@ -73,7 +73,8 @@ impl Locked<'_> {
     pub(super) fn begin_catalog(&self, switched: &ClusterSettings) -> Result<(), Error> {
         let base = self.base;
         let gossip = base.cluster.gossip();
-        let (own, tokens) = gossip.with(|gossip| (gossip.settings(), tokens::known(gossip)));
+        let (own, tokens) =
+            gossip.with(|gossip| (gossip.gossiped_settings(), tokens::known(gossip)));
 
         // A node without a record may have missed all settings, unless it made the switch itself.
         let has_switched = switched.writer() == base.me && base.keyspaces.is_known();
