@@ -49,8 +49,8 @@ pub enum Error {
         /// The name of the member.
         name: String,
     },
-    /// The weights are so small that the tokens of a [`TokenRing`] cannot give the members their
-    /// shares. Multiply all weights by 100.
+    /// [`TokenRing::checked`] has found a member with too few tokens for its share. Multiply all
+    /// weights by 100, or raise `vnodes`. Either moves keys; [`TokenRing::new`] keeps them in place.
     #[error(
         "the weight {weight} is too small for a token ring, where an ordinary node has {ordinary}: multiply all weights by {ordinary}",
         ordinary = Member::ORDINARY_WEIGHT

@@ -21,7 +21,7 @@ pub struct Member {
     pub id: NodeId,
     /// Relative capacity: an ordinary node has 100, and one with 200 holds twice as much. Only the
     /// ratios matter in a [`PartitionRing`](crate::PartitionRing); a
-    /// [`TokenRing`](crate::TokenRing::new) refuses weights on a much smaller scale.
+    /// [`TokenRing`](crate::TokenRing::checked) needs weights on this scale.
     pub weight: NonZeroU32,
     /// Failure domain.
     pub zone: Zone,

@@ -76,7 +76,8 @@ impl<P: Placement> NamedRing<P> {
     ///
     /// ```
     /// # use dynamokv_ring::{NamedRing, TokenRing};
-    /// let ring = NamedRing::with_placement(["ash", "birch"], |all| TokenRing::new(128, 1, all))?;
+    /// let classic = |all| TokenRing::checked(128, 1, all);
+    /// let ring = NamedRing::with_placement(["ash", "birch"], classic)?;
     /// assert!(matches!(ring.owner("report"), Some("ash" | "birch")));
     /// # Ok::<(), dynamokv_ring::Error>(())
     /// ```

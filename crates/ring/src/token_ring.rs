@@ -24,7 +24,7 @@ use crate::{Error, Member, NodeId, Result, Token, TokenRange, members};
 ///
 /// ```
 /// # use dynamokv_ring::{Member, NodeId, Placement, Token, TokenRing};
-/// let ring = TokenRing::new(128, 3, (1..=5).map(|id| Member::new(NodeId(id))))?;
+/// let ring = TokenRing::checked(128, 3, (1..=5).map(|id| Member::new(NodeId(id))))?;
 /// assert_eq!(ring.owners(Token(42)).len(), 3);
 /// # Ok::<(), dynamokv_ring::Error>(())
 /// ```
@@ -65,14 +65,13 @@ impl TokenRing {
     /// members, no partition has an owner.
     ///
     /// The tokens of a member depend on its own weight alone, so that a join moves no key between
-    /// the others. Weights such as 1, 2 and 4 are therefore not scaled up, but refused: their few
-    /// tokens would give shares by chance.
+    /// the others. Weights such as 1, 2 and 4 are therefore not scaled up, and their few tokens give
+    /// shares by chance. Prefer [`checked`](Self::checked), which refuses them.
     ///
     /// # Errors
     /// [`Error::Tokens`] if `vnodes` is 0 or there are more than [`Self::TOKENS_MAX`] tokens,
     /// [`Error::Replicas`] unless `replicas` is in 1..=16, [`Error::DuplicateMember`] for a
-    /// duplicate id. [`Error::SmallWeights`] if there are several members, all lighter than 100,
-    /// and one with a weight below 10 would have fewer than 100 tokens.
+    /// duplicate id.
     pub fn new(
         vnodes: u32,
         replicas: usize,
@@ -89,7 +88,6 @@ impl TokenRing {
                 tokens: total,
             });
         }
-        check_weights(vnodes, &members)?;
 
         let tokens = tokens(vnodes, &members);
         let spread = Spread::new(&members, replicas);
@@ -137,6 +135,31 @@ impl TokenRing {
         })
     }
 
+    /// Creates the same ring as [`new`](Self::new), unless a weight is too small for its share.
+    ///
+    /// # Errors
+    /// Those of `new`. [`Error::SmallWeights`] if one of several members has a weight below 100 and
+    /// fewer than 64 tokens.
+    pub fn checked(
+        vnodes: u32,
+        replicas: usize,
+        members: impl IntoIterator<Item = Member>,
+    ) -> Result<Self> {
+        /// With so many tokens, a share deviates by about an eighth.
+        const TOKENS_MIN: u64 = 64;
+
+        let ring = Self::new(vnodes, replicas, members)?;
+        if let Some(lightest) = ring.members.iter().min_by_key(|member| member.weight)
+            && ring.members.len() > 1
+            && lightest.weight < Member::ORDINARY_WEIGHT
+            && count(vnodes, lightest) < TOKENS_MIN
+        {
+            let weight = lightest.weight.get();
+            return Err(Error::SmallWeights { weight });
+        }
+        Ok(ring)
+    }
+
     /// Returns the heap memory in bytes, without the names of the zones.
     pub fn heap_bytes(&self) -> usize {
         size_of_val(&self.members[..])
@@ -157,26 +180,6 @@ fn count(vnodes: u32, member: &Member) -> u64 {
     let ordinary = u64::from(Member::ORDINARY_WEIGHT.get());
     let scaled = u64::from(vnodes) * u64::from(member.weight.get());
     ((scaled + ordinary / 2) / ordinary).max(1)
-}
-
-/// Refuses weights on a smaller scale than that of an ordinary node. Beside an ordinary node, a
-/// light one is meant to hold almost nothing, and its few tokens do that.
-fn check_weights(vnodes: u32, members: &[Member]) -> Result<()> {
-    /// A lower weight is taken for one of another scale.
-    const WEIGHT_MIN: u32 = 10;
-    /// With so many tokens, a share deviates by about a tenth.
-    const TOKENS_ENOUGH: u64 = 100;
-
-    let is_light = |member: &Member| member.weight < Member::ORDINARY_WEIGHT;
-    let lightest = members.iter().min_by_key(|member| member.weight);
-    match lightest.map(|member| (member.weight.get(), count(vnodes, member))) {
-        Some((weight @ ..WEIGHT_MIN, ..TOKENS_ENOUGH))
-            if members.len() > 1 && members.iter().all(is_light) =>
-        {
-            Err(Error::SmallWeights { weight })
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Returns the tokens of all members in order. If two are equal, the member with the lower id keeps
@@ -324,7 +327,6 @@ mod tests {
                     Some(Member::new(NodeId(id)).with_weight(weight).with_zone(zone.to_string()))
                 })
                 .collect();
-            prop_assume!(check_weights(vnodes, &members).is_ok());
             let ring = TokenRing::new(vnodes, replicas, members.clone())
                 .map_err(|error| TestCaseError::fail(error.to_string()))?;
             let edges: Vec<u64> = tokens(vnodes, &members)

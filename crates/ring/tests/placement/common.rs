@@ -50,11 +50,6 @@ pub(crate) fn owned(ring: &PartitionRing, id: NodeId) -> usize {
         .count()
 }
 
-/// A token ring of any members. Each weight is raised by 9, since it refuses some below 10.
 pub(crate) fn token_ring(vnodes: u32, replicas: usize, members: Vec<Member>) -> TokenRing {
-    let raised = members.into_iter().map(|member| {
-        let weight = member.weight.saturating_add(9);
-        member.with_weight(weight)
-    });
-    TokenRing::new(vnodes, replicas, raised).unwrap()
+    TokenRing::new(vnodes, replicas, members).unwrap()
 }

@@ -1,6 +1,6 @@
 //! Small weights give their shares, or are refused.
 
-use dynamokv_ring::{Error, NamedRing, Placement, Result, TokenRing};
+use dynamokv_ring::{Balance, Error, NamedRing, Placement, Result, TokenRing};
 
 #[test]
 fn equal_partitions_give_the_shares_on_any_scale() {
@@ -12,7 +12,7 @@ fn equal_partitions_give_the_shares_on_any_scale() {
 }
 
 #[test]
-fn a_token_ring_gives_the_shares_or_refuses_the_weights() {
+fn a_checked_token_ring_gives_the_shares_or_refuses_the_weights() {
     for vnodes in [1, 16, 100, 128, 1000] {
         let refused = classic(vnodes, members(1)).unwrap_err();
         assert_eq!(refused, Error::SmallWeights { weight: 1 });
@@ -23,10 +23,22 @@ fn a_token_ring_gives_the_shares_or_refuses_the_weights() {
 }
 
 #[test]
-fn a_token_ring_takes_light_members_whose_shares_are_right() {
+fn an_ordinary_member_does_not_excuse_small_weights() {
+    let mixed = [("a", 1), ("b", 2), ("c", 4), ("d", 100)];
+    let refused = classic(128, mixed).unwrap_err();
+    assert_eq!(refused, Error::SmallWeights { weight: 1 });
+
+    let scaled = classic(128, mixed.map(|(name, weight)| (name, 100 * weight))).unwrap();
+    for load in Balance::of(scaled.placement()).nodes {
+        assert!((0.8..1.2).contains(&(load.owned / load.share)), "{load:?}");
+    }
+}
+
+#[test]
+fn a_checked_token_ring_takes_light_members_whose_shares_are_right() {
     classic(128, [("alone", 1)]).unwrap();
-    classic(128, [("draining", 1), ("ordinary", 100)]).unwrap();
-    classic(16, [("half", 50), ("tenth", 10)]).unwrap();
+    classic(128, [("half", 50), ("ordinary", 100)]).unwrap();
+    classic(1024, [("small", 8), ("large", 32)]).unwrap();
 }
 
 fn members(unit: u32) -> [(&'static str, u32); 3] {
@@ -34,7 +46,7 @@ fn members(unit: u32) -> [(&'static str, u32); 3] {
 }
 
 fn classic<const N: usize>(vnodes: u32, members: [(&str, u32); N]) -> Result<NamedRing<TokenRing>> {
-    NamedRing::with_placement(members, |all| TokenRing::new(vnodes, 1, all))
+    NamedRing::with_placement(members, |all| TokenRing::checked(vnodes, 1, all))
 }
 
 fn assert_shares(ring: &NamedRing<impl Placement>) {
