@@ -24,7 +24,7 @@ use crate::{Actor, ActorId, Dot, Error, VersionVector};
 /// (Malkhi and Terry, "Concise Version Vectors in WinFS", 2005.)
 ///
 /// A context also carries the [marks](crate::Mark) of its writes, if they have any. They count in
-/// the binary encoding, but neither in comparisons nor in the lists of serde.
+/// every encoding, but not in comparisons.
 ///
 /// ```
 /// use dynamokv_vclock::{CausalContext, Dot};
@@ -316,14 +316,7 @@ impl<A: Actor> CausalContext<A> {
         }
         let mut context = Self::from_parts(vector, gaps)?;
         if is_marked {
-            let marks = Marks::decode(input)?;
-            if context.is_empty() || !marks.standing.iter().all(|(dot, _)| context.covers(dot)) {
-                return Err(Error::NotCanonical {
-                    field: Format::Context.name(),
-                    rule: "marks must belong to its dots",
-                });
-            }
-            context.marks = Some(marks);
+            context.attach_marks(Marks::decode(input)?)?;
         }
         Ok(context)
     }

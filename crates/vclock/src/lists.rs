@@ -16,12 +16,13 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 
+mod context;
+
 use alloc::vec::Vec;
 
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, Serializer};
 
-use crate::inline::InlineVec;
 use crate::{CausalContext, Dot, Siblings, VersionVector};
 
 /// Writes a [`VersionVector`], a [`CausalContext`] or [`Siblings`].
@@ -65,32 +66,6 @@ impl<'de, A: Ord + Clone + Deserialize<'de>> Deserialize<'de> for Listed<Version
             vector.push(entry).map_err(Error::custom)?;
         }
         Ok(Self(vector))
-    }
-}
-
-/// The fields of a context, for writing and for reading.
-#[derive(serde::Serialize, serde::Deserialize)]
-#[serde(rename = "CausalContext", deny_unknown_fields)]
-struct ContextFields<V, A> {
-    vector: V,
-    gaps: Vec<Dot<A>>,
-}
-
-impl<A: Ord + Clone + Serialize> Serialize for Listed<&CausalContext<A>> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let vector = Listed(self.0.vector());
-        let gaps = self.0.gaps().collect();
-        ContextFields { vector, gaps }.serialize(serializer)
-    }
-}
-
-impl<'de, A: Ord + Clone + Deserialize<'de>> Deserialize<'de> for Listed<CausalContext<A>> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let fields = ContextFields::<Listed<VersionVector<A>>, A>::deserialize(deserializer)?;
-        let mut gaps = InlineVec::new();
-        fields.gaps.into_iter().for_each(|gap| gaps.push(gap));
-        let context = CausalContext::from_parts(fields.vector.0, gaps);
-        context.map(Self).map_err(Error::custom)
     }
 }
 

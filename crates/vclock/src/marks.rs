@@ -25,6 +25,8 @@ pub struct Mark {
 
 /// One execution of a request that its sender may repeat elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Attempt {
     /// The same in all attempts of the request.
@@ -94,7 +96,7 @@ pub(crate) struct Marks<A = ActorId> {
     /// The attempts whose values are not known to be replaced, ascending by dot.
     pub(crate) standing: InlineVec<(Dot<A>, Attempt), INLINE_STANDING>,
     /// The requests whose values were replaced, ascending by id. The oldest are forgotten.
-    replaced: InlineVec<Attempt, INLINE_REPLACED>,
+    pub(crate) replaced: InlineVec<Attempt, INLINE_REPLACED>,
 }
 
 /// While an overwrite is joined, each list has one attempt more than before and after.
@@ -202,6 +204,23 @@ impl<A: Ord + Clone> Marks<A> {
         replaced.sort_unstable_by_key(|attempt| attempt.id);
     }
 
+    /// Refuses marks that were read in another form than the canonical one.
+    #[inline]
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        let rule = if self.replaced.len() > Attempt::LATEST_MAX + Attempt::REPEATS_MAX {
+            "at most 20 replaced requests are kept"
+        } else if !self.standing.is_sorted_by(|(a, _), (b, _)| a < b)
+            || !self.replaced.is_sorted_by(|a, b| a.id < b.id)
+        {
+            "attempts must ascend"
+        } else if self.is_empty() {
+            "empty marks are left out"
+        } else {
+            return Ok(());
+        };
+        Err(Error::NotCanonical { field: FIELD, rule })
+    }
+
     /// Upper bound of the encoded size, with dots of [`ActorId`].
     pub(crate) fn encoded_bytes_max(&self) -> usize {
         70 + 56 * self.standing.len() + 26 * self.replaced.len()
@@ -255,20 +274,12 @@ impl<A: Actor> Marks<A> {
         }
 
         // Refuse all but the one canonical encoding.
-        let rule = if flags & !(HAS_CUT | EXPIRES) != 0 {
-            "only known flags are set"
-        } else if marks.replaced.len() > Attempt::LATEST_MAX + Attempt::REPEATS_MAX {
-            "at most 20 replaced requests are kept"
-        } else if !marks.standing.is_sorted_by(|(a, _), (b, _)| a < b)
-            || !marks.replaced.is_sorted_by(|a, b| a.id < b.id)
-        {
-            "attempts must ascend"
-        } else if marks.is_empty() {
-            "empty marks are left out"
-        } else {
-            return Ok(marks);
-        };
-        Err(Error::NotCanonical { field: FIELD, rule })
+        if flags & !(HAS_CUT | EXPIRES) != 0 {
+            let rule = "only known flags are set";
+            return Err(Error::NotCanonical { field: FIELD, rule });
+        }
+        marks.check()?;
+        Ok(marks)
     }
 }
 

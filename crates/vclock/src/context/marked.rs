@@ -4,7 +4,8 @@ use alloc::boxed::Box;
 
 use super::CausalContext;
 use crate::marks::Marks;
-use crate::{Attempt, Dot, HybridTime};
+use crate::wire::Format;
+use crate::{Attempt, Dot, Error, HybridTime};
 
 impl<A: Ord + Clone> CausalContext<A> {
     /// Returns whether the context has [marks](crate::Mark), and so version 2 of the encoding.
@@ -48,6 +49,19 @@ impl<A: Ord + Clone> CausalContext<A> {
 
     pub(crate) fn marks(&self) -> Option<&Marks<A>> {
         self.marks.as_deref()
+    }
+
+    /// Takes the marks that were read with the dots.
+    #[inline]
+    pub(crate) fn attach_marks(&mut self, marks: Box<Marks<A>>) -> Result<(), Error> {
+        if self.is_empty() || !marks.standing.iter().all(|(dot, _)| self.covers(dot)) {
+            return Err(Error::NotCanonical {
+                field: Format::Context.name(),
+                rule: "marks must belong to its dots",
+            });
+        }
+        self.marks = Some(marks);
+        Ok(())
     }
 
     /// Gives a subset of `whole` its marks, but for the attempts of the dots that it lacks.

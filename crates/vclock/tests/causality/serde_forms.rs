@@ -1,7 +1,8 @@
 //! The serialized forms of the `serde` feature: golden ones, round trips, and invalid ones.
 
 use dynamokv_vclock::{
-    ActorId, CausalContext, Dot, Epoch, HybridTime, Position, Siblings, VersionVector,
+    ActorId, Attempt, CausalContext, Dot, Epoch, HybridTime, Mark, Position, Siblings,
+    VersionVector,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -98,7 +99,85 @@ fn forms_that_are_not_canonical_are_refused() {
     assert!(postcard::from_bytes::<CausalContext>(&[5, 0x21, 1, 1, 5, 0, 0]).is_err());
 }
 
+/// The state of a write with all marks, whose value is its time.
+fn marked(actor: &str, time: u64) -> Siblings<u64, String> {
+    let mut mark = Mark::default();
+    mark.cut = Some(HybridTime(time));
+    mark.expires_ms = Some(90);
+    mark.attempt = Some(Attempt::new(time, HybridTime(time), 60));
+    Siblings::marked_delta(
+        Dot::new(actor.into(), 1),
+        time,
+        &CausalContext::new(),
+        &mark,
+    )
+}
+
+const MARKED: &str = concat!(
+    r#"{"context":{"vector":[["a",1]],"gaps":[],"marks":{"cut":[7,["a",1]],"expires_by_ms":90,"#,
+    r#""standing":[[["a",1],{"id":7,"time":7,"window_s":60,"is_repeat":false}]],"replaced":[]}},"#,
+    r#""values":[[["a",1],7]]}"#,
+);
+
+#[test]
+fn golden_marks() {
+    is_shown_as(&marked("a", 7), MARKED);
+
+    let bytes = [
+        &[1, 1, b'a', 1][..],             // vector
+        &[1, 1, b'a', 0],                 // the gap that announces marks
+        &[1, 1, 7, 1, b'a', 1, 1, 90],    // cut and expiry
+        &[1, 1, b'a', 1, 7, 7, 60, 0, 0], // attempts
+        &[1, 1, b'a', 1, 7],              // values
+    ];
+    assert_eq!(
+        postcard::to_stdvec(&marked("a", 7)).unwrap(),
+        bytes.concat()
+    );
+}
+
+#[test]
+fn binary_lists_without_marks_end_after_the_gaps() {
+    let state = Siblings::delta(Dot::new("a".to_owned(), 1), 7_u8, &CausalContext::new());
+    let bytes = [1, 1, b'a', 1, 0, 1, 1, b'a', 1, 7];
+    assert_eq!(postcard::to_stdvec(&state).unwrap(), bytes);
+    comes_back(&state);
+}
+
+#[test]
+fn a_last_writer_wins_after_json() {
+    let text = serde_json::to_string(&marked("a", 7)).unwrap();
+    let mut replica = marked("b", 5);
+    replica.join_marked(&serde_json::from_str(&text).unwrap(), |time| {
+        HybridTime(*time)
+    });
+    assert_eq!(Vec::from_iter(replica.values().map(|(_, time)| *time)), [7]);
+}
+
+#[test]
+fn marks_that_are_not_canonical_are_refused() {
+    let foreign = MARKED.replace(r#""standing":[[["a""#, r#""standing":[[["b""#);
+    let error = serde_json::from_str::<Siblings<u64, String>>(&foreign).unwrap_err();
+    assert!(error.to_string().contains("belong to its dots"), "{error}");
+
+    let empty = r#"{"vector":[[1,1]],"gaps":[],"marks":{"standing":[],"replaced":[]}}"#;
+    let error = serde_json::from_str::<CausalContext<u64>>(empty).unwrap_err();
+    assert!(error.to_string().contains("empty marks"), "{error}");
+
+    let only_announced = [1, 1, b'a', 1, 1, 1, b'a', 0, 0];
+    assert!(postcard::from_bytes::<CausalContext<String>>(&only_announced).is_err());
+}
+
 proptest! {
+    #[test]
+    fn marks_round_trip_in_both_forms(times in vec(0_u64..20, 1..8)) {
+        let mut state = Siblings::new();
+        for (actor, time) in times.into_iter().enumerate() {
+            state.join_marked(&marked(&actor.to_string(), time), |time| HybridTime(*time));
+            comes_back(&state);
+        }
+    }
+
     #[test]
     fn values_round_trip_in_both_forms(state in state()) {
         comes_back(&state);
