@@ -1,15 +1,18 @@
 //! Batches: several operations in one message.
 
-use std::future::ready;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dynamokv_api::{Caller, ErrorKind, Failure, Reason, Request, Store};
-use futures_util::stream::{self, BoxStream, SelectAll};
+use dynamokv_api::{Caller, ErrorKind, Failure, Method, Outcomes, Reason, Request, Store};
+use futures_util::stream::{self, BoxStream, SelectAll, Stream};
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use tokio::time::Instant;
 
 use super::kv::within;
+use super::panics;
 use crate::pb;
 use crate::pb::reply::Outcome;
 
@@ -75,20 +78,57 @@ pub(super) fn start<'a>(
         });
         match request {
             Ok(request) => {
-                started.push((at, id, request.method()));
+                let method = request.method();
+                started.push(Some(Started { at, id, method }));
                 requests.push(request);
             }
             Err(failure) => refused.push((at, pb::Reply::failed(id, failure))),
         }
     }
 
-    let replies = store
-        .call(caller, requests)
-        .filter_map(move |(index, outcome)| {
-            let reply = |&(at, id, method)| (at, pb::Reply::new(id, method, outcome));
-            ready(started.get(index).map(reply))
-        });
-    stream::iter(refused).chain(replies).boxed()
+    let outcomes = catch_unwind(AssertUnwindSafe(|| store.call(caller, requests))).ok();
+    stream::iter(refused)
+        .chain(Replies { outcomes, started })
+        .boxed()
+}
+
+/// The replies of a store. If it panics, the operations that it has not answered fail.
+struct Replies<'a> {
+    /// `None` after a panic.
+    outcomes: Option<Outcomes<'a>>,
+    /// By the index of the request; `None` once that is answered.
+    started: Vec<Option<Started>>,
+}
+
+/// An operation that was passed to the store.
+struct Started {
+    at: usize,
+    id: u64,
+    method: Method,
+}
+
+impl Stream for Replies<'_> {
+    type Item = (usize, pb::Reply);
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while let Some(outcomes) = &mut self.outcomes {
+            match catch_unwind(AssertUnwindSafe(|| outcomes.poll_next_unpin(context))) {
+                Ok(Poll::Ready(Some((index, outcome)))) => {
+                    let started = self.started.get_mut(index).and_then(Option::take);
+                    if let Some(Started { at, id, method }) = started {
+                        return Poll::Ready(Some((at, pb::Reply::new(id, method, outcome))));
+                    }
+                }
+                Ok(Poll::Ready(None)) => return Poll::Ready(None),
+                Ok(Poll::Pending) => return Poll::Pending,
+                Err(_) => self.outcomes = None,
+            }
+        }
+
+        let unanswered = self.started.iter_mut().find_map(Option::take);
+        let failed = |Started { at, id, .. }| (at, pb::Reply::failed(id, panics::failure()));
+        Poll::Ready(unanswered.map(failed))
+    }
 }
 
 /// Limits the operations of a message.
@@ -122,7 +162,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]
 mod tests {
-    use dynamokv_api::{NodeId, Outcomes, Trusted, Values, concurrently};
+    use dynamokv_api::{NodeId, Trusted, Values, concurrently};
 
     use super::*;
 

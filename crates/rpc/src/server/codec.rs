@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynamokv_api::Failure;
 use dynamokv_security::Protocol;
 use dynamokv_serve::{Codec, Connection, Session};
 use futures_util::future::{Either, FutureExt};
@@ -22,8 +23,8 @@ use super::admission::admitted;
 use super::authorize::authorized;
 use super::budgeted::Budgeted;
 use super::traced::traced;
-use super::{KvFrontEnd, Load, http1};
-use crate::{RequestIds, deadline};
+use super::{KvFrontEnd, Load, http1, panics};
+use crate::{RequestIds, deadline, status_of};
 
 /// The result of a call. A failure is a response too.
 pub(super) type Answer = Result<Response<Body>, Infallible>;
@@ -79,12 +80,14 @@ impl Grpc {
             Err(status) => return Either::Left(async { Ok(status.into_http()) }.boxed()),
         };
         let call = |request| {
-            admitted(
+            let work = admitted(
                 Arc::clone(&self.load),
                 self.routes.clone(),
                 budgeted,
                 request,
-            )
+            );
+            let failed = |failure: Failure| Ok(status_of(failure.into()).into_http());
+            panics::caught(work).map(move |ended| ended.unwrap_or_else(failed))
         };
         let work = traced(&self.ids, request.map(Body::new), |request| {
             authorized(session, request, call)

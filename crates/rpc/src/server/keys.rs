@@ -9,6 +9,7 @@ use tonic::Status;
 
 use super::admission::Permit;
 use super::kv::within;
+use super::panics;
 use crate::{pb, status_of};
 
 /// Returns the pages of a listing. Each is read when the client has room for it.
@@ -53,7 +54,7 @@ impl Listing {
         let mut request = asked.clone().into();
         within(&mut request, self.carried);
         let page = self.store.send::<Keys>(self.caller.as_ref(), request);
-        let page = pb::ListKeysResponse::from(page.await?);
+        let page = pb::ListKeysResponse::from(panics::caught(page).await??);
         let count = u32::try_from(page.keys.len()).unwrap_or(u32::MAX);
         let limit = asked.limit.map(|limit| limit.saturating_sub(count));
         if !page.cursor.is_empty() && limit != Some(0) {

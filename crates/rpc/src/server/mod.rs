@@ -15,6 +15,7 @@ mod kv;
 mod load;
 mod monitor;
 mod order;
+mod panics;
 mod peer;
 mod pipeline;
 mod raw;

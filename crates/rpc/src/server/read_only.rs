@@ -4,6 +4,8 @@ use bytes::Bytes;
 use dynamokv_api::{Caller, ErrorKind, Failure, HybridTime, Method, NodeId, Outcome, Outcomes};
 use dynamokv_api::{Reason, Request, Store, Value, Values, concurrently};
 
+use super::panics;
+
 /// Answers each read of a key by a function, and refuses all other requests.
 pub(super) struct ReadOnly<F>(pub(super) F);
 
@@ -25,7 +27,10 @@ where
             }
             let timeout = Method::Get.timeout(request.timeout)?;
             let timeout = timeout.unwrap_or(Method::TIMEOUT_MAX);
-            match tokio::time::timeout(timeout, (self.0)(request)).await {
+
+            // A panic is caught here already, so that the other reads of the batch go on.
+            let read = async { tokio::time::timeout(timeout, (self.0)(request)).await };
+            match panics::caught(read).await? {
                 Ok(Ok(found)) => values(found.map(Into::into)),
                 Ok(Err(error)) => Err(error.into()),
                 Err(_) => {

@@ -11,6 +11,7 @@ mod flags;
 mod in_memory;
 mod kv;
 mod orders;
+mod panics;
 mod peers;
 mod raw;
 mod read_only;
