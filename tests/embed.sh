@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds and runs the programs of the front pages and of examples/embed as strangers would: in another folder, each by itself. Compares
-# what they print.
+# what they print. Also builds the store of docs/embedding.md.
 #
 #   tests/embed.sh packages          against the packages that scripts/release/crates.sh makes
 #   tests/embed.sh packages FOLDER   against those of a release; also builds the program from them, and runs a node
@@ -37,15 +37,15 @@ case "${1:-}" in
 esac
 sed -i "s|path = \"../../../crates/[a-z-]*\"|$source|" "$work"/examples/*/Cargo.toml
 
-# The first block of a language on the page of a crate.
-block() { awk -v fence="\`\`\`$2" 'inside && /^```$/ { exit } inside; $0 == fence { inside = 1 }' "$root/crates/$1/README.md"; }
+# The first block of a language on a page.
+block() { awk -v fence="\`\`\`$2" 'inside && /^```$/ { exit } inside; $0 == fence { inside = 1 }' "$root/$1"; }
 
 for crate in ring vclock gossip storage coordinator handoff rpc; do
     page=$work/examples/page-of-$crate
     cargo new --quiet --vcs none "$page"
-    block "$crate" rust >"$page/src/main.rs"
-    block "$crate" text >"$page/output.txt"
-    block "$crate" sh | sed '/^#/d; s/ --git [^ ]*//' | while read -r _ _ name options; do
+    block "crates/$crate/README.md" rust >"$page/src/main.rs"
+    block "crates/$crate/README.md" text >"$page/output.txt"
+    block "crates/$crate/README.md" sh | sed '/^#/d; s/ --git [^ ]*//' | while read -r _ _ name options; do
         read -ra options <<<"$options"
         cd "$page"
         case $name in
@@ -61,6 +61,17 @@ for example in "$work"/examples/*/; do
     (cd "$example" && cargo run --quiet --target-dir "$target") | tee "$work/output"
     diff "$example/output.txt" "$work/output"
 done
+
+printf '%s\n' "-- notes"
+mkdir "$work/notes"
+cp -r examples/compose/src "$work/notes"
+block docs/embedding.md toml | sed "s|git = \"REPOSITORY\"|$source|" >"$work/notes/Cargo.toml"
+block docs/embedding.md rust >"$work/notes/src/main.rs"
+(cd "$work/notes" && cargo build --quiet --target-dir "$target" && cargo tree --quiet >"$work/tree")
+if grep dynamokv-node "$work/tree"; then
+    echo "FAILED: the store of docs/embedding.md depends on the full node" >&2
+    exit 1
+fi
 
 if [ $# -gt 1 ]; then
     printf '%s\n' "-- dynamokv-cli"

@@ -102,6 +102,11 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         }
     }
 
+    /// The replica of this node.
+    pub fn replica(&self) -> &Arc<Replica<M, H>> {
+        &self.shared.replica
+    }
+
     /// Sets the clock from which a ttl is counted, in place of the wall clock. One that is ahead by
     /// the uncertainty of the time lets no value expire early. Only the first call has an effect.
     pub fn set_ttl_clock(&self, clock: WallClock) {

@@ -4,6 +4,7 @@
 mod config;
 mod coordinator;
 mod deprecated;
+mod hint_log;
 mod idempotency;
 mod object;
 mod object_store;
@@ -33,6 +34,6 @@ pub use dynamokv_replication::{
     self as replication, Clock, Drain, DrainGuard, Membership, PauseDetector, RunPeriod, Scan,
 };
 pub use {
-    bytes::Bytes, dynamokv_quorum as quorum, dynamokv_ring as ring, dynamokv_storage as storage,
-    dynamokv_vclock as vclock,
+    bytes::Bytes, dynamokv_handoff as handoff, dynamokv_quorum as quorum, dynamokv_ring as ring,
+    dynamokv_storage as storage, dynamokv_vclock as vclock,
 };

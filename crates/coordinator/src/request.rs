@@ -56,6 +56,21 @@ pub struct PutRequest {
     pub options: Options,
 }
 
+impl PutRequest {
+    /// Creates a write that replaces the values which `context` covers, with the default options.
+    pub fn new(key: ObjectKey, value: Option<Bytes>, context: CausalContext) -> Self {
+        Self {
+            key,
+            value,
+            content_type: None,
+            context,
+            return_values: false,
+            idempotency_key: None,
+            options: Options::default(),
+        }
+    }
+}
+
 /// What a write asks beyond its [`PutRequest`]. All nodes must know marks before any of it is used:
 /// see [`ObjectStore::begin_marks`](dynamokv_storage::ObjectStore::begin_marks).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -81,6 +81,9 @@ pub struct Released {
 }
 
 impl HintLog {
+    /// The time of a hint whose age is not known. Such a hint never grows too old.
+    pub const NO_TIME: u64 = u64::MAX;
+
     /// Opens the log in the engine of `store`, which must have the family `hints`. Reads all
     /// markers: O(markers).
     ///
@@ -96,9 +99,8 @@ impl HintLog {
     }
 
     /// Adds to `batch` the marker that `key` is held for `target` since `now_ms`, in milliseconds
-    /// since the Unix epoch, or [`u64::MAX`] if the time is not known: such a hint never grows too
-    /// old. The batch must be the one that writes the state under the key's lock: the `markers` of
-    /// a put or join, or the batch of a
+    /// since the Unix epoch, or [`NO_TIME`](Self::NO_TIME). The batch must be the one that writes
+    /// the state under the key's lock: the `markers` of a put or join, or the batch of a
     /// [`LockedUpdate`](dynamokv_storage::LockedUpdate). One look-up.
     ///
     /// Wake the delivery afterwards; [`take_marked`](Self::take_marked) returns the targets.

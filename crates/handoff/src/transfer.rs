@@ -12,7 +12,7 @@ use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::ObjectKey;
 
 use crate::rate::Rate;
-use crate::{GainedPartition, Position, Positions};
+use crate::{GainedPartition, Page, Position, Positions, RangeRequest};
 
 /// Limits and waits of streaming.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +58,19 @@ pub struct PageFetch {
     pub further: Vec<PartitionId>,
 }
 
+impl PageFetch {
+    /// Returns the request that the node `asker` sends to the source, for about `bytes_max` bytes.
+    pub fn request(&self, asker: NodeId, bytes_max: usize) -> RangeRequest {
+        RangeRequest {
+            partition: self.partition,
+            after: self.after.clone(),
+            bytes_max,
+            further: self.further.clone(),
+            asker: Some(asker),
+        }
+    }
+}
+
 /// A page that arrived and is durable on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoredPage {
@@ -69,6 +82,18 @@ pub struct StoredPage {
     pub items: usize,
     /// Their size in bytes.
     pub bytes: usize,
+}
+
+impl From<Page> for StoredPage {
+    /// Describes a page that the caller has made durable.
+    fn from(page: Page) -> Self {
+        Self {
+            further: page.further,
+            items: page.entries.len(),
+            bytes: page.bytes(),
+            next: page.next,
+        }
+    }
 }
 
 /// Greatest number of partitions in one page.

@@ -14,6 +14,7 @@ mod plan;
 mod present_version;
 mod put;
 mod read;
+mod recipients;
 mod request_id;
 mod retry;
 mod scan;

@@ -1,11 +1,14 @@
 #![doc = include_str!("../README.md")]
 
 mod clock;
+mod cluster_rings;
 mod connection;
 mod convert;
 mod deadline;
 mod deprecated;
 mod envelope;
+mod gossiped_addresses;
+mod hint_delivery;
 mod items;
 mod keys;
 mod monitor_service;
@@ -14,12 +17,14 @@ pub mod operator;
 pub mod pb;
 mod peers;
 mod record_service;
+mod replica_service;
 mod server;
 mod service;
 mod status;
 mod visible;
 
 pub use clock::machine_clock;
+pub use cluster_rings::ClusterRings;
 pub use connection::{Connector, channel_over};
 pub use convert::{decode_facts, encode_facts};
 pub use deadline::less_response_time;
@@ -30,6 +35,7 @@ pub use keys::{KeyScan, KeyState, KeyStates};
 pub use monitor_service::MonitorService;
 pub use peers::{AddressBook, Peers, PeersConfig};
 pub use record_service::{RESTORE_HEADER, RecordService};
+pub use replica_service::ReplicaService;
 pub use server::{Health, KvFrontEnd, Load, RunningServer, ServerBuilder, ServerConfig};
 pub use service::{AdminError, AdminService, PeerService};
 pub use visible::{local_copy, values};

@@ -17,9 +17,6 @@ use tokio::sync::Notify;
 
 use crate::local::clock::Clock;
 
-/// The time of a hint that was stored while the time was unknown. Such a hint never expires.
-const NO_TIME: u64 = u64::MAX;
-
 /// The hint log of one node, with wake-up and delivery counts.
 pub(crate) struct Hints {
     log: HintLog,
@@ -83,9 +80,9 @@ impl Hints {
         self.clock.now_ms()
     }
 
-    /// Returns the time to store in a new hint; [`NO_TIME`] while the clock is not confirmed.
+    /// Returns the time to store in a new hint; none while the clock is not confirmed.
     fn since_ms(&self) -> u64 {
-        self.clock.confirmed_ms().unwrap_or(NO_TIME)
+        self.clock.confirmed_ms().unwrap_or(HintLog::NO_TIME)
     }
 
     /// Records a successful batch.

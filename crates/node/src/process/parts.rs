@@ -58,23 +58,16 @@ pub struct Addresses {
 impl dynamokv_rpc::AddressBook for Addresses {
     fn address_of(&self, node: NodeId) -> Option<String> {
         self.gossip
-            .with(|gossip| gossip.address_of(node).map(str::to_owned))
+            .address_of(node)
             .or_else(|| self.saved.get(&node).cloned())
     }
 
     fn envelope(&self, to: Option<NodeId>) -> Option<Envelope> {
-        let envelope = self.gossip.with(|gossip| Envelope {
-            cluster: gossip.facts().map_or(0, |facts| facts.cluster_id),
-            from: gossip.id(),
-            generation: gossip.local().generation,
-            to,
-        });
-        Some(envelope)
+        self.gossip.envelope(to)
     }
 
-    /// Spares each request the lock of gossip, which takes far longer to learn of a new address.
     fn cache_time(&self) -> Duration {
-        Duration::from_millis(50)
+        self.gossip.cache_time()
     }
 }
 

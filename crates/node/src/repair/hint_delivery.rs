@@ -23,8 +23,8 @@ use crate::local::clock::sleep_until;
 use crate::local::config::HandoffSettings;
 use crate::local::problems::Kind;
 use crate::local::problems::retries::Retries;
+use crate::repair::recipients::damage;
 use crate::repair::recipients::handover::Handover;
-use crate::repair::recipients::{damage, every_owner};
 
 /// Longest interval between checks for expired hints; a quarter of `hint-age-max-s` if that is
 /// shorter.
@@ -180,7 +180,7 @@ async fn try_deliver(
     let mut handover = Handover::new(base, hints, &view);
     if handover.uses_stand_ins() && handover.away.contains(&target) {
         // All owners get the entry too, since the stand-in may be the holder of its other copy.
-        let owners = |token| every_owner(&view, token);
+        let owners = |token| view.write_owners(token);
         return deliver_page(base, hints, &handover, retries, &job, &limits, owners).await;
     }
 
@@ -192,7 +192,7 @@ async fn try_deliver(
             Some(_) => base.cluster.gossip().with(|gossip| gossip.removals()),
             None => BTreeSet::new(),
         };
-        let recipients = |token| without_gone(recipients(&view, target, token), target, &gone);
+        let recipients = |token| without_gone(view.hint_recipients(target, token), target, &gone);
         let delivered =
             deliver_page(base, hints, &handover, retries, &job, &limits, recipients).await;
         let taken = |delivered: &Delivered| delivered.released > 0 || delivered.left == 0;
@@ -235,29 +235,6 @@ async fn deliver_page(
     Ok(hints.acknowledge(pending, &accepted, keeps)?)
 }
 
-/// Returns the nodes that must have a hint for `target` before it is deleted: the target itself. If
-/// the target is a current owner, also the nodes that gain the key in the next ring, since they may
-/// copy the key from the target. If the target no longer owns the key, all owners.
-///
-/// If the target itself gains the key, no node copies from it, and its hints must not wait for
-/// another new owner. The target's transfer ends only after its hints, so a dead new owner would
-/// block the change, and could not be removed before the change has ended.
-fn recipients(view: &View, target: NodeId, token: Token) -> Vec<NodeId> {
-    let sets = view.write_sets(token);
-    let mut recipients = Vec::new();
-    if sets.iter().any(|set| set.contains(&target)) {
-        recipients.push(target);
-        if let [current, next] = &*sets
-            && current.contains(&target)
-        {
-            recipients.extend(next.iter().filter(|node| !current.contains(node)));
-        }
-    } else {
-        recipients = every_owner(view, token);
-    }
-    recipients
-}
-
 /// Leaves out the recipients that are being removed, unless no other one is left. The change that
 /// removes them may wait for this hint: a transfer to `target` ends only after its hints, and a
 /// slice also has keys of partitions that `target` does not get.
@@ -284,7 +261,7 @@ fn others(view: &View, target: NodeId, token: Token, write_quorum: usize) -> Vec
     if !sets.iter().all(|set| others_of(set) >= write_quorum) {
         return vec![target];
     }
-    let mut others = every_owner(view, token);
+    let mut others = view.write_owners(token);
     others.retain(|owner| *owner != target);
     others
 }
@@ -299,7 +276,7 @@ mod tests {
     #[test]
     fn a_hint_goes_to_its_target_and_to_new_owners() {
         let sorted = |writes, target| {
-            let mut recipients = recipients(&view(writes), NodeId(target), Token(0));
+            let mut recipients = view(writes).hint_recipients(NodeId(target), Token(0));
             recipients.sort();
             recipients.into_iter().map(|id| id.0).collect::<Vec<_>>()
         };
@@ -325,7 +302,7 @@ mod tests {
     #[test]
     fn a_hint_does_not_wait_for_removed_nodes_unless_no_other_one_takes_it() {
         let of = |target, gone: &[u64]| {
-            let all = recipients(&view(WriteRings::Both), NodeId(target), Token(0));
+            let all = view(WriteRings::Both).hint_recipients(NodeId(target), Token(0));
             let gone = gone.iter().copied().map(NodeId).collect();
             let left = without_gone(all, NodeId(target), &gone);
             left.into_iter().map(|id| id.0).collect::<BTreeSet<_>>()

@@ -17,7 +17,8 @@ use dynamokv_api::NodeNames;
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::{Fence, Membership, View};
 use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, Stage, StageMark};
-use dynamokv_ring::{NodeId, PartitionId, PartitionRing, Placement};
+use dynamokv_ring::{NodeId, PartitionId, Placement};
+use dynamokv_rpc::ClusterRings;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -40,8 +41,6 @@ pub(crate) struct ViewPublisher {
     gossip: GossipHandle,
     view: ArcSwap<View>,
     names: watch::Sender<NodeNames>,
-    /// The ring of a node that knows no cluster.
-    empty_ring: Arc<PartitionRing>,
     inputs: Mutex<ViewInputs>,
     reports: ReportThrottle,
     pub(crate) breakers: SharedBreakers,
@@ -58,7 +57,8 @@ struct ViewInputs {
     sealed: Option<StageMark>,
     /// Whether requests tell their [lag](Stage::lag), which earlier releases misread.
     tells_lag: bool,
-    rings: Rings,
+    /// Rebuilt only when the cluster facts change.
+    rings: ClusterRings,
     /// The number of the latest ring that this node is [prepared](ViewPublisher::allow_ring) for.
     allowed_ring: u64,
     /// Nodes known before the start that gossip has not met yet. They count as live until a request
@@ -66,33 +66,6 @@ struct ViewInputs {
     assumed_live: BTreeSet<NodeId>,
     /// See [`View::forgotten`].
     forgotten: Arc<BTreeSet<PartitionId>>,
-}
-
-/// The rings of the cluster facts, rebuilt only when these change.
-struct Rings {
-    of: Option<ClusterFacts>,
-    current: Arc<PartitionRing>,
-    next: Option<Arc<PartitionRing>>,
-}
-
-impl Rings {
-    fn of(
-        facts: Option<&ClusterFacts>,
-        empty_ring: &Arc<PartitionRing>,
-    ) -> Result<Self, dynamokv_gossip::Error> {
-        let Some(facts) = facts else {
-            return Ok(Self {
-                of: None,
-                current: Arc::clone(empty_ring),
-                next: None,
-            });
-        };
-        Ok(Self {
-            of: Some(facts.clone()),
-            current: Arc::new(facts.current_ring()?),
-            next: facts.next_ring()?.map(Arc::new),
-        })
-    }
 }
 
 impl ViewPublisher {
@@ -104,8 +77,7 @@ impl ViewPublisher {
         assumed_live: BTreeSet<NodeId>,
         forgotten: BTreeSet<PartitionId>,
     ) -> Result<Self, crate::Error> {
-        let empty_ring = Arc::new(PartitionRing::new(1, 1, [])?);
-        let rings = gossip.with(|gossip| Rings::of(gossip.facts(), &empty_ring))?;
+        let rings = gossip.with(|gossip| ClusterRings::of(gossip.facts()))?;
         let inputs = ViewInputs {
             mark,
             // Seals are not saved, so a start assumes one.
@@ -126,7 +98,6 @@ impl ViewPublisher {
             ),
             gossip,
             view: ArcSwap::from_pointee(view),
-            empty_ring,
             inputs: Mutex::new(inputs),
             reports: ReportThrottle::default(),
             breakers: SharedBreakers::default(),
@@ -200,7 +171,7 @@ impl ViewPublisher {
     /// Makes this node the first member of a new cluster. It needs no refill.
     pub(crate) fn bootstrap_cluster(&self, facts: ClusterFacts) -> Result<(), crate::Error> {
         let mut inputs = self.inputs.lock();
-        inputs.rings = Rings::of(Some(&facts), &self.empty_ring)?;
+        inputs.rings = ClusterRings::of(Some(&facts))?;
         self.gossip.with(|gossip| gossip.set_facts(facts))?;
         self.republish(inputs);
         Ok(())
@@ -215,13 +186,13 @@ impl ViewPublisher {
         let old = self.view.load_full();
         let view = self.gossip.with(|gossip| {
             let facts = gossip.facts();
-            let was_unknown = inputs.rings.of.is_none();
-            let rings_of = inputs.rings.of.as_ref();
+            let was_unknown = inputs.rings.facts().is_none();
+            let rings_of = inputs.rings.facts();
             let is_allowed = rings_of.zip(facts).is_none_or(|(old, new)| {
                 new.current.number <= old.current.number.max(inputs.allowed_ring)
             });
             if is_allowed && rings_of != facts {
-                match Rings::of(facts, &self.empty_ring) {
+                match ClusterRings::of(facts) {
                     Ok(rings) => inputs.rings = rings,
                     // Gossip accepts valid facts only.
                     Err(error) => {
@@ -236,7 +207,7 @@ impl ViewPublisher {
                 tracing::warn!(
                     "data directory of a member was emptied: all partitions are refilled"
                 );
-                inputs.forgotten = Arc::new(inputs.rings.current.partition_ids().collect());
+                inputs.forgotten = Arc::new(inputs.rings.current().partition_ids().collect());
             }
             snapshot(self.me, gossip, &inputs, old.phase)
         });
@@ -287,7 +258,7 @@ impl ViewPublisher {
     /// Excludes this node's copies of all partitions from reads until they are refilled.
     pub(crate) fn begin_full_refill(&self) {
         let mut inputs = self.inputs.lock();
-        inputs.forgotten = Arc::new(inputs.rings.current.partition_ids().collect());
+        inputs.forgotten = Arc::new(inputs.rings.current().partition_ids().collect());
         self.republish(inputs);
     }
 
@@ -329,53 +300,31 @@ fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
 }
 
 fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {
-    let rings = &inputs.rings;
-    let mark = inputs.mark;
-    let facts = rings.of.as_ref();
-    let open = facts.and_then(ClusterFacts::open_id);
-    let stage = open.and_then(|open| mark.and_then(|mark| mark.stage_of(open)));
-    let number = facts.map_or(0, |facts| facts.current.number);
+    let mut view = inputs.rings.view(me, inputs.mark);
 
-    let lagging = |stage: Stage| Fence::lagging(number + 1, stage.lag());
-    let seen = match stage {
-        Some(stage) if inputs.tells_lag => lagging(stage),
-        Some(_) => number + 1,
-        None => number,
-    };
-    let required = Stage::oldest_admitted(stage, inputs.sealed == mark).map_or(number, lagging);
+    // A change may leave nodes behind, which lags and seals keep out.
+    let stage = inputs.rings.stage(inputs.mark);
+    let open = view.fence.number + 1;
+    if let Some(stage) = stage.filter(|_| inputs.tells_lag) {
+        view.fence.seen = Fence::lagging(open, stage.lag());
+    }
+    if let Some(oldest) = Stage::oldest_admitted(stage, inputs.sealed == inputs.mark) {
+        view.required = Fence::lagging(open, oldest.lag());
+    }
 
-    let in_a_ring = |id: &NodeId| {
-        rings.current.contains(*id) || rings.next.as_ref().is_some_and(|next| next.contains(*id))
-    };
-    let unmet = |id: &NodeId| in_a_ring(id) && gossip.address_of(*id).is_none();
+    let unmet = |id: &NodeId| view.has_member(*id) && gossip.address_of(*id).is_none();
     let live: BTreeSet<NodeId> = gossip
         .members()
         .map(|state| state.id)
         .filter(|id| gossip.is_live(*id))
         .chain(inputs.assumed_live.iter().copied().filter(unmet))
         .collect();
-    let next = rings
-        .next
-        .as_ref()
-        .map(|next| Arc::clone(next) as Arc<dyn Placement>);
 
     View {
-        me,
-        current: Arc::clone(&rings.current) as Arc<dyn Placement>,
-        next,
-        next_complete: stage >= Some(Stage::Streamed),
         forgotten: Arc::clone(&inputs.forgotten),
-        writes: Stage::writes_to(stage),
-        reads: Stage::reads_from(stage),
         phase: phase + 1,
-        fence: Fence {
-            cluster: facts.map_or(0, |facts| facts.cluster_id),
-            number,
-            fingerprint: rings.current.fingerprint(),
-            seen,
-        },
-        required,
         live: Arc::new(live),
+        ..view
     }
 }
 

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use dynamokv_gossip::ChangeId;
 use dynamokv_handoff::{
-    Backoff, GainedPartition, PageFetch, Progress, RangeRequest, StoredPage, Stream, Transfer,
-    TransferConfig,
+    Backoff, GainedPartition, PageFetch, Progress, StoredPage, Stream, Transfer, TransferConfig,
 };
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::planted::{self, Bug};
@@ -176,13 +175,7 @@ async fn fetch_page(
     bytes_max: usize,
 ) -> Result<StoredPage, crate::Error> {
     let fence = base.cluster.fence();
-    let request = RangeRequest {
-        partition: pull.partition,
-        after: pull.after,
-        bytes_max,
-        further: pull.further,
-        asker: Some(base.me),
-    };
+    let request = pull.request(base.me, bytes_max);
 
     let mut page = base
         .transport
@@ -195,12 +188,7 @@ async fn fetch_page(
     if let Some(newest) = base.join_all(page.entries.iter()).await? {
         base.store.wait_fsync(newest).await?;
     }
-    Ok(StoredPage {
-        further: page.further,
-        items: page.entries.len(),
-        bytes: page.bytes(),
-        next: page.next,
-    })
+    Ok(page.into())
 }
 
 /// Reports the progress to operators and to the log.

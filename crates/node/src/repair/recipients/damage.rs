@@ -9,7 +9,6 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectKey;
 use futures_util::future::try_join_all;
 
-use super::every_owner;
 use crate::base::Base;
 
 /// Longest time for an owner to send its copy of a key.
@@ -40,7 +39,7 @@ pub(crate) async fn replace(
             as_fallback: true,
             known: None,
         };
-        let owners = every_owner(view, key.token());
+        let owners = view.write_owners(key.token());
         let others = owners
             .into_iter()
             .filter(|owner| *owner != base.me && !gone.contains(owner));

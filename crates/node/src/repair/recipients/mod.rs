@@ -186,13 +186,6 @@ pub(crate) fn accepted_by_all(entries: usize, answers: &[(Vec<usize>, Vec<bool>)
     accepted
 }
 
-pub(crate) fn every_owner(view: &View, token: Token) -> Vec<NodeId> {
-    let mut owners = view.write_sets(token).concat();
-    owners.sort();
-    owners.dedup();
-    owners
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use std::sync::Arc;

@@ -1,0 +1,36 @@
+//! The nodes that get a copy which this node holds for others.
+
+use dynamokv_ring::{NodeId, Token};
+
+use crate::View;
+
+impl View {
+    /// Returns the nodes of all [write sets](Self::write_sets), each once, by id.
+    pub fn write_owners(&self, token: Token) -> Vec<NodeId> {
+        let mut owners = self.write_sets(token).concat();
+        owners.sort();
+        owners.dedup();
+        owners
+    }
+
+    /// Returns the nodes that must have a hint for `target` before it is deleted: the target
+    /// itself. If the target is a current owner, also the nodes that gain the key in the next ring,
+    /// since they may copy the key from the target. If the target no longer owns the key, all
+    /// owners.
+    pub fn hint_recipients(&self, target: NodeId, token: Token) -> Vec<NodeId> {
+        if !self.takes_writes(target, token) {
+            return self.write_owners(token);
+        }
+
+        // If the target itself gains the key, no node copies from it, and its hints must not wait
+        // for another new owner. The target's transfer ends only after its hints, so a dead new
+        // owner would block the change, and could not be removed before the change has ended.
+        let mut recipients = vec![target];
+        if let [current, next] = &*self.write_sets(token)
+            && current.contains(&target)
+        {
+            recipients.extend(next.iter().filter(|node| !current.contains(node)));
+        }
+        recipients
+    }
+}

@@ -1,0 +1,80 @@
+//! Turns the facts that gossip spreads into the view by which a coordinator routes.
+
+use std::sync::Arc;
+
+use dynamokv_coordinator::{Fence, View};
+use dynamokv_gossip::{ClusterFacts, Error, Stage, StageMark};
+use dynamokv_ring::{NodeId, PartitionRing, Placement};
+
+/// The rings of some [`ClusterFacts`]. Building a ring assigns all partitions, so keep this for as
+/// long as the facts stay the same.
+#[derive(Clone, Debug)]
+pub struct ClusterRings {
+    facts: Option<ClusterFacts>,
+    current: Arc<PartitionRing>,
+    next: Option<Arc<PartitionRing>>,
+}
+
+impl ClusterRings {
+    /// Builds the rings. A node that knows no cluster has one ring without members.
+    ///
+    /// # Errors
+    /// [`Error::Ring`] for facts that were not validated.
+    pub fn of(facts: Option<&ClusterFacts>) -> Result<Self, Error> {
+        let Some(facts) = facts else {
+            return Ok(Self {
+                facts: None,
+                current: Arc::new(PartitionRing::new(1, 1, [])?),
+                next: None,
+            });
+        };
+
+        Ok(Self {
+            facts: Some(facts.clone()),
+            current: Arc::new(facts.current_ring()?),
+            next: facts.next_ring()?.map(Arc::new),
+        })
+    }
+
+    /// The facts from which the rings were built.
+    pub fn facts(&self) -> Option<&ClusterFacts> {
+        self.facts.as_ref()
+    }
+
+    /// The ring of the last finished change.
+    pub fn current(&self) -> &PartitionRing {
+        &self.current
+    }
+
+    /// Returns the stage of the open change that a node with this mark is at.
+    pub fn stage(&self, mark: Option<StageMark>) -> Option<Stage> {
+        mark?.stage_of(self.facts()?.open_id()?)
+    }
+
+    /// Returns the view of the node `me` at its `mark`, in constant time. The caller sets
+    /// [`live`](View::live), which has only `me`, and [`phase`](View::phase), which is 0.
+    pub fn view(&self, me: NodeId, mark: Option<StageMark>) -> View {
+        let stage = self.stage(mark);
+        let number = self.facts().map_or(0, |facts| facts.current.number);
+        let lagging = |stage: Stage| Fence::lagging(number + 1, stage.lag());
+
+        View {
+            me,
+            current: Arc::clone(&self.current) as Arc<dyn Placement>,
+            next: self.next.clone().map(|next| next as Arc<dyn Placement>),
+            next_complete: stage >= Some(Stage::Streamed),
+            forgotten: Arc::default(),
+            writes: Stage::writes_to(stage),
+            reads: Stage::reads_from(stage),
+            phase: 0,
+            fence: Fence {
+                cluster: self.facts().map_or(0, |facts| facts.cluster_id),
+                number,
+                fingerprint: self.current.fingerprint(),
+                seen: number + u64::from(stage.is_some()),
+            },
+            required: Stage::oldest_admitted(stage, false).map_or(number, lagging),
+            live: Arc::new([me].into()),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! `dynamokv-coordinator`: any node takes any request, and answers when a quorum has.
+//!
+//! The crate forwards a write to an owner, gives a hint to a stand-in for each owner that is down,
+//! and repairs the stale copies that a read meets.
+
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use dynamokv_coordinator::{Bytes, Config, Error, GetRequest, Options, PutRequest, Replica};
+use dynamokv_handoff::HintLog;
+use dynamokv_rpc::Peers;
+use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, ObjectStore};
+use dynamokv_vclock::CausalContext;
+
+use crate::ring::Routing;
+use crate::{Node, QUORUM, Versions};
+
+pub(crate) type Coordinator = dynamokv_coordinator::Coordinator<Routing, Peers, HintLog>;
+
+pub(crate) fn new(
+    store: &Arc<ObjectStore>,
+    hints: &Arc<HintLog>,
+    routing: &Arc<Routing>,
+    peers: &Arc<Peers>,
+) -> Coordinator {
+    let config = Config {
+        read_quorum: QUORUM,
+        write_quorum: QUORUM,
+        ..Config::default()
+    };
+    let replica = Arc::new(Replica::new(store.clone(), routing.clone(), hints.clone()));
+    let clock = Arc::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+    Coordinator::new(config, routing.clone(), peers.clone(), replica, clock)
+}
+
+impl Node {
+    /// Reads a key from R nodes.
+    pub async fn get(&self, key: &str) -> Result<Versions, Error> {
+        let request = GetRequest {
+            key: ObjectKey::new(DEFAULT_KEYSPACE, key.to_owned())?,
+            options: Options::default(),
+        };
+        let reply = self.parts.coordinator.get(request).await?;
+        Ok(Versions::of(&reply.state))
+    }
+
+    /// Replaces the values that the caller has `seen`; `None` deletes them. Completes when W nodes
+    /// have the write on disk.
+    pub async fn put(
+        &self,
+        key: &str,
+        value: Option<Bytes>,
+        seen: CausalContext,
+    ) -> Result<(), Error> {
+        let key = ObjectKey::new(DEFAULT_KEYSPACE, key.to_owned())?;
+        let request = PutRequest::new(key, value, seen);
+        self.parts.coordinator.put(request).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! The node of a small Dynamo. Each module uses the crate of its name, and [`Node::start`] joins
+//! them. `docs/embedding.md` walks through it.
+
+mod coordinator; // Reads and writes by quorums.
+mod gossip; // Finds the other nodes, and agrees with them on who is a member.
+mod handoff; // Moves data to its owners.
+mod ring; // Says which nodes own a key.
+mod rpc; // Connects the nodes.
+mod storage; // Keeps what must survive a restart.
+mod vclock; // Keeps concurrent writes apart.
+
+use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dynamokv_coordinator::{Membership, View};
+use dynamokv_gossip::GossipHandle;
+use dynamokv_handoff::{HintBounds, HintLog};
+use dynamokv_rpc::{Peers, RunningServer};
+use dynamokv_storage::{Engine, ObjectStore};
+use tokio::task::JoinSet;
+
+use crate::coordinator::Coordinator;
+use crate::ring::Routing;
+use crate::storage::Saved;
+
+pub use crate::rpc::{Tcp, Transport};
+pub use crate::vclock::Versions;
+
+/// Nodes refuse peers with another cluster name.
+const CLUSTER: &str = "compose";
+/// Q: the number of partitions, which is fixed when the cluster is created.
+const PARTITIONS: u32 = 64;
+/// N: the number of copies of a key.
+const REPLICAS: usize = 3;
+/// R and W: a majority of the copies.
+const QUORUM: NonZeroUsize = NonZeroUsize::new(REPLICAS / 2 + 1).unwrap();
+/// Interval of gossip and of the workers.
+const TICK: Duration = Duration::from_millis(200);
+
+/// A result with the error of any of the crates.
+pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+/// Where a node listens, and how it finds its cluster.
+pub struct Settings {
+    /// The `host:port` to listen at, which the other nodes must be able to reach.
+    pub listen: String,
+    /// Addresses of other nodes. One that answers is enough.
+    pub seeds: Vec<String>,
+    /// Whether this node creates the cluster, unless its engine has one. Only one node may.
+    pub bootstrap: bool,
+}
+
+/// A running node. Dropping it stops it as a crash would, which loses no acknowledged write.
+pub struct Node {
+    parts: Arc<Parts>,
+    address: String,
+    _server: RunningServer,
+    _workers: JoinSet<()>,
+}
+
+/// What the requests and the workers of a node share.
+struct Parts {
+    store: Arc<ObjectStore>,
+    hints: Arc<HintLog>,
+    gossip: GossipHandle,
+    routing: Arc<Routing>,
+    peers: Arc<Peers>,
+    coordinator: Coordinator,
+}
+
+impl Node {
+    /// Starts a node. On an empty engine it is a new node, which joins the cluster. Otherwise it
+    /// continues where it stopped, also in the middle of a join.
+    pub async fn start(
+        settings: Settings,
+        engine: Arc<dyn Engine>,
+        transport: &impl Transport,
+    ) -> Result<Self> {
+        let (listener, address) = transport.listen(&settings.listen).await?;
+
+        // Load what the disk has.
+        let store = storage::open(engine)?;
+        let hints = Arc::new(HintLog::open(store.clone(), HintBounds::default())?);
+        let mut saved = Saved::load(&store)?;
+
+        // Build each part on those before it.
+        let gossip = gossip::new(&store, &address, settings.seeds)?;
+        let routing = Arc::new(Routing::new(gossip.clone())?);
+        let peers = Arc::new(transport.peers(Arc::new(gossip.clone())));
+        let coordinator = coordinator::new(&store, &hints, &routing, &peers);
+        let parts = Arc::new(Parts {
+            store,
+            hints,
+            gossip,
+            routing,
+            peers,
+            coordinator,
+        });
+
+        // Take this node's place in the cluster before any peer is answered.
+        if saved.is_none() && settings.bootstrap {
+            saved = Some(gossip::new_cluster(&parts)?);
+        }
+        if let Some(saved) = &saved {
+            gossip::commit(&parts, saved).await?;
+        }
+
+        let mut workers = JoinSet::new();
+        workers.spawn(gossip::exchange(parts.clone()));
+        workers.spawn(gossip::follow_changes(parts.clone(), saved));
+        workers.spawn(ring::follow_liveness(parts.routing.clone()));
+        workers.spawn(handoff::deliver_hints(parts.clone()));
+        workers.spawn(handoff::clean_up(parts.clone()));
+
+        Ok(Self {
+            _server: rpc::serve(&parts, listener),
+            _workers: workers,
+            parts,
+            address,
+        })
+    }
+
+    /// Completes when this node is a member, and enough members are live for a quorum.
+    pub async fn ready(&self) {
+        let is_ready = |view: &View| {
+            let live = view.live.iter().filter(|id| view.current.contains(**id));
+            view.current.contains(view.me) && live.count() >= QUORUM.get()
+        };
+        self.parts.routing.until(is_ready).await;
+    }
+
+    /// The address at which the other nodes reach this one.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The cluster as this node sees it: its own id, the rings, and the live nodes.
+    pub fn view(&self) -> Arc<View> {
+        self.parts.routing.view()
+    }
+
+    /// The copies on this node.
+    pub fn store(&self) -> &ObjectStore {
+        &self.parts.store
+    }
+
+    /// The hints that this node holds for others.
+    pub fn hints(&self) -> &HintLog {
+        &self.parts.hints
+    }
+}
+
+/// Reads tokio's clock, which a test can pause. The state machines read none themselves.
+fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
+/// Returns a number that differs between calls and processes, and is not 0.
+fn random() -> u64 {
+    RandomState::new().hash_one(()).max(1)
+}

@@ -1,0 +1,182 @@
+//! The example on another engine and another transport, and under further crashes.
+#![allow(clippy::unwrap_used)]
+
+#[path = "../../shop/cart.rs"]
+mod cart;
+#[path = "../../shop/cluster.rs"]
+mod cluster;
+mod pipes;
+#[path = "../../shop/scenes.rs"]
+mod scenes;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dynamokv_compose::{Node, Result, Transport};
+use dynamokv_coordinator::{Refusal, View};
+use dynamokv_gossip::Stage;
+use dynamokv_handoff::{Page, PageFetch};
+use dynamokv_ring::{NodeId, PartitionId, TokenRange};
+use dynamokv_rpc::{AddressBook, Envelope};
+use dynamokv_storage::{Family, MemoryEngine};
+use tokio::time::{advance, timeout};
+
+use crate::cluster::{Cluster, ensure, eventually};
+use crate::pipes::Pipes;
+
+const NAMES: [&str; 4] = ["oslo", "lima", "pune", "cork"];
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn in_memory(transport: Pipes) -> Cluster<Pipes> {
+    // Clones of this engine share their data, so a node finds it again after a crash.
+    let disks = BTreeMap::from(NAMES.map(|name| (name, MemoryEngine::new(Family::CLUSTER))));
+    let engine = move |name| Ok(disks[name].clone());
+    Cluster::new(engine, transport)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_scenes_play_on_another_engine_and_transport() -> Result<()> {
+    scenes::play(in_memory(Pipes::default())).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_survives_crashes_of_the_new_node() -> Result<()> {
+    crash_at_each_stage("cork").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_survives_crashes_of_a_member() -> Result<()> {
+    crash_at_each_stage("oslo").await
+}
+
+async fn crash_at_each_stage(victim: &'static str) -> Result<()> {
+    let mut cluster = in_memory(Pipes::default());
+    scenes::replicate(&mut cluster).await?;
+    cluster.start("cork").await?;
+
+    for stage in Stage::ALL {
+        reach(&cluster.nodes[victim], stage).await?;
+        cluster.nodes.remove(victim);
+
+        for number in 0..8 {
+            let key = format!("cart {number}");
+            cluster.add("lima", &key, &stage.to_string()).await?;
+            check_read(&cluster, "pune", &key).await?;
+        }
+        cluster.start(victim).await?;
+    }
+    cluster.settle().await
+}
+
+/// Waits until the node is at this stage of cork's join, or beyond it.
+async fn reach(node: &Node, stage: Stage) -> Result<()> {
+    // A sleep would let several stages pass at one instant of virtual time.
+    let reached = async {
+        while stage_in(&node.view()) < Some(stage) {
+            advance(Duration::from_millis(1)).await;
+        }
+    };
+    Ok(timeout(MINUTE, reached).await?)
+}
+
+fn stage_in(view: &View) -> Option<Stage> {
+    if view.current.members().len() == NAMES.len() {
+        return Some(Stage::Finished);
+    }
+
+    Stage::ALL.into_iter().find(|&stage| {
+        view.fence.change() > view.fence.number
+            && view.writes == Stage::writes_to(Some(stage))
+            && view.reads == Stage::reads_from(Some(stage))
+            && view.next_complete == (stage >= Stage::Streamed)
+    })
+}
+
+async fn check_read(cluster: &Cluster<Pipes>, through: &str, key: &str) -> Result<()> {
+    let read = cluster.nodes[through].get(key).await?;
+    assert_eq!(cart::merge(&read.siblings), cluster.carts[key], "{key}");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_has_its_keys_before_it_is_read() -> Result<()> {
+    let mut cluster = in_memory(Pipes::default());
+    scenes::replicate(&mut cluster).await?;
+    cluster.start("cork").await?;
+
+    // Later on, the cleanup of the old owners would bring the keys too.
+    let cork = &cluster.nodes["cork"];
+    reach(cork, Stage::Streamed).await?;
+    cluster.check_disk("cork")
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_data_and_hints_survive_a_crash_of_all_nodes() -> Result<()> {
+    let mut cluster = in_memory(Pipes::default());
+    scenes::replicate(&mut cluster).await?;
+    cluster.nodes.remove("pune");
+    cluster.add("oslo", "cart 0", "salt").await?;
+    eventually(async || ensure(cluster.hints()? > 0, "no hint")).await?;
+
+    cluster.nodes.clear();
+    cluster.start("lima").await?;
+    cluster.start("oslo").await?;
+    timeout(MINUTE, cluster.nodes["lima"].ready()).await?;
+    check_read(&cluster, "lima", "cart 0").await?;
+
+    cluster.start("pune").await?;
+    cluster.settle().await
+}
+
+/// Leads the calls for all nodes to one address.
+struct OneAddress(String);
+
+impl AddressBook for OneAddress {
+    fn address_of(&self, _: NodeId) -> Option<String> {
+        Some(self.0.clone())
+    }
+
+    fn envelope(&self, to: Option<NodeId>) -> Option<Envelope> {
+        Some(Envelope {
+            cluster: 0,
+            from: NodeId(0),
+            generation: 1,
+            to,
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_right_node_accepts_hints_and_sends_partitions() -> Result<()> {
+    let pipes = Pipes::default();
+    let mut cluster = in_memory(pipes.clone());
+    scenes::replicate(&mut cluster).await?;
+
+    let oslo = &cluster.nodes["oslo"];
+    let view = oslo.view();
+    let peers = pipes.peers(Arc::new(OneAddress(oslo.address().to_owned())));
+    let page = Page::from(oslo.store().scan(TokenRange::ALL, None, 1, 1)?);
+    let deliver =
+        async |view: &View, to| peers.deliver_hints(view, to, &page.entries, MINUTE).await;
+
+    let lima = cluster.nodes["lima"].view().me;
+    assert_eq!(deliver(&view, view.me).await, [true]);
+    assert_eq!(deliver(&view, lima).await, [false], "oslo is not lima");
+    assert_eq!(deliver(&view, NodeId(0)).await, [false], "one of 3 owners");
+
+    let mut foreign = View::clone(&view);
+    foreign.fence.cluster ^= 1;
+    assert_eq!(deliver(&foreign, view.me).await, [false]);
+
+    let fetch = PageFetch {
+        partition: PartitionId(0),
+        source: view.me,
+        after: None,
+        further: Vec::new(),
+    };
+    let request = fetch.request(lima, 1);
+    let fetched = peers.fetch_range(view.me, view.fence, &request, MINUTE);
+    assert_eq!(fetched.await, Err(Refusal::NotOwner.into()), "no join");
+    Ok(())
+}
