@@ -6,6 +6,7 @@ mod coordinator;
 mod deprecated;
 #[cfg(feature = "serde")]
 pub mod engine_store;
+mod hint_log;
 mod idempotency;
 mod object;
 mod object_store;
@@ -35,6 +36,6 @@ pub use dynamokv_replication::{
     self as replication, Clock, Drain, DrainGuard, Membership, PauseDetector, RunPeriod, Scan,
 };
 pub use {
-    bytes::Bytes, dynamokv_quorum as quorum, dynamokv_ring as ring, dynamokv_storage as storage,
-    dynamokv_vclock as vclock,
+    bytes::Bytes, dynamokv_handoff as handoff, dynamokv_quorum as quorum, dynamokv_ring as ring,
+    dynamokv_storage as storage, dynamokv_vclock as vclock,
 };
