@@ -30,7 +30,11 @@ pub enum Direction {
 /// Each connection gets a clone, and after [`admit`](Self::admit) each direction a clone of that.
 pub trait Line: Clone + Send + 'static {
     /// Returns whether a new connection is carried to the server.
-    fn admit(&mut self, _client: SocketAddr) -> impl Future<Output = bool> + Send {
+    fn admit(
+        &mut self,
+        _client: SocketAddr,
+        _proxy: SocketAddr,
+    ) -> impl Future<Output = bool> + Send {
         async { true }
     }
 
@@ -81,7 +85,7 @@ impl Valve {
 }
 
 impl Line for Valve {
-    async fn admit(&mut self, _: SocketAddr) -> bool {
+    async fn admit(&mut self, _: SocketAddr, _: SocketAddr) -> bool {
         self.connections.fetch_add(1, Relaxed);
         true
     }
@@ -146,7 +150,7 @@ impl Proxy {
     }
 
     async fn connect(self, client: TcpStream, from: SocketAddr, mut line: impl Line) {
-        if !line.admit(from).await {
+        if !line.admit(from, client.local_addr().unwrap()).await {
             return;
         }
 

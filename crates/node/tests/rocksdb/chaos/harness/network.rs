@@ -101,9 +101,9 @@ impl Link {
 }
 
 impl Line for Link {
-    async fn admit(&mut self, client: SocketAddr) -> bool {
+    async fn admit(&mut self, client: SocketAddr, proxy: SocketAddr) -> bool {
         let processes = self.processes.lock().clone();
-        let opener = tokio::task::spawn_blocking(move || opener_of(client, processes));
+        let opener = tokio::task::spawn_blocking(move || opener_of(client, proxy, processes));
         self.from = opener.await.unwrap();
 
         // Without an opener, the connection is not from a node, or is closed already.
