@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dynamokv::api::{Get, Operation, Request, Store, Trusted, Values, Write};
 use dynamokv::storage::ObjectKey;
-use dynamokv_client::Client;
+use dynamokv_client::{AnswerKind, Client, Options, QuorumMode};
 use dynamokv_redis_core::{Command, Program, Protocol};
 use dynamokv_serve::Lanes;
 use futures_util::future::join_all;
@@ -341,8 +341,33 @@ async fn with_one_owner_only_commands_that_write_what_they_read_fail() {
     nodes.sort_by_key(|node| owners.iter().any(|owner| owner.to_string() == node.id()));
 
     let mut redis = other(&nodes, "last-writer").await;
-    let is_written = async || redis.say("SETEX a 900 1").await == ["+OK"];
-    eventually("the clocks are compared", is_written).await;
+    for node in &nodes[..3] {
+        let mut redis = at(node).await;
+        let expires =
+            async || redis.say("SELECT 1; SETEX b 900 1; GET b").await == ["+OK", "+OK", "$1 1"];
+        eventually("the clocks are compared", expires).await;
+    }
+
+    // If an owner is slow, or dies before its answer arrives, a stand-in gets a copy that counts.
+    let writer = client.in_keyspace("other").with(Options {
+        w: Some(3),
+        mode: QuorumMode::Strict,
+        ..Options::default()
+    });
+    let writer = writer.expiring_after(Duration::from_secs(900));
+    eventually(
+        "only the owners were asked, and all have answered",
+        async || {
+            let written = writer.put("a", "1").await;
+            written.is_ok_and(|written| {
+                written
+                    .answers
+                    .iter()
+                    .all(|answer| answer.kind == AnswerKind::Replica)
+            })
+        },
+    )
+    .await;
     let is_on_owners = async || {
         let key = ObjectKey::new("other", "a").unwrap();
         let copies = nodes.iter().map(|node| node.record_of(&key).is_some());
@@ -404,9 +429,14 @@ async fn each_database_has_a_keyspace_of_its_own_that_tools_can_see() {
     let nodes = cluster().await;
     let gateway = gateway(&nodes).await;
     let mut redis = Redis::connect(gateway.redis_address()).await;
-    let sent = "SELECT 15; MSET a 1 b 2; SETEX c 900 3; WAIT 1 0; SELECT 0; GET a; INFO keyspace";
-    let expected = "+OK; +OK; +OK; :1; +OK; $-1; $…db15:keys=3,expires=";
-    redis.check(sent, expected).await;
+    let sent = "SELECT 15; MSET a 1 b 2; SETEX c 900 3; WAIT 1 0; SELECT 0; GET a";
+    redis.check(sent, "+OK; +OK; +OK; :1; +OK; $-1").await;
+
+    // `INFO` leaves the number of keys out if its listings are slow.
+    eventually("INFO counts the keys", async || {
+        redis.say("INFO keyspace").await[0].contains("db15:keys=3,expires=")
+    })
+    .await;
     redis
         .check("FLUSHALL; SELECT 15; DBSIZE", "+OK; +OK; :0")
         .await;
