@@ -542,7 +542,7 @@ def documents():
     env["ROCKSDB_LIB_DIR"] = metadata["target_directory"]
     apart = ["--config", "profile.dev.package.librocksdb-sys.opt-level=0"]
     # The example selects the features of the tests, for which the dependencies are already compiled.
-    subprocess.run(["cargo", "doc", *apart, "--quiet", "--workspace", "--no-deps", "--lib", "--example", "node"], cwd=ROOT, check=True, env=env)
+    subprocess.run(["cargo", "doc", *apart, "--quiet", "--workspace", "--no-deps", "--lib", "--example", "node", "--features", "dynamokv-coordinator/serde"], cwd=ROOT, check=True, env=env)
     for library in libraries:
         yield json.loads((Path(metadata["target_directory"]) / "doc" / f"{library}.json").read_text())
 
