@@ -237,13 +237,16 @@ async fn what_needs_agreement_is_refused_and_each_remedy_works() {
     redis
         .check(transaction, "+OK; +OK; +QUEUED; +QUEUED; *2 :1 :1")
         .await;
-    let expected = "+OK; +QUEUED; -ERR…agreement; -EXECABORT…; $1 1; $…db0:keys=2,";
+    let expected = "+OK; +QUEUED; -ERR…agreement; -EXECABORT…; $1 1";
     redis
-        .check(
-            "MULTI; INCR k; EXPIRE k 9; EXEC; GET k; INFO keyspace",
-            expected,
-        )
+        .check("MULTI; INCR k; EXPIRE k 9; EXEC; GET k", expected)
         .await;
+
+    // `INFO` leaves the number of keys out if its listings are slow.
+    eventually("INFO counts both keys", async || {
+        redis.say("INFO keyspace").await[0].contains("db0:keys=2,")
+    })
+    .await;
 
     let mut other = at(&nodes[0]).await;
     redis.check("SELECT locks", "+OK").await;
