@@ -50,10 +50,16 @@ async fn fill(nodes: &[TestNode]) -> (u64, Status) {
     let writers = nodes.iter().enumerate().map(async |(writer, node)| {
         let client = node.client();
         let mut written = 0;
-        let mut refusals = Vec::new();
+        let mut refusals = Vec::<Status>::new();
         while refusals.len() < 50 {
             let key = format!("{writer}-{written:06}");
-            match client.put_request(put(&key, 92)).await {
+            // A failed attempt may have been applied, and its sibling would count in the usage.
+            let is_in_doubt = |status: &Status| status.code() != Code::FailedPrecondition;
+            let request = PutRequest {
+                replace: refusals.iter().any(is_in_doubt),
+                ..put(&key, 92)
+            };
+            match client.put_request(request).await {
                 Ok(_) => (written, refusals) = (written + 1, Vec::new()),
                 Err(status) => {
                     refusals.push(status);
