@@ -31,7 +31,7 @@ test("a page goes on when its node is killed", async (t) => {
   await page.getByRole("button", { name: "Write" }).click();
   await see("Written.");
   assert.equal(await run("get", "cart", "--node", n2.address), "tea\n");
-  assert.match(n2.said.log, /n1 is down/);
+  await eventually("n2 has logged the crash", () => n2.said.log.includes("n1 is down"));
 });
 
 test("users' bytes stay text, and a write replaces only what was seen", async (t) => {
