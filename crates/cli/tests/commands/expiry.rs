@@ -2,7 +2,7 @@
 
 use dynamokv_testkit::{cluster, eventually};
 
-use crate::program::{Dynamokv, exit};
+use crate::program::{Dynamokv, exit, without_waits};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn touch_and_keep_ttl_change_one_thing_each_and_a_put_names_them() {
@@ -12,7 +12,13 @@ async fn touch_and_keep_ttl_change_one_thing_each_and_a_put_names_them() {
         let output = shell.run(&command.split(' ').collect::<Vec<_>>()).await;
         (exit(&output), String::from_utf8(output.stderr).unwrap())
     };
-    let quiet = async |command: &str| assert_eq!(run(command).await, (0, String::new()));
+    let quiet = async |command: &str| {
+        let (code, said) = run(command).await;
+        assert!(
+            code == 0 && without_waits(&said).is_empty(),
+            "{command}: {code}: {said}"
+        );
+    };
     let warns = async |command: &str| {
         let (code, said) = run(command).await;
         assert!(

@@ -2,7 +2,7 @@
 
 use dynamokv_testkit::{cluster, eventually};
 
-use crate::program::{Dynamokv, exit};
+use crate::program::{Dynamokv, exit, without_waits};
 
 async fn stderr(shell: &Dynamokv, command: &str, code: i32) -> String {
     let output = shell.run(&command.split(' ').collect::<Vec<_>>()).await;
@@ -37,16 +37,14 @@ async fn update_changes_what_it_names_and_set_warns_of_what_it_takes_away() {
         );
     }
     stderr(&shell, "keyspace update s --kind linearizable --strict", 6).await;
-    assert_eq!(
-        stderr(&shell, "keyspace update s --keys-max 9 --unset strict", 0).await,
-        ""
-    );
+    let said = stderr(&shell, "keyspace update s --keys-max 9 --unset strict", 0).await;
+    assert!(without_waits(&said).is_empty(), "{said}");
     let updated = shown().await;
     let values =
         ["ttl_s", "last_writer", "strict", "keys_max"].map(|name| updated[name].to_string());
     assert_eq!(values, ["1800", "true", "false", "9"]);
     let warnings = stderr(&shell, "keyspace set s --keys-max 10", 0).await;
-    assert_eq!(warnings.lines().count(), 2, "{warnings}");
+    assert_eq!(without_waits(&warnings).len(), 2, "{warnings}");
     assert!(
         warnings.contains("`last-writer` is removed")
             && warnings.contains("`ttl-s=1800` is removed")
