@@ -1,7 +1,9 @@
 //! The operators' commands, run as a program against real nodes with the memory engine.
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{TestNode, cluster, cluster_with, eventually, memory, reserved_address};
+use crate::support::{
+    TestNode, cluster, cluster_with, eventually, memory, reserved_address, settle,
+};
 
 fn shell(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
@@ -92,6 +94,15 @@ async fn commands_change_the_cluster() {
     );
     let left = fifth.json(&["leave", "--yes", "--wait"]).await;
     assert_eq!(left["finished"], true, "{left}");
+
+    // The command has followed one member. The others learn of the end by gossip.
+    let mut sizes = Vec::new();
+    for node in &nodes[..4] {
+        sizes.push(node.client().ring(None).await.shares.len());
+    }
+    assert!(sizes.contains(&4), "{sizes:?}");
+    settle(&nodes[..4], 4).await;
+
     let rest = shell(&nodes[..4]);
     let shares = rest.json(&["ring"]).await["members"].clone();
     assert_eq!(shares.as_array().unwrap().len(), 4);
