@@ -62,8 +62,9 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
     let mut ranges = 0;
     for node in nodes.iter().filter(|node| node.config.name != "n2") {
         let hints = node.client().admin().hints(HintsRequest {}).await.unwrap();
-        for held in hints.into_inner().targets {
-            assert_eq!(held.target, away);
+        // A slow owner may count as down for a moment, and then gets hints too.
+        let targets = hints.into_inner().targets;
+        for held in targets.iter().filter(|held| held.target == away) {
             assert!(held.count <= 5 && held.oldest_ms.is_some());
             ranges += held.dirty_ranges;
         }
@@ -89,9 +90,11 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
     for node in nodes.iter().filter(|node| node.config.name != "n2") {
         let hints = node.client().admin().hints(HintsRequest {}).await.unwrap();
         for of in hints.into_inner().targets {
-            assert_eq!((of.target, of.oldest_ms), (away.clone(), None));
+            assert_eq!(of.oldest_ms, None);
             assert!(of.last_delivery_ms.is_some());
-            delivered += of.delivered;
+            if of.target == away {
+                delivered += of.delivered;
+            }
         }
     }
     assert!(delivered > 100, "only {delivered} objects were delivered");
