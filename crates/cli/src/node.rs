@@ -135,14 +135,19 @@ impl Connect {
     }
 
     /// Connects to the node that a command changes: the one that `target` names, or else the first
-    /// that accepts a connection. No other node may leave because that one is slow.
+    /// that does not refuse the connection. No other node may leave because that one is slow.
     pub(crate) async fn admin_to_change(&self, target: Option<&str>) -> Result<Admin> {
         if target.is_some() || self.nodes().count() == 1 {
             return self.admin_named(target).await;
         }
 
         for address in self.nodes() {
-            if let Ok(admin) = self.admin_of(address).await {
+            let in_time = self.within_timeout(self.connect(address)).await;
+            let connected = in_time.map_err(|reason| {
+                Error::NotDone(format!("cannot connect to {address}: {reason}"))
+                    .with_hint("name the node that the command is to change")
+            })?;
+            if let Ok(admin) = connected {
                 return Ok(admin);
             }
         }
@@ -180,19 +185,25 @@ impl Connect {
 
     /// Connects to the admin service of one node.
     pub(crate) async fn admin_of(&self, address: &str) -> Result<Admin, String> {
+        self.within_timeout(self.connect(address)).await?
+    }
+
+    async fn within_timeout<T>(&self, connecting: impl Future<Output = T>) -> Result<T, String> {
+        let timeout = self.timeout();
+        let in_time = tokio::time::timeout(timeout, connecting).await;
+        in_time.map_err(|_| format!("no connection within {timeout:?} (--wait-ms)"))
+    }
+
+    async fn connect(&self, address: &str) -> Result<Admin, String> {
         // No token travels to an invalid address, so it must cause no warning.
         host_port(address).map_err(|error| error.to_string())?;
         let security = self.security().map_err(|error| error.to_string())?;
         warn_if_exposed(&security, [address]);
 
-        let timeout = self.timeout();
-        let link = tokio::time::timeout(timeout, Link::connect(address, security))
-            .await
-            .map_err(|_| format!("no connection within {timeout:?} (--wait-ms)"))??;
         Ok(Admin {
             address: address.to_owned(),
-            timeout: Some(timeout),
-            link,
+            timeout: Some(self.timeout()),
+            link: Link::connect(address, security).await?,
         })
     }
 }

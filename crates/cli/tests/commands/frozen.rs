@@ -1,7 +1,7 @@
 //! Commands while a node accepts connections, but answers nothing.
 
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::program::{Dynamokv, exit, single};
 use crate::support::{cluster, eventually};
@@ -49,6 +49,24 @@ async fn no_node_leaves_in_place_of_a_frozen_one() {
             "{error}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_node_leaves_in_place_of_one_whose_packets_are_dropped() {
+    // Linux drops the packets of further connections while the backlog is full.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let listener = socket.listen(0).unwrap();
+    let first = listener.local_addr().unwrap().to_string();
+    let _in_backlog = TcpStream::connect(&first).await.unwrap();
+
+    let node = single().await;
+    let shell = Dynamokv::through([first.as_str(), node.address()]);
+    let output = shell.run(&["leave", "--yes", "--wait-ms", "200"]).await;
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(exit(&output), 4, "{error}");
+    assert!(error.contains(&first), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
