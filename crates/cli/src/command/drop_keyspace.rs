@@ -6,7 +6,7 @@ use dynamokv::gossip::{
 use dynamokv_rpc::pb::Member;
 
 use super::change::ask;
-use super::keyspace::{CHECK, settings_of, size};
+use super::keyspace::{CHECK, COUNT_MAX, settings_of, size};
 use super::watch::POLL;
 use super::{late_keys, order, printed};
 use crate::args::DropKeyspaceArgs;
@@ -25,7 +25,7 @@ pub(super) async fn drop_keyspace(
         order::require_catalog(&admin).await?;
     }
 
-    let size = size(&admin, &args.name).await?;
+    let size = size(&admin, &args.name, COUNT_MAX).await?;
     let known = admin.settings(true).await?;
     if late_keys::of(&known, &args.name).is_some_and(|late| late.keys != Some(0)) {
         note("warning: its late keys are deleted too; `dynamokv export --late-keys` saves them");

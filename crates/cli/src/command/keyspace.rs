@@ -46,7 +46,7 @@ async fn list(args: &ListKeyspacesArgs, screen: &Screen) -> Result<Keyspaces> {
         shown.add_sizes(admin.count_keyspaces().await?, false);
     } else if screen.format == Format::Table {
         // Programs get a list that does not depend on the time.
-        match count_quickly(&admin).await {
+        match count_within(&admin, COUNT_MAX).await {
             Some(sizes) => shown.add_sizes(sizes, false),
             None => screen.remark("keyspaces that were not created are left out; --all lists them"),
         }
@@ -57,15 +57,26 @@ async fn list(args: &ListKeyspacesArgs, screen: &Screen) -> Result<Keyspaces> {
 async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
     let admin = args.connect.admin().await?;
     let name = &args.name;
-    let size = size(&admin, name).await?;
     let known = only(admin.settings(true).await?, name);
     late_keys::warn(&known);
+
+    // Only its keys show that a keyspace exists if it was not created, so their count is awaited.
+    let count_max = match settings_of(&known, name) {
+        Some(_) => COUNT_MAX,
+        None => args.connect.timeout(),
+    };
+    let size = size(&admin, name, count_max).await?;
 
     let mut shown = Keyspaces::new(known, &admin.members().await?);
     let sizes = (size.keys > 0).then(|| (name.clone(), (size.keys, size.bytes)));
     shown.add_sizes(sizes.into_iter().collect(), size.estimated);
     if shown.is_empty() {
-        let message = format!("keyspace {name:?} was not created, and has no keys");
+        let scope = if size.estimated {
+            " in this node's sample"
+        } else {
+            ""
+        };
+        let message = format!("keyspace {name:?} was not created, and has no keys{scope}");
         return Err(Error::NotFound(message).with_hint("`dynamokv keyspace list --all` lists all"));
     }
     Ok(shown)
@@ -73,7 +84,11 @@ async fn show(args: &ShowKeyspaceArgs) -> Result<Keyspaces> {
 
 /// Estimates the size of a keyspace. One that is too small for the node's sample is counted, if the
 /// node and the caller's role allow it.
-pub(super) async fn size(admin: &Admin, keyspace: &str) -> Result<KeyspaceSizeResponse> {
+pub(super) async fn size(
+    admin: &Admin,
+    keyspace: &str,
+    count_max: Duration,
+) -> Result<KeyspaceSizeResponse> {
     let request = KeyspaceSizeRequest {
         keyspace: keyspace.to_owned(),
     };
@@ -82,7 +97,7 @@ pub(super) async fn size(admin: &Admin, keyspace: &str) -> Result<KeyspaceSizeRe
     sampled.bytes = sampled.used_bytes.unwrap_or(sampled.bytes);
     if sampled.estimated
         && sampled.keys == 0
-        && let Some(mut counted) = count_quickly(admin).await
+        && let Some(mut counted) = count_within(admin, count_max).await
     {
         let (keys, bytes) = counted.remove(keyspace).unwrap_or_default();
         return Ok(KeyspaceSizeResponse {
@@ -94,9 +109,9 @@ pub(super) async fn size(admin: &Admin, keyspace: &str) -> Result<KeyspaceSizeRe
     Ok(sampled)
 }
 
-/// Counts the keys and bytes of all keyspaces; `None` if that is refused or takes long.
-async fn count_quickly(admin: &Admin) -> Option<BTreeMap<String, (u64, u64)>> {
-    let counted = tokio::time::timeout(COUNT_MAX, admin.count_keyspaces());
+/// Counts the keys and bytes of all keyspaces; `None` if that is refused or takes longer.
+async fn count_within(admin: &Admin, limit: Duration) -> Option<BTreeMap<String, (u64, u64)>> {
+    let counted = tokio::time::timeout(limit, admin.count_keyspaces());
     counted.await.ok()?.ok()
 }
 
@@ -275,6 +290,6 @@ pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<K
 
 const CREATION_MAX: Duration = Duration::from_secs(60);
 /// Longest time for which a command counts keys without being asked to.
-const COUNT_MAX: Duration = Duration::from_millis(500);
+pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
 pub(super) const CHECK: &str = "see with `dynamokv keyspace list` whether it was applied";
 const NEW_NAME: &str = "use another name, or delete the keyspace with `dynamokv keyspace drop`";
