@@ -1,5 +1,6 @@
 //! A node in this process, and its settings by gRPC.
 
+use std::error::Error;
 use std::time::{Duration, Instant};
 
 use dynamokv::{EngineKind, Node, NodeConfig};
@@ -11,6 +12,11 @@ use tonic::transport::Channel;
 /// Long enough for a loaded machine.
 const WAIT: Duration = Duration::from_secs(60);
 
+/// Returns whether the connection has failed. A node closes all after a stall of half a second.
+fn is_lost(status: &Status) -> bool {
+    status.source().is_some()
+}
+
 pub struct Embedded {
     pub node: Node,
     pub client: Client,
@@ -20,7 +26,8 @@ pub struct Embedded {
 impl Embedded {
     /// Starts a node that has a key in the keyspace `used`, and changes its settings.
     ///
-    /// A call that takes long may end as unknown, so a machine that stalls gets a new node.
+    /// A call that takes long may end as unknown or lose its connection, so a machine that stalls
+    /// gets a new node.
     pub async fn after(changes: &[(&str, &str)]) -> (Self, Result<(), Status>) {
         let mut request = pb::ChangeSettingsRequest::default();
         for (name, value) in changes {
@@ -37,16 +44,22 @@ impl Embedded {
 
             let began = Instant::now();
             let result = embedded.admin.change_settings(request.clone()).await;
-            if result.is_ok() || began.elapsed() < Duration::from_secs(1) {
+            let is_late = began.elapsed() >= Duration::from_secs(1);
+            if !matches!(&result, Err(status) if is_late || is_lost(status)) {
                 return (embedded, result.map(drop));
             }
         }
-        panic!("each change of the settings has failed after a long wait");
+        panic!("each change of the settings has failed after a stall");
     }
 
     pub async fn has(&mut self, name: &str) -> bool {
-        let shown = self.admin.settings(pb::SettingsRequest::default()).await;
-        let settings = shown.unwrap().into_inner().settings;
+        let began = Instant::now();
+        let settings = loop {
+            match self.admin.settings(pb::SettingsRequest::default()).await {
+                Err(status) if is_lost(&status) && began.elapsed() < WAIT => {}
+                shown => break shown.unwrap().into_inner().settings,
+            }
+        };
         settings.iter().any(|setting| setting.name == name)
     }
 
