@@ -61,6 +61,7 @@ async fn copied_at_a_stop(node: &mut TestNode, disk: &FaultEngine) -> Arc<dyn En
     node.stop().await;
     let copy = Arc::new(disk.image(0));
     node.restart().await.unwrap();
+    eventually("it serves", async || node.running().parts().is_ready()).await;
     copy
 }
 

@@ -160,6 +160,7 @@ async fn a_member_stops_when_its_engine_fails_and_can_be_restarted() {
     nodes[2].kill().await;
     nodes[2].replace_disk(Arc::new(disk.kill()));
     nodes[2].restart().await.unwrap();
+    eventually("it serves", async || nodes[2].running().parts().is_ready()).await;
     nodes[2].client().put("k", "v", b"").await.unwrap();
     assert_eq!(of_all_owners(&nodes[2], "k").await, ["v"]);
 }

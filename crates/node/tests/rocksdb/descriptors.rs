@@ -31,6 +31,13 @@ async fn takes_writes_again(options: &'static [&'static str]) {
             MEMBER
         },
     );
+    if let Store::Cluster(client) = &store {
+        eventually("its quarantine ends", async || {
+            let problems = client.status().await.problems;
+            problems.iter().all(|problem| problem.kind != "start")
+        })
+        .await;
+    }
     store.put(0).await.unwrap();
     allow_files(&node, 8).await;
     let mut written = vec![0];
