@@ -301,6 +301,12 @@ async fn start_with_spent_ticket(nodes: &mut [TestNode]) {
 async fn a_restart_does_not_make_a_disk_with_a_spent_ticket_trusted() {
     let (mut nodes, _) = three().await;
     start_with_spent_ticket(&mut nodes).await;
+    eventually("it saves that its disk is in doubt", async || {
+        let store = nodes[2].running().parts().store();
+        let refill = store.meta_get("cluster/forgotten").unwrap();
+        refill.is_some_and(|partitions| !partitions.is_empty())
+    })
+    .await;
 
     nodes[2].kill().await;
     assert!(matches!(
