@@ -294,7 +294,8 @@ async fn members_show_the_problems_of_each_other() {
         let member = members.into_iter().find(|member| member.node == id);
         member.unwrap().problems
     };
-    assert!(shown(&world).await.is_empty());
+    // Gossip keeps the problem `joining` until the next check, up to a second after the join.
+    eventually("it shows none", async || shown(&world).await.is_empty()).await;
     world.make(Accident::FullDisk).await;
     eventually("the first node shows it", async || {
         shown(&world).await == ["disk-full"]
