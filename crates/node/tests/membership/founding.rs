@@ -60,12 +60,15 @@ async fn nodes_with_the_same_settings_create_exactly_one_cluster() {
         })
         .await;
         assert_ne!(nodes[lost].id(), id, "as another node");
-        eventually("it takes the old one's place", async || {
-            let ring = nodes[1].client().ring(None).await;
-            let members: BTreeSet<_> = ring.shares.into_iter().map(|share| share.node).collect();
-            ring.open.is_none() && nodes.iter().all(|node| members.contains(&node.id()))
-        })
-        .await;
+        for witness in &nodes {
+            eventually("it takes the old one's place", async || {
+                let ring = witness.client().ring(None).await;
+                let members: BTreeSet<_> =
+                    ring.shares.into_iter().map(|share| share.node).collect();
+                ring.open.is_none() && nodes.iter().all(|node| members.contains(&node.id()))
+            })
+            .await;
+        }
     }
 }
 
