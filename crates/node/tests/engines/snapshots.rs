@@ -68,14 +68,13 @@ async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refil
     let before = nodes[1].client().status().await.generation;
 
     let data = folder.path().join("n2");
-    let address = nodes[1].address.clone();
     nodes[1].kill().await;
     std::fs::remove_dir_all(&data).unwrap();
     restore(&made, &data, None).unwrap();
     // The node does not compare its replicas for a minute, so the state right after the restore can
     // be checked.
     let idle = [&options[..], &["--exchange-interval-ms", "60000"]].concat();
-    nodes[1] = Process::start(&data, &address, &idle).await;
+    nodes[1].restart_with(&idle).await;
     let restored = nodes[1].client();
     let now = restored.status().await;
     assert!(now.generation > before, "the others must listen to it");
@@ -121,7 +120,7 @@ async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refil
     // A restart does not change that.
     nodes[1].kill().await;
     let eager = [&options[..], &["--exchange-interval-ms", "100"]].concat();
-    nodes[1] = Process::start(&data, &address, &eager).await;
+    nodes[1].restart_with(&eager).await;
     let restored = nodes[1].client();
     for key in keys().chain(["later".to_owned()]) {
         let expected = if key == "key-1" { "newest" } else { "new" };
@@ -146,7 +145,7 @@ async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refil
     // A finished refill stays finished.
     eventually("that is noted", async || {
         nodes[1].terminate().await;
-        nodes[1] = Process::start(&data, &address, &idle).await;
+        nodes[1].restart_with(&idle).await;
         let warnings = nodes[1].client().status().await.warnings;
         !warnings.iter().any(|text| text.contains("not refilled"))
     })
