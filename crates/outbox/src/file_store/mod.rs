@@ -39,7 +39,7 @@ pub struct FileStore {
     /// Size that the log must reach before the next attempt, after a compaction failed.
     compact_from: u64,
     /// Last, so that it is released after the log is closed.
-    _lock: File,
+    _lock: Lock,
 }
 
 impl FileStore {
@@ -172,12 +172,22 @@ impl fmt::Debug for FileStore {
     }
 }
 
+/// A locked file.
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that is being started shares the descriptor.
+        let _ = self.0.unlock();
+    }
+}
+
 /// Locks a file of its own, because a compaction replaces the log.
-fn lock(folder: &Path) -> Result<File, Error> {
+fn lock(folder: &Path) -> Result<Lock, Error> {
     let path = folder.join(LOCK);
     let file = File::create(&path).map_err(failed_at(&path))?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(TryLockError::WouldBlock) => Err(Error::InUse {
             path: folder.to_owned(),
         }),

@@ -8,6 +8,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::file_lock::FileLock;
 use super::folder::{create_folder, sync_folder};
 use crate::{Error, Result};
 
@@ -30,7 +31,7 @@ pub struct Draft {
     /// Whether this draft created the folder.
     is_new: bool,
     /// Lock against a second restore into the same folder.
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Draft {
@@ -42,8 +43,8 @@ impl Draft {
         let failed = |error: io::Error| not_writable(folder, &error);
         let is_new = !folder.exists();
         create_folder(folder).map_err(failed)?;
-        let lock = File::open(folder).map_err(failed)?;
-        lock.try_lock().map_err(|error| match error {
+        let file = File::open(folder).map_err(failed)?;
+        let lock = FileLock::try_new(file).map_err(|error| match error {
             TryLockError::WouldBlock => Error::InUse {
                 path: folder.into(),
                 reason: "another restore is under way".into(),

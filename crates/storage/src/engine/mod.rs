@@ -7,6 +7,7 @@ mod cow;
 mod draft;
 mod family;
 mod fault;
+mod file_lock;
 mod folder;
 mod free_space;
 pub mod log;

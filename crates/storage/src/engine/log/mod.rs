@@ -52,7 +52,6 @@ mod usage;
 mod walk;
 
 use std::fmt;
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -71,6 +70,7 @@ use keeper::{Keeper, Work};
 use read::LogSnapshot;
 use scrub::Scrub;
 
+use super::file_lock::FileLock;
 use super::free_space::FreeSpaceGuard;
 use super::{Batch, Claim, Engine, EngineStatistics, Family, Loss, ScrubPage, Snapshot};
 use crate::{Error, Result};
@@ -127,7 +127,7 @@ struct Core {
     descriptors: Arc<Descriptors>,
     options: LogOptions,
     /// Locks the folder while it is open.
-    _lock: Option<File>,
+    _lock: Option<FileLock>,
     index: RwLock<Index>,
     /// Lock order: `scrub`, `upkeep`, `syncing` or `turn`, `head`, `index`.
     head: Mutex<Head>,

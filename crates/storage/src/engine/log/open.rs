@@ -18,6 +18,7 @@ use super::replay::Recorded;
 use super::scan::Scan;
 use super::segment::{self, Segment};
 use super::{Core, Counters, LogEngine, LogOptions, NAME, Upkeep, failed, synced};
+use crate::engine::file_lock::FileLock;
 use crate::engine::free_space::FreeSpaceGuard;
 use crate::engine::{Family, Loss, draft};
 use crate::{Error, Result};
@@ -97,7 +98,7 @@ impl LogEngine {
 
     fn start(
         path: PathBuf,
-        lock: Option<File>,
+        lock: Option<FileLock>,
         files: Arc<dyn Files>,
         families: impl IntoIterator<Item = Family>,
         options: &LogOptions,
@@ -137,7 +138,7 @@ impl LogEngine {
 impl Core {
     fn new(
         path: PathBuf,
-        lock: Option<File>,
+        lock: Option<FileLock>,
         found: Found,
         head: Head,
         options: &LogOptions,
@@ -175,15 +176,15 @@ impl Core {
     }
 }
 
-fn lock(path: &Path) -> Result<File> {
+fn lock(path: &Path) -> Result<FileLock> {
     let not_writable = |error: io::Error| Error::NotWritable {
         path: path.into(),
         reason: error.to_string().into(),
     };
     super::disk::create_folder(path).map_err(not_writable)?;
-    let lock = File::create(path.join(LOCK)).map_err(not_writable)?;
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
+    let file = File::create(path.join(LOCK)).map_err(not_writable)?;
+    match FileLock::try_new(file) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(Error::InUse {
             path: path.into(),
             reason: format!("it holds the file {LOCK}").into(),
