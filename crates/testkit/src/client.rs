@@ -194,6 +194,15 @@ impl Client {
         inspect(|| async { self.admin().status(StatusRequest {}).await }).await
     }
 
+    /// Waits until the node has left the quarantine of its start.
+    pub async fn await_quarantine_end(&self) {
+        eventually("the quarantine ends", async || {
+            let problems = self.status().await.problems;
+            problems.iter().all(|problem| problem.kind != "start")
+        })
+        .await;
+    }
+
     /// Returns the nodes that this one knows.
     pub async fn members(&self) -> Vec<Member> {
         let reply = inspect(|| async { self.admin().members(MembersRequest {}).await });

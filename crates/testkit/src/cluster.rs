@@ -55,6 +55,9 @@ pub async fn forgetful(size: usize) -> Vec<TestNode> {
         node.stop().await;
         node.restart().await.unwrap();
     }
+    for node in &nodes {
+        node.client().await_quarantine_end().await;
+    }
     nodes
 }
 

@@ -7,9 +7,9 @@ use dynamokv::vclock::{Dot, EpochLease};
 use tonic::Status;
 
 use crate::rounds;
+use dynamokv_testkit::Client;
 use dynamokv_testkit::process::Process;
 use dynamokv_testkit::seeded_rng::SeededRng;
-use dynamokv_testkit::{Client, eventually};
 
 const WRITERS: usize = 4;
 const KEYS_OF_A_WRITER: u64 = 24;
@@ -69,11 +69,7 @@ impl rounds::Keys for Keys {
 
     async fn check(&mut self, node: &Process) {
         let client = node.client();
-        eventually("its quarantine ends", async || {
-            let problems = client.status().await.problems;
-            problems.iter().all(|problem| problem.kind != "start")
-        })
-        .await;
+        client.await_quarantine_end().await;
 
         for writer in &mut self.writers {
             for (key, value) in writer.written.drain(..) {

@@ -85,11 +85,7 @@ async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refil
         "{:?}",
         now.warnings
     );
-    eventually("its quarantine ends", async || {
-        let problems = restored.status().await.problems;
-        problems.iter().all(|problem| problem.kind != "start")
-    })
-    .await;
+    restored.await_quarantine_end().await;
     eventually("the others count it as live", async || {
         nodes[0].client().status().await.nodes_live == 3
     })

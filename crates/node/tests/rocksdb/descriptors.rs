@@ -32,11 +32,7 @@ async fn takes_writes_again(options: &'static [&'static str]) {
         },
     );
     if let Store::Cluster(client) = &store {
-        eventually("its quarantine ends", async || {
-            let problems = client.status().await.problems;
-            problems.iter().all(|problem| problem.kind != "start")
-        })
-        .await;
+        client.await_quarantine_end().await;
     }
     store.put(0).await.unwrap();
     allow_files(&node, 8).await;
