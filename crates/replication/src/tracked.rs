@@ -21,8 +21,6 @@ use crate::{
     Transfer, View,
 };
 
-const INCOMPLETE: &str = "the store is new or the members have changed; wait for `rebalance`";
-
 /// A store that fails instead of answering "absent" for keys that it has yet to get.
 /// [`Coordinator::open`](crate::Coordinator::open) makes one.
 pub struct Tracked<S> {
@@ -34,6 +32,23 @@ pub struct Tracked<S> {
     complete: RingRecord,
     is_complete: AtomicBool,
     is_writable: AtomicBool,
+    /// The sources that a running `rebalance` waits for, once for each wait.
+    awaited: parking_lot::Mutex<Vec<String>>,
+}
+
+/// Names a source in the errors of an incomplete store, until this is dropped.
+pub(crate) struct Awaiting<'a> {
+    awaited: &'a parking_lot::Mutex<Vec<String>>,
+    source: &'a str,
+}
+
+impl Drop for Awaiting<'_> {
+    fn drop(&mut self) {
+        let mut awaited = self.awaited.lock();
+        if let Some(at) = awaited.iter().position(|name| name == self.source) {
+            awaited.remove(at);
+        }
+    }
 }
 
 impl<S: Listing> Tracked<S> {
@@ -65,6 +80,7 @@ impl<S: Listing> Tracked<S> {
             complete,
             is_complete: is_complete.into(),
             is_writable: is_complete.into(),
+            awaited: parking_lot::Mutex::default(),
         })
     }
 
@@ -98,6 +114,24 @@ impl<S: Listing> Tracked<S> {
         Ok(())
     }
 
+    pub(crate) fn awaiting<'a>(&'a self, source: &'a str) -> Awaiting<'a> {
+        let awaited = &self.awaited;
+        awaited.lock().push(source.to_owned());
+        Awaiting { awaited, source }
+    }
+
+    /// Returns the error of a request that comes too early.
+    fn incomplete(&self) -> StoreError {
+        let remedy = match self.awaited.lock().as_slice() {
+            [] => "call `rebalance`".to_owned(),
+            names => format!(
+                "`rebalance` waits for {names:?}; start a node that is down, or name it in \
+                 `rebalance_without`"
+            ),
+        };
+        format!("the store is new or the members have changed; {remedy}").into()
+    }
+
     pub(crate) fn allow_writes(&self) {
         self.is_writable.store(true, Ordering::Release);
     }
@@ -125,13 +159,13 @@ impl<S: Listing> Store for Tracked<S> {
         let is_complete = self.is_complete();
         self.store.get(reads).map(move |found| match is_complete {
             true => found,
-            false => Err(INCOMPLETE.into()),
+            false => Err(self.incomplete()),
         })
     }
 
     async fn merge(&self, changes: Vec<(S::Key, S::Value)>) -> Result<(), StoreError> {
         if !self.is_writable.load(Ordering::Acquire) {
-            return Err(INCOMPLETE.into());
+            return Err(self.incomplete());
         }
         self.store.merge(changes).await
     }

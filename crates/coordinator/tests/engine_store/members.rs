@@ -74,8 +74,21 @@ async fn a_dead_member_is_named_and_can_be_left_out() {
     cluster.crash("a");
     cluster.restart(&NAMES[1..5], &NAMES[1..5]).await;
 
-    let error = cluster.nodes["e"].rebalance().await.unwrap_err();
-    assert!(matches!(error, SetupError::Source { name, .. } if name == "a"));
+    let node = &cluster.nodes["e"];
+    let errors = async || {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let reads = join_all((0..20_u64).map(|key| node.get(key))).await;
+        let errors = reads.into_iter().map(|read| read.unwrap_err().to_string());
+        errors.collect::<String>()
+    };
+
+    let (rebalanced, meanwhile) = tokio::join!(node.rebalance(), errors());
+    assert!(matches!(rebalanced, Err(SetupError::Source { name, .. }) if name == "a"));
+    assert!(meanwhile.contains(r#"waits for ["a"]"#), "{meanwhile}");
+
+    let afterwards = errors().await;
+    assert!(afterwards.contains("call `rebalance`"), "{afterwards}");
+    assert!(!afterwards.contains("waits for"), "{afterwards}");
 
     for node in cluster.nodes.values() {
         node.rebalance_without(&["a"]).await.unwrap();

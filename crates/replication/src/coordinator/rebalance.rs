@@ -67,7 +67,7 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
                 .filter(is_asked)
                 .collect();
 
-            try_join_all(asked.iter().map(|source| self.fetch_page(source, None))).await?;
+            try_join_all(asked.iter().map(|source| self.reach(source))).await?;
             if store.sources().await != sources {
                 continue;
             }
@@ -79,7 +79,14 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
         Ok(())
     }
 
+    /// Waits until a source answers under this ring.
+    async fn reach(&self, source: &str) -> Result<(), SetupError> {
+        let _awaiting = self.store().awaiting(source);
+        self.fetch_page(source, None).await.map(drop)
+    }
+
     async fn copy_from(&self, source: &str) -> Result<(), SetupError> {
+        let _awaiting = self.store().awaiting(source);
         let mut after = None;
         loop {
             let page = self.fetch_page(source, after).await?;
