@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use dynamokv_coordinator::{Bytes, Config, Error, GetRequest, Options, PutRequest, Replica};
+use dynamokv_coordinator::{
+    Bytes, Config, Degrade, Error, GetRequest, Options, PutRequest, Replica,
+};
 use dynamokv_handoff::HintLog;
 use dynamokv_rpc::Peers;
 use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, ObjectStore};
@@ -34,14 +36,22 @@ pub(crate) fn new(
 }
 
 impl Node {
-    /// Reads a key from R nodes.
+    /// Reads a key from R nodes. Stand-ins make up for owners that are down, if one of the nodes
+    /// owns the key or has a copy.
     pub async fn get(&self, key: &str) -> Result<Versions, Error> {
+        self.read(key, Degrade::IfInformed).await
+    }
+
+    pub(crate) async fn read(&self, key: &str, degrade: Degrade) -> Result<Versions, Error> {
         let request = GetRequest {
             key: ObjectKey::new(DEFAULT_KEYSPACE, key.to_owned())?,
             options: Options::default(),
         };
-        let reply = self.parts.coordinator.get(request).await?;
-        Ok(Versions::of(&reply.state))
+        let reply = self.parts.coordinator.read(request, degrade).await?;
+        Ok(Versions {
+            is_degraded: reply.is_degraded(),
+            ..Versions::of(&reply.state)
+        })
     }
 
     /// Replaces the values that the caller has `seen`; `None` deletes them. Completes when W nodes

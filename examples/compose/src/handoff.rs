@@ -83,6 +83,7 @@ pub(crate) async fn fetch_gained_partitions(parts: &Parts, facts: &ClusterFacts)
     let gains = gained_partitions(&current, &next, me, QUORUM, &BTreeSet::new())?;
 
     let mut transfer = Transfer::new(TransferConfig::default(), gains);
+    let mut reported = BTreeSet::new();
     while !transfer.is_complete() {
         let Some(fetch) = transfer.poll(now()) else {
             pause(transfer.next_wakeup(now())).await;
@@ -93,7 +94,9 @@ pub(crate) async fn fetch_gained_partitions(parts: &Parts, facts: &ClusterFacts)
                 transfer.on_pages(fetch.partition, fetch.source, page, now());
             }
             Err(error) => {
-                eprintln!("transfer from {} delayed: {error}", fetch.source);
+                if reported.insert(fetch.source) {
+                    eprintln!("transfer from {} delayed: {error}", fetch.source);
+                }
                 transfer.on_failed(fetch.partition, fetch.source, now());
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Writes that have not seen each other all stay, as *siblings*, until the application merges them.
 
-use dynamokv_coordinator::{Bytes, Error};
+use dynamokv_coordinator::{Bytes, Degrade, Error};
 use dynamokv_storage::{Value, visible_values};
 use dynamokv_vclock::{CausalContext, Siblings};
 
@@ -14,6 +14,8 @@ pub struct Versions {
     pub siblings: Vec<Bytes>,
     /// The writes that the read has seen. A write with this context replaces them.
     pub context: CausalContext,
+    /// Whether too few owners have answered, so that acknowledged writes may be missing.
+    pub is_degraded: bool,
 }
 
 impl Versions {
@@ -23,6 +25,7 @@ impl Versions {
         Self {
             siblings: values.filter_map(|value| value.body.clone()).collect(),
             context: state.context().clone(),
+            is_degraded: false,
         }
     }
 }
@@ -34,7 +37,8 @@ impl Node {
         key: &str,
         merge: impl FnOnce(&[Bytes]) -> Bytes,
     ) -> Result<(), Error> {
-        let read = self.get(key).await?;
+        // A value that this read misses is not replaced: it stays as a sibling.
+        let read = self.read(key, Degrade::Always).await?;
         let merged = merge(&read.siblings);
         self.put(key, Some(merged), read.context).await
     }

@@ -129,6 +129,27 @@ async fn members_data_and_hints_survive_a_crash_of_all_nodes() -> Result<()> {
     cluster.settle().await
 }
 
+#[tokio::test(start_paused = true)]
+async fn any_two_nodes_take_an_update() -> Result<()> {
+    let mut cluster = in_memory(Pipes::default());
+    scenes::replicate(&mut cluster).await?;
+    cluster.start("cork").await?;
+    cluster.settle().await?;
+
+    cluster.nodes.remove("oslo");
+    cluster.nodes.remove("pune");
+    let mut degraded = 0;
+    for key in cluster.carts.clone().keys() {
+        degraded += usize::from(cluster.nodes["lima"].get(key).await?.is_degraded);
+        cluster.add("lima", key, "salt").await?;
+    }
+    assert!(degraded > 0, "no cart has lost two owners");
+
+    cluster.start("oslo").await?;
+    cluster.start("pune").await?;
+    cluster.settle().await
+}
+
 /// Leads the calls for all nodes to one address.
 struct OneAddress(String);
 
