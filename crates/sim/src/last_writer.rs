@@ -117,12 +117,10 @@ impl LastWriter {
         let key = name(at);
         let mode = QuorumMode::Strict.into();
 
-        // A node that learns of a new ring may first forward a write, and then take it itself.
-        let fence = || {
-            self.world
-                .host(place, |host| Some(host.parts()?.view().fence))
-        };
-        let fence_before = fence();
+        // An owner whose disk was full, or whose ring was old, may first forward a write and then
+        // take it itself. Its answer does not show that.
+        let forwards = || self.world.counts().get(FORWARDS).copied();
+        let forwards_before = forwards();
 
         known.unknown.push(value.clone());
         let reply = if let Some(value) = value {
@@ -159,7 +157,7 @@ impl LastWriter {
                 };
                 if node.is_some_and(|node| node.to_string() == coordinator)
                     && answers.iter().any(is_owner)
-                    && fence() == fence_before
+                    && forwards() == forwards_before
                 {
                     known.unforwarded.extend(known.acknowledged.clone());
                 } else if !self.world.plan().has_right_clocks() {
@@ -223,6 +221,13 @@ impl LastWriter {
     }
 }
 
+/// Counts a forwarded write if it is of this client.
+pub(crate) fn note_forward(world: &World, key: &ObjectKey) {
+    if key.keyspace().as_str() == KEYSPACE {
+        world.count(FORWARDS, 1);
+    }
+}
+
 fn touch(at: usize) -> PutRequest {
     PutRequest {
         keyspace: KEYSPACE.to_owned(),
@@ -240,6 +245,7 @@ fn name(key: usize) -> Bytes {
 }
 
 const KEYSPACE: &str = "last";
+const FORWARDS: &str = "forwards of the last writer";
 const CLIENT: u32 = 960;
 const KEYS: usize = 3;
 /// The key whose ttl is renewed.

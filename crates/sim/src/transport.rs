@@ -23,6 +23,7 @@ use crate::applications;
 use crate::courier::{self, Failure, Request};
 use crate::down::Down;
 use crate::history::Key;
+use crate::last_writer;
 use crate::network::Place;
 use crate::size::Reply;
 use crate::standstill::Standstill;
@@ -210,6 +211,8 @@ impl ReplicaTransport for Wires {
         terms: Terms,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
+        last_writer::note_forward(&self.world, &request.put.key);
+
         request.put.options.timeout = Some(timeout);
         let bytes = pb::ForwardPutRequest::from(request.clone()).encoded_len();
         let asked = Request {
