@@ -4,7 +4,7 @@
 #
 #   benches/cluster.sh [--quick] [--bin FILE] [--commit NAME]
 #
-# Measures both engines, Redis and etcd in turn, and writes docs/benchmarks.md with its charts. Takes
+# Measures both engines, Redis and etcd in turn, and writes that part of docs/benchmarks.md. Takes
 # up to 10 minutes after the build, and needs `redis-server` and `etcd`. To write the page again:
 # `benches/cluster_page.py write target/benchmarks/RUN docs`.
 #

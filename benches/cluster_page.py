@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes docs/benchmarks.md and its two charts from the results that benches/cluster.sh keeps.
+"""Writes the part `engines` of docs/benchmarks.md from the results that benches/cluster.sh keeps.
 
 describe RESULTS DISK NAME=VALUE...   records the machine, the disk of a folder, and the settings
 write RESULTS FOLDER                  writes the page and the charts into a folder, such as `docs`
@@ -34,6 +34,7 @@ ENGINES = {"log": "#0969da", "rocksdb": "#bc4c00"}
 ACTIONS = {"put": "update", "get": "read"}
 GREY, RULE = "#8c959f", "#d1d9e0"
 WIDTH = 760
+DOCS = Path(__file__).resolve().parent.parent / "docs"
 
 # -- The machine
 
@@ -59,9 +60,9 @@ def fdatasync_ms(folder: str) -> float:
     return statistics.median(times) * 1_000
 
 
-def describe(results: str, disk: str, *settings: str) -> None:
+def machine(disk: str) -> dict[str, Any]:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    about = {
+    return {
         "cores": len(os.sched_getaffinity(0)),
         "processor": model[1] if model else platform.machine(),
         "memory_gib": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30,
@@ -69,6 +70,12 @@ def describe(results: str, disk: str, *settings: str) -> None:
         "file_system": output("df", "--output=fstype", disk).split()[-1],
         "fdatasync_ms": fdatasync_ms(disk),
         "date": str(datetime.datetime.now(datetime.UTC).date()),
+    }
+
+
+def describe(results: str, disk: str, *settings: str) -> None:
+    about = {
+        **machine(disk),
         "redis": version("redis-server"),
         "etcd": version("etcd"),
         **dict(setting.split("=", 1) for setting in settings),
@@ -335,16 +342,40 @@ def wrapped(block: str) -> str:
     return "\n".join(wrapper.fill(" ".join(item.split())) for item in items)
 
 
+def provenance(about: dict[str, Any]) -> str:
+    """Returns the sentences that name the commit and the machine of a part."""
+    trial = "**This is a trial: its runs are too short to compare.**"
+    return f"""\
+These figures are of commit {about["commit"]}, measured on {about["date"]}. The machine has
+{about["cores"]} cores ({about["processor"]}) and {about["memory_gib"]:.0f} GiB of memory, and runs
+{about["system"]}. An `fdatasync` of 1 KiB takes {number(about["fdatasync_ms"])} ms on its disk
+({about["file_system"]}). {trial if about["trial"] else ""}"""
+
+
+def with_part(folder: Path, name: str, part: str) -> str:
+    """Returns the page of a folder, or else that of `docs`, with one part replaced."""
+    path = folder / "benchmarks.md"
+    if not path.exists():
+        path = DOCS / path.name
+
+    begin = f"<!-- begin generated: {name} -->"
+    end = f"<!-- end generated: {name} -->"
+    before, _, rest = path.read_text(encoding="utf-8").partition(begin)
+    _, found, after = rest.partition(end)
+    if not found:
+        raise SystemExit(f"{path} has no place for a part: add {begin} and {end}")
+
+    blocks = map(wrapped, part.strip().split("\n\n"))
+    return "\n\n".join([before + begin, *blocks, end + after])
+
+
 def page(results: Results) -> str:
     about = results.about
-    warnings = [
-        "**This is a trial: its runs are too short to compare.**"
-        if about["trial"]
-        else "",
+    warning = (
         ""
         if "rocksdb" in results.engines
-        else "**The program was built without RocksDB.**",
-    ]
+        else "**The program was built without RocksDB.**"
+    )
     lag_ms = (
         max(results.tail(engine)["lag"]["p99_us"] for engine in results.engines) / 1_000
     )
@@ -356,19 +387,10 @@ def page(results: Results) -> str:
         "latency of a {}, ms": median_ms,
         "CPU of a {}, µs": cpu_us,
     }
-    whole = f"""\
-<!-- Written by benches/cluster.sh. The text is in benches/cluster_page.py. -->
+    return f"""\
+{provenance(about)} {warning}
 
-# Benchmarks
-
-What a request costs on three nodes, beside Redis and etcd. {" ".join(warnings)}
-
-All figures are of commit {about["commit"]}, measured on {about["date"]}. The machine has
-{about["cores"]} cores ({about["processor"]}) and {about["memory_gib"]:.0f} GiB of memory, and runs
-{about["system"]}. An `fdatasync` of 1 KiB takes {number(about["fdatasync_ms"])} ms on its disk
-({about["file_system"]}).
-
-## What is compared?
+### What is compared?
 
 Each store has three servers, which share the machine with the load tool and talk over loopback.
 Values have {int(about["value"]):,} bytes, and keys are chosen uniformly.
@@ -387,7 +409,7 @@ The stores take turns, each time on new servers. A figure is the median of {abou
 with the least and the greatest in brackets. Where two ranges overlap, a difference may be chance.
 CPU time is the sum over the three servers, kernel included. {failures(results)}
 
-## What does a request cost under load?
+### What does a request cost under load?
 
 {about["in_flight"]} requests are in flight, on {int(about["keys"]):,} keys, for
 {about["seconds"]} s a run. All clients pipeline over three connections. That of Redis sends a third
@@ -400,7 +422,7 @@ over HTTP/2.
 
 {ratios(results)} Requests a second depend on the load tool too, which takes its share of the cores.
 
-## How long does a lone request take?
+### How long does a lone request take?
 
 No client pipelines: each waits for a response before it sends the next request. A run takes
 {about["lone_seconds"]} s, on {int(about["lone_keys"]):,} keys. Its latency is the median of its
@@ -410,7 +432,7 @@ requests.
 
 A lone request shares no system call, wake-up or fsync with others, so it takes more CPU time.
 
-## How slow are the slowest requests?
+### How slow are the slowest requests?
 
 {float(about["rate"]):,.0f} requests a second arrive at random times, half of them puts, for
 {about["tail_seconds"]} s: one run for each engine, on {int(about["keys"]):,} keys. Latency counts
@@ -422,51 +444,13 @@ from the moment at which a request was due, so a stall counts for all requests t
 
 These times include the delay of the load tool itself: it started 99 % of the requests within
 {number(lag_ms)} ms. The last two columns rest on a few requests each.
-
-## What do the figures leave out?
-
-- A network. Between machines, add a round trip to the node and one between nodes.
-- Data that outgrows memory. Here all keys fit into the caches, so no get waits for a disk.
-- Compaction in the long run. A store can defer work beyond the end of a short run.
-- Cores and a disk for each server. Measure your own cluster with [`dynamokv bench`](cli.md#bench).
-
-## How do I measure again?
-
-```sh
-benches/cluster.sh            # builds, measures for up to 10 minutes, writes this page
-benches/cluster.sh --quick    # a trial of under a minute, which leaves this page alone
-benches/cluster_page.py write target/benchmarks/RUN docs    # this page, from kept results
-```
-
-It needs Linux, `redis-server` and `etcd`, and nothing else should run meanwhile. `--bin FILE`
-measures a program that is already built.
-
-To compare two versions, count instructions with `benches/instructions.sh`: they do not vary. For
-CPU time, load a cluster of each version in turn (`dynamokv bench --watch-pids`), and take the
-median of the ratios. [Contributing](../CONTRIBUTING.md#where-does-the-time-go) shows how to draw a
-flame graph.
-
-## Where are the other figures?
-
-| subject | page |
-|---|---|
-| engines, memory, more nodes and partitions | [Deployment](deployment.md#which-engine) |
-| linearizable keys | [Registers](registers.md#what-does-it-cost) |
-| overload | [Operations](operations.md#what-happens-under-too-much-load) |
-| anti-entropy and hinted handoff | [Repair](repair.md#what-does-it-cost) |
-| gossip and failure detection | [Gossip](gossip.md#how-fast-is-it) |
-| expiry and quotas | [Data model](data-model.md#what-if-data-expires) |
-| the Redis port | [Redis clients](redis.md#how-is-it-tested-and-what-does-it-cost) |
-| backup and restore | [Backup](backup.md#how-long-does-it-take) |
-| the console | [Console](console.md#what-does-it-cost) |
 """
-    return "\n\n".join(map(wrapped, whole.strip().split("\n\n"))) + "\n"
 
 
 def write(source: str, folder: str) -> None:
     results = Results(Path(source))
     files = {
-        "benchmarks.md": page(results),
+        "benchmarks.md": with_part(Path(folder), "engines", page(results)),
         "benchmarks-cpu.svg": cpu_chart(results),
         "benchmarks-tails.svg": tail_chart(results),
     }
