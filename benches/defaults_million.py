@@ -19,6 +19,7 @@ from processes import Cluster
 class Plan:
     keys: int = 1_000_000
     value: int = 1_024
+    load_in_flight: int = 256
     in_flight: int = 64
     times: int = 5
     seconds: float = 2
@@ -35,8 +36,7 @@ TRIAL = Plan(keys=2_000, times=1, seconds=0.3, warm_up=0.1, idle_seconds=0.5)
 def bench(nodes: Cluster, plan: Plan, options: str) -> Run:
     file = nodes.folder / "run.json"
     nodes.run(
-        f"bench {options} --mode pipelined --pattern uniform --value {plan.value} "
-        f"--in-flight {plan.in_flight} --save {file}"
+        f"bench {options} --no-fill --mode pipelined --value {plan.value} --save {file}"
     )
     return dict(json.loads(file.read_text())["runs"][0])
 
@@ -54,14 +54,19 @@ def await_idle(servers: Servers, plan: Plan) -> float | None:
 
 def load(nodes: Cluster, plan: Plan) -> dict[str, float | None]:
     before = cpu_seconds(nodes.nodes)
+    # A sequential run ends at its last key.
+    options = (
+        f"put --records {plan.keys} --pattern sequential --contexts blind "
+        f"--in-flight {plan.load_in_flight} --warm-up 0 --duration 86400"
+    )
     begun = time.monotonic()
-    # `bench` writes the missing records before a run, so the run itself is as short as can be.
-    bench(nodes, plan, f"get --records {plan.keys} --warm-up 0 --duration 0.01")
+    run = bench(nodes, plan, options)
     seconds = time.monotonic() - begun
 
     compaction_seconds = await_idle(nodes.nodes, plan)
     return {
         "seconds": seconds,
+        "failed": run["failed"],
         "compaction_seconds": compaction_seconds,
         "cpu_seconds": cpu_seconds(nodes.nodes) - before,
     }
@@ -69,16 +74,17 @@ def load(nodes: Cluster, plan: Plan) -> dict[str, float | None]:
 
 def requests(nodes: Cluster, plan: Plan) -> dict[str, list[Run]]:
     pids = ",".join(str(node.pid) for node in nodes.nodes)
-    common = f"--no-fill --watch-pids {pids} --warm-up {plan.warm_up} --duration {plan.seconds}"
+    common = (
+        f"--pattern uniform --contexts read --in-flight {plan.in_flight} --watch-pids {pids} "
+        f"--warm-up {plan.warm_up} --duration {plan.seconds}"
+    )
 
     runs: dict[str, list[Run]] = {"get": [], "insert": [], "put": []}
     for turn, workload in enumerate(list(runs) * plan.times, start=1):
         # Inserts begin at the number `--records`, so each run needs a range of its own.
         records = turn * 10**8 if workload == "insert" else plan.keys
         # With the seed of an earlier run, a run would find its keys in the caches.
-        options = (
-            f"{workload} --records {records} --seed {turn} --contexts read {common}"
-        )
+        options = f"{workload} --records {records} --seed {turn} {common}"
         runs[workload].append(bench(nodes, plan, options))
     return runs
 

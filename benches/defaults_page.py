@@ -99,6 +99,7 @@ def loading(load: dict[str, Any], plan: dict[str, Any]) -> str:
     rows = [
         ["time until the last put is acknowledged", f"{number(load['seconds'])} s"],
         ["further time until the nodes are idle", f"{busy} s"],
+        ["failed puts", f"{load['failed']:,}"],
         ["CPU time", f"{number(load['cpu_seconds'])} s"],
         [
             "CPU time for each key",
@@ -114,14 +115,14 @@ def million(results: dict[str, Any]) -> str:
     rows = {title: results["runs"][name] for name, title in WORKLOADS.items()}
     return f"""\
 Three nodes run with default settings: RocksDB, N = 3, R = W = 2, and an fsync on two nodes before a
-put is acknowledged. [`dynamokv bench`](cli.md#bench) pipelines {plan["in_flight"]} requests, with
-values of {plan["value"]:,} random bytes. It first loads the empty cluster, by a get and a put for
-each key.
+put is acknowledged. [`dynamokv bench`](cli.md#bench) loads the empty cluster with values of
+{plan["value"]:,} random bytes, and keeps {plan["load_in_flight"]} pipelined puts in flight.
 
 {loading(results["load"], plan)}
 
-Then three workloads take turns, for {plan["seconds"]} s a run. Gets and updates choose uniformly
-among the {plan["keys"]:,} keys. A figure is the median of {plan["times"]} runs, with the least and
+Then three workloads take turns, for {plan["seconds"]} s a run, with {plan["in_flight"]} pipelined
+requests in flight. Gets and updates choose uniformly among the {plan["keys"]:,} keys.
+A figure is the median of {plan["times"]} runs, with the least and
 the greatest in brackets. {failures(rows)}
 
 {by_figure(rows, {**COSTS, "99 % within, ms": p99_ms})}
@@ -176,8 +177,10 @@ replicas have caught up. Redis keeps all data in memory; the other two keep it i
 
 {by_store(commands, "CPU of each, µs")}
 
-With [`{OVERLAP}`](redis.md), the writes of a pipeline to different keys can take effect in any
-order. Kvrocks and Redis keep the order, as DynamoKV does by default.
+With [`{OVERLAP}`](redis.md#how-do-pipelines-run), the writes of a pipeline to different keys can
+take effect in any order.
+Kvrocks and Redis keep the order, as DynamoKV does by default. One node has this setting, and
+only that row connects to it.
 
 ### HTTP
 

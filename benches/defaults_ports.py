@@ -39,6 +39,14 @@ class Plan:
 TRIAL = Plan(keys=500, members=1_000, times=1, seconds=0.1)
 
 
+class Load(NamedTuple):
+    """A workload of `redis-benchmark`."""
+
+    options: str
+    connections: int = 1
+    pipeline: int = 1
+
+
 class Outcome(NamedTuple):
     requests: int
     throughput: float
@@ -46,7 +54,7 @@ class Outcome(NamedTuple):
 
 
 class Case(NamedTuple):
-    """A row of a table."""
+    """A workload on one store."""
 
     load: str
     store: str
@@ -83,9 +91,12 @@ def redis_benchmark(store: Store, options: str, requests: int) -> Outcome:
     return Outcome(requests, float(row["rps"]))
 
 
-def calibrated(store: Store, options: str, plan: Plan) -> Callable[[], Outcome]:
+def calibrated(store: Store, load: Load, plan: Plan) -> Callable[[], Outcome]:
     """Returns a client that runs for about `plan.seconds`: the tool takes a count, not a time."""
-    requests = plan.pipeline
+    step = load.connections * load.pipeline
+    options = f"-c {load.connections} -P {load.pipeline} {load.options}"
+
+    requests = step
     while True:
         wanted = redis_benchmark(store, options, requests).throughput * plan.seconds
         if requests >= wanted / 10:
@@ -93,24 +104,23 @@ def calibrated(store: Store, options: str, plan: Plan) -> Callable[[], Outcome]:
         requests *= 4
     store.await_replicas()
 
-    pipelines = math.ceil(wanted / plan.pipeline)
-    return partial(redis_benchmark, store, options, pipelines * plan.pipeline)
+    return partial(redis_benchmark, store, options, math.ceil(wanted / step) * step)
 
 
 def redis_cases(stores: dict[str, Store], plan: Plan) -> list[Case]:
     strings = f"-r {plan.keys} -d {plan.value}"
     loads = {
-        "set": f"{strings} -c {plan.connections} -t set",
-        "get": f"{strings} -c {plan.connections} -t get",
-        "pipelined set": f"{strings} -c 1 -P {plan.pipeline} -t set",
-        "pipelined get": f"{strings} -c 1 -P {plan.pipeline} -t get",
-        "sismember": f"-r {plan.members} -c 1 SISMEMBER set __rand_int__",
+        "set": Load(f"{strings} -t set", connections=plan.connections),
+        "get": Load(f"{strings} -t get", connections=plan.connections),
+        "pipelined set": Load(f"{strings} -t set", pipeline=plan.pipeline),
+        "pipelined get": Load(f"{strings} -t get", pipeline=plan.pipeline),
+        "sismember": Load(f"-r {plan.members} SISMEMBER set __rand_int__"),
     }
     return [
-        Case(load, name, calibrated(store, options, plan))
-        for load, options in loads.items()
+        Case(title, name, calibrated(store, load, plan))
+        for title, load in loads.items()
         for name, store in stores.items()
-        if name != "overlap" or load == "pipelined set"
+        if name != "overlap" or title == "pipelined set"
     ]
 
 
