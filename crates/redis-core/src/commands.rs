@@ -44,15 +44,22 @@ pub(crate) const ALL: &[&[Spec]] = &[
 
 /// Replies with the number of elements of a collection.
 fn len<T: Decode>(key: &mut Key, _: &[Bytes]) -> Outcome {
-    Ok(Reply::count(key.read::<T>()?.len()))
+    Ok(Reply::count(key.len::<T>()?))
+}
+
+/// Replies with what a collection has for the last word.
+fn one<T: Decode>(key: &mut Key, words: &[Bytes], look_up: fn(&T, &Bytes) -> Reply) -> Outcome {
+    let names = &words[words.len() - 1..];
+    key.look_up(names, |collection| look_up(collection, &names[0]))
 }
 
 /// Replies with what a collection has for each word after the key.
 fn each<T: Decode>(key: &mut Key, words: &[Bytes], look_up: fn(&T, &Bytes) -> Reply) -> Outcome {
     key.expect_replies(words.len())?;
-    let collection = key.search(words.len() - 2)?;
-    let replies = words[2..].iter().map(|word| look_up(collection, word));
-    Ok(Reply::Array(replies.collect()))
+    let names = &words[2..];
+    key.look_up(names, |collection| {
+        Reply::Array(names.iter().map(|name| look_up(collection, name)).collect())
+    })
 }
 
 /// Collects `count` items in no more memory than they need, which is what was counted for them.

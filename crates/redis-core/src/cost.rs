@@ -10,6 +10,21 @@ const REPLY_MIB_MAX: u64 = 64;
 /// Writing a member is about the work of so many searches.
 pub(crate) const WRITE_SEARCHES: usize = 2;
 
+/// The work for each record of a scan that only counts them.
+pub(crate) const SCAN_COUNTING: u64 = 3;
+/// The work for each record of a scan that compares them with one name or score.
+pub(crate) const SCAN_COMPARING: u64 = 4;
+
+/// The work for each record of a scan that looks for their hashes among those of so many names.
+pub(crate) fn of_hashed_scan(names: usize) -> u64 {
+    6 + 2 * u64::from((names + 1).ilog2())
+}
+
+/// The work of a scan beside that for each record. It skips most bytes of long records.
+pub(crate) fn of_scanned_bytes(bytes: usize) -> u64 {
+    bytes as u64 / 16
+}
+
 /// The work of copying or comparing bytes.
 pub(crate) fn of_bytes(bytes: usize) -> u64 {
     bytes as u64 / 4

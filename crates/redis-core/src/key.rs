@@ -1,6 +1,7 @@
 //! One key while commands run on it.
 
 mod collections;
+mod partial_reads;
 
 use std::time::Duration;
 
@@ -122,6 +123,8 @@ enum Changed {
 pub struct Key {
     name: Option<Bytes>,
     value: Value,
+    /// How often reads have scanned a collection instead of decoding it.
+    scans: u8,
     found_expires_ms: Option<u64>,
     expiry: Expiry,
     changed: Changed,
@@ -150,6 +153,7 @@ impl Key {
         Self {
             name: None,
             value: Value::Missing,
+            scans: 0,
             found_expires_ms: None,
             expiry: Expiry::Unstated,
             changed: Changed::Nothing,

@@ -5,6 +5,7 @@ mod hash;
 mod list;
 mod named;
 mod records;
+mod scan;
 mod sequence;
 mod set;
 mod sorted_set;
@@ -16,9 +17,12 @@ use bytes::Bytes;
 
 pub(crate) use hash::Hash;
 pub(crate) use list::List;
+pub(crate) use records::Record;
+pub(crate) use scan::Scan;
 pub(crate) use set::Set;
 pub(crate) use sorted_set::{Scored, SortedSet};
 
+use self::records::Id;
 use crate::cost;
 
 /// The media type of a collection is this, and the name of its kind.
@@ -75,10 +79,11 @@ pub(crate) trait Decode: Collection + Default {
     const DECODING_WORK: u64;
 
     /// Passes one field, member or item of an encoding. Returns `None` if it is cut off.
-    fn skip(body: &mut &[u8]) -> Option<()>;
+    fn take_record<'a>(body: &mut &'a [u8]) -> Option<Record<'a>>;
 
-    /// Returns `None` if the body is no encoding of this type.
-    fn decode(body: Bytes) -> Option<Self>;
+    /// Returns the collection of the records that a [`Scan`] has chosen, or `None` if they are
+    /// invalid. One that lacks records of the body is only for reading.
+    fn decode(body: Bytes, ids: Vec<Id>) -> Option<Self>;
 }
 
 /// What a key has.

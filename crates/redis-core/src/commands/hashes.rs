@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::members::{Members, all, random, scan};
-use super::{Outcome, each, len};
+use super::{Outcome, each, len, one};
 use crate::Group::Hashes;
 use crate::cost::WRITE_SEARCHES;
 use crate::decimal::Decimal;
@@ -25,18 +25,10 @@ pub(super) const COMMANDS: &[Spec] = &[
     Hashes.write("hincrby", 4, hincrby),
     Hashes.write("hincrbyfloat", 4, hincrbyfloat),
     Hashes.write("hdel", -3, hdel),
-    Hashes.read("hget", 3, |key, words| {
-        Ok(value_of(key.search(1)?, &words[2]))
-    }),
+    Hashes.read("hget", 3, |key, words| one(key, words, value_of)),
     Hashes.read("hmget", -3, |key, words| each(key, words, value_of)),
-    Hashes.read("hexists", 3, |key, words| {
-        Ok(Reply::count(get(key, words)?.is_some()))
-    }),
-    Hashes.read("hstrlen", 3, |key, words| {
-        Ok(Reply::count(
-            get(key, words)?.map_or(0, |value| value.len()),
-        ))
-    }),
+    Hashes.read("hexists", 3, |key, words| one(key, words, has_field)),
+    Hashes.read("hstrlen", 3, |key, words| one(key, words, value_len)),
     Hashes.read("hlen", 2, len::<Hash>),
     Hashes.read("hkeys", 2, |key, _| {
         all::<Hash, _>(key, |field, _| field).map(Reply::Array)
@@ -64,13 +56,21 @@ impl Members for Hash {
     }
 }
 
-/// Returns the value of the field that follows the key.
+/// Returns the value of the field that follows the key, for a write: it decodes the whole hash.
 fn get(key: &mut Key, words: &[Bytes]) -> Result<Option<Bytes>, Reply> {
     Ok(key.search::<Hash>(1)?.get(&words[2]))
 }
 
 fn value_of(hash: &Hash, field: &Bytes) -> Reply {
     hash.get(field).map_or(Reply::Null, Reply::Bulk)
+}
+
+fn has_field(hash: &Hash, field: &Bytes) -> Reply {
+    Reply::count(hash.get(field).is_some())
+}
+
+fn value_len(hash: &Hash, field: &Bytes) -> Reply {
+    Reply::count(hash.get(field).map_or(0, |value| value.len()))
 }
 
 /// Sets fields, and replies with the number of new ones.

@@ -105,26 +105,28 @@ fn linsert(key: &mut Key, words: &[Bytes]) -> Outcome {
     Ok(Reply::count(list.len()))
 }
 
-/// Returns the position that an index means, if the list has it.
-fn position_in(list: &List, index: &[u8]) -> Result<Option<usize>, Reply> {
-    Ok(position(integer(index)?, list.len()).filter(|&position| position < list.len()))
+/// Returns the position that an index means, if a list of `len` items has it.
+fn position_in(len: usize, index: &[u8]) -> Result<Option<usize>, Reply> {
+    Ok(position(integer(index)?, len).filter(|&position| position < len))
 }
 
 fn lindex(key: &mut Key, words: &[Bytes]) -> Outcome {
     if !key.exists() {
         return Ok(Reply::Null);
     }
-    let list = key.read()?;
-    let item = position_in(list, &words[2])?.and_then(|at| list.range(at..at + 1).next());
-    Ok(item.map_or(Reply::Null, Reply::Bulk))
+    let Some(position) = position_in(key.len::<List>()?, &words[2])? else {
+        return Ok(Reply::Null);
+    };
+    let item = key.items(position..position + 1)?.pop();
+    Ok(item.unwrap_or(Reply::Null))
 }
 
 fn lset(key: &mut Key, words: &[Bytes]) -> Outcome {
     if !key.exists() {
         return Err(errors::NO_SUCH_KEY);
     }
-    let list = key.read()?;
-    let position = position_in(list, &words[2])?.ok_or(error("ERR index out of range"))?;
+    let list = key.read::<List>()?;
+    let position = position_in(list.len(), &words[2])?.ok_or(error("ERR index out of range"))?;
     let freed = element::size(list.item(position));
     key.change::<List>(element::size(&words[3]), freed)?
         .replace(position, &words[3]);
@@ -134,14 +136,13 @@ fn lset(key: &mut Key, words: &[Bytes]) -> Outcome {
 fn lrange(key: &mut Key, words: &[Bytes]) -> Outcome {
     let first = integer(&words[2])?;
     let last = integer(&words[3])?;
-    let positions = positions(first, last, key.read::<List>()?.len());
+    let positions = positions(first, last, key.len::<List>()?);
     ReplySize::of_elements(positions.len() as u64)
         .check()
         .map_err(|error| key.refuse(error))?;
     key.expect_replies(positions.len())?;
 
-    let items = key.read::<List>()?.range(positions);
-    Ok(Reply::Array(items.map(Reply::Bulk).collect()))
+    key.items(positions).map(Reply::Array)
 }
 
 fn ltrim(key: &mut Key, words: &[Bytes]) -> Outcome {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::members::{Members, all, below, random, scan};
-use super::{Outcome, after_counted_keys, each, len};
+use super::{Outcome, after_counted_keys, each, len, one};
 use crate::Group::Sets;
 use crate::errors::{self, error};
 use crate::number::{at_least, pop_count};
@@ -91,7 +91,7 @@ fn contains(set: &Set, member: &Bytes) -> Reply {
 }
 
 fn sismember(key: &mut Key, words: &[Bytes]) -> Outcome {
-    Ok(contains(key.search(1)?, &words[words.len() - 1]))
+    one(key, words, contains)
 }
 
 fn smembers(key: &mut Key, _: &[Bytes]) -> Outcome {
@@ -115,6 +115,6 @@ fn sintercard(key: &mut Key, words: &[Bytes]) -> Outcome {
             _ => return Err(errors::SYNTAX),
         }
     }
-    let len = key.read::<Set>()?.len();
+    let len = key.len::<Set>()?;
     Ok(Reply::count(if limit == 0 { len } else { len.min(limit) }))
 }

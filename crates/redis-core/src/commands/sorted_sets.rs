@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::members::{Members, random, scan};
-use super::{Outcome, each, len, pop_from_first_key};
+use super::{Outcome, each, len, one, pop_from_first_key};
 use crate::Group::SortedSets;
 use crate::cost::WRITE_SEARCHES;
 use crate::errors::{self, error};
@@ -22,9 +22,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     SortedSets.write("zpopmin", -2, |key, words| zpop(key, words, false)),
     SortedSets.write("zpopmax", -2, |key, words| zpop(key, words, true)),
     SortedSets.write("zmpop", -4, zmpop).keys_counted_at(1),
-    SortedSets.read("zscore", 3, |key, words| {
-        Ok(score_of(key.search(1)?, &words[2]))
-    }),
+    SortedSets.read("zscore", 3, |key, words| one(key, words, score_of)),
     SortedSets.read("zmscore", -3, |key, words| each(key, words, score_of)),
     SortedSets.read("zrank", 3, |key, words| zrank(key, words, false)),
     SortedSets.read("zrevrank", 3, |key, words| zrank(key, words, true)),
@@ -182,13 +180,6 @@ fn score_of(set: &SortedSet, member: &Bytes) -> Reply {
 }
 
 fn zrank(key: &mut Key, words: &[Bytes], is_reverse: bool) -> Outcome {
-    let set = key.search::<SortedSet>(2)?;
-    let rank = set.rank(&words[2]).map(|rank| {
-        if is_reverse {
-            set.len() - 1 - rank
-        } else {
-            rank
-        }
-    });
+    let rank = key.rank(&words[2], is_reverse)?;
     Ok(rank.map_or(Reply::Null, Reply::count))
 }

@@ -2,8 +2,10 @@
 
 use std::any::Any;
 
+use bytes::Bytes;
+
 use super::{Changed, Key};
-use crate::value::{Decode, Value};
+use crate::value::{Decode, Record, Scan, Value};
 use crate::{Reply, cost, errors};
 
 impl Key {
@@ -74,21 +76,33 @@ impl Key {
         })
     }
 
+    /// See [`Scan::of`].
+    pub(super) fn scan<T: Decode>(
+        &mut self,
+        body: &[u8],
+        limit: usize,
+        record_work: u64,
+        choose: impl FnMut(Record) -> bool,
+    ) -> Result<Scan, Reply> {
+        let scan = Scan::of::<T>(body, limit, record_work, &mut self.meter, choose)?;
+        scan.ok_or_else(|| self.refuse(errors::undecodable(T::KIND)))
+    }
+
+    /// Returns the collection of the records that a scan of this body has chosen.
+    pub(super) fn decode<T: Decode>(&mut self, body: Bytes, scan: Scan) -> Result<T, Reply> {
+        T::decode(body, scan.chosen).ok_or_else(|| self.refuse(errors::undecodable(T::KIND)))
+    }
+
     /// Returns the collection, which it decodes on first use.
     fn open<T: Decode>(&mut self) -> Result<&mut T, Reply> {
         match (self.kind(), &self.value) {
             (None, _) => self.value = Value::decoded(T::default()),
             (Some(kind), Value::Encoded(body, _)) if kind == T::KIND => {
-                let mut rest = &body[..];
+                let body = body.clone();
                 self.meter.charge(cost::of_bytes(body.len()))?;
-                while T::skip(&mut rest).is_some() {
-                    self.meter.charge(T::DECODING_WORK)?;
-                }
-
-                let collection = T::decode(body.clone()).filter(|decoded| decoded.len() > 0);
-                let collection =
-                    collection.ok_or_else(|| self.refuse(errors::undecodable(kind)))?;
-                self.value = Value::decoded(collection);
+                // The work of decoding a record includes that of passing it.
+                let all = self.scan::<T>(&body, usize::MAX, 0, |_| true)?;
+                self.value = Value::decoded(self.decode::<T>(body, all)?);
             }
             _ => {}
         }

@@ -17,7 +17,13 @@ pub(crate) fn put(element: &[u8], out: &mut Vec<u8>) {
 pub(crate) fn take<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = match body.first()? {
         ..0x80 => usize::from(*body.split_off_first()?),
-        _ => prost::decode_length_delimiter(&mut *body).ok()?,
+        _ => {
+            // The call gets a copy, so that the slice of a scan can stay in registers.
+            let mut rest = *body;
+            let len = prost::decode_length_delimiter(&mut rest).ok()?;
+            *body = rest;
+            len
+        }
     };
     body.split_off(..len)
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::named::Named;
-use super::records::{Id, Records};
+use super::records::{Id, Record, Records};
 use super::sequence::Sequence;
 use super::{Collection, Decode, Kind};
 
@@ -90,12 +90,13 @@ impl Decode for Hash {
     const KIND: Kind = Kind::Hash;
     const DECODING_WORK: u64 = 60;
 
-    fn skip(body: &mut &[u8]) -> Option<()> {
-        Records::<0, 2>::skip(body)
+    #[inline]
+    fn take_record<'a>(body: &mut &'a [u8]) -> Option<Record<'a>> {
+        Records::<0, 2>::take(body)
     }
 
-    fn decode(body: Bytes) -> Option<Self> {
-        let (records, ids) = Named::decode(body)?;
+    fn decode(body: Bytes, ids: Vec<Id>) -> Option<Self> {
+        let records = Named::decode(body, &ids)?;
         Some(Self {
             records,
             order: Sequence::new(&ids),

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::records::{Id, Records};
+use super::records::{Id, Record, Records};
 use super::{Collection, Decode, Kind};
 
 /// Items from left to right. The positions that its functions get must exist.
@@ -103,14 +103,14 @@ impl Decode for List {
     const KIND: Kind = Kind::List;
     const DECODING_WORK: u64 = 20;
 
-    fn skip(body: &mut &[u8]) -> Option<()> {
-        Records::<0, 1>::skip(body)
+    #[inline]
+    fn take_record<'a>(body: &mut &'a [u8]) -> Option<Record<'a>> {
+        Records::<0, 1>::take(body)
     }
 
-    fn decode(body: Bytes) -> Option<Self> {
-        let (records, ids) = Records::decode(body)?;
+    fn decode(body: Bytes, ids: Vec<Id>) -> Option<Self> {
         Some(Self {
-            records,
+            records: Records::new(body),
             order: ids.into(),
         })
     }

@@ -17,9 +17,9 @@ pub(super) struct Named<const HEAD: usize, const ELEMENTS: usize> {
 }
 
 impl<const HEAD: usize, const ELEMENTS: usize> Named<HEAD, ELEMENTS> {
-    /// Returns the records with their ids in order, or `None` if one is cut off or repeats a name.
-    pub(super) fn decode(body: Bytes) -> Option<(Self, Vec<Id>)> {
-        let (records, ids) = Records::decode(body)?;
+    /// Indexes the records with these ids. Returns `None` if one repeats a name.
+    pub(super) fn decode(body: Bytes, ids: &[Id]) -> Option<Self> {
+        let records = Records::new(body);
         let mut index: Vec<_> = ids.iter().map(|&id| (hash(records.name(id)), id)).collect();
         index.sort_unstable_by_key(|&(hash, _)| hash);
 
@@ -31,7 +31,7 @@ impl<const HEAD: usize, const ELEMENTS: usize> Named<HEAD, ELEMENTS> {
         }
 
         let index = Sequence::new(&index);
-        Some((Self { records, index }, ids))
+        Some(Self { records, index })
     }
 
     pub(super) fn id(&self, name: &[u8]) -> Option<Id> {

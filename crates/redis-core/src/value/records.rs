@@ -8,7 +8,24 @@ use bytes::Bytes;
 use super::element;
 
 /// The offset of a record in the stored body, or the length of that plus the slot of an added one.
-pub(super) type Id = u32;
+pub(crate) type Id = u32;
+
+/// The start of a record in a stored body.
+#[derive(Clone, Copy)]
+pub(crate) struct Record<'a> {
+    pub(super) head: &'a [u8],
+    pub(crate) name: &'a [u8],
+}
+
+impl Record<'_> {
+    /// Returns whether it has this name. Both ends tell most names apart without a call.
+    #[inline]
+    pub(crate) fn is_named(&self, name: &[u8]) -> bool {
+        self.name.last_chunk::<4>() == name.last_chunk()
+            && self.name.first_chunk::<4>() == name.first_chunk()
+            && self.name == name
+    }
+}
 
 /// Each record has `HEAD` bytes and then `ELEMENTS` elements, of which the first is its name.
 #[derive(Debug, Default)]
@@ -21,28 +38,22 @@ pub(super) struct Records<const HEAD: usize, const ELEMENTS: usize> {
 
 impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
     /// Passes a record. Returns `None` if it is cut off.
-    pub(super) fn skip(body: &mut &[u8]) -> Option<()> {
-        body.split_off(..HEAD)?;
-        (0..ELEMENTS).try_for_each(|_| element::take(body).map(drop))
+    #[inline]
+    pub(super) fn take<'a>(body: &mut &'a [u8]) -> Option<Record<'a>> {
+        let head = body.split_off(..HEAD)?;
+        let name = element::take(body)?;
+        for _ in 1..ELEMENTS {
+            element::take(body)?;
+        }
+        Some(Record { head, name })
     }
 
-    /// Returns the records with their ids in order, or `None` if the last one is cut off.
-    pub(super) fn decode(stored: Bytes) -> Option<(Self, Vec<Id>)> {
-        // Half of the ids are left for added records.
-        let size = i32::try_from(stored.len()).ok()? as usize;
-        let mut ids = Vec::new();
-        let mut rest = &stored[..];
-        while !rest.is_empty() {
-            ids.push((size - rest.len()) as Id);
-            Self::skip(&mut rest)?;
-        }
-
-        let records = Self {
+    pub(super) fn new(stored: Bytes) -> Self {
+        Self {
+            size: stored.len(),
             stored,
-            size,
             ..Self::default()
-        };
-        Some((records, ids))
+        }
     }
 
     /// The bytes of all records that are not removed.
@@ -130,7 +141,7 @@ impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
     fn record(&self, id: Id) -> &[u8] {
         let bytes = self.find(id).1;
         let mut rest = bytes;
-        Self::skip(&mut rest);
+        Self::take(&mut rest);
         &bytes[..bytes.len() - rest.len()]
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::records::{Id, Records};
+use super::records::{Id, Record, Records};
 use super::sequence::Sequence;
 use super::{Collection, Decode, Kind};
 use crate::number::whole;
@@ -89,12 +89,13 @@ impl Decode for Set {
     const KIND: Kind = Kind::Set;
     const DECODING_WORK: u64 = 60;
 
-    fn skip(body: &mut &[u8]) -> Option<()> {
-        Records::<0, 1>::skip(body)
+    #[inline]
+    fn take_record<'a>(body: &mut &'a [u8]) -> Option<Record<'a>> {
+        Records::<0, 1>::take(body)
     }
 
-    fn decode(body: Bytes) -> Option<Self> {
-        let (records, mut ids) = Records::decode(body)?;
+    fn decode(body: Bytes, mut ids: Vec<Id>) -> Option<Self> {
+        let records = Records::new(body);
         ids.sort_unstable_by_key(|&id| sort_key(records.name(id)));
 
         let is_distinct = ids

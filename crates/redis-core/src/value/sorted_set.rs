@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::named::Named;
-use super::records::{Id, Records};
+use super::records::{Id, Record, Records};
 use super::sequence::Sequence;
 use super::{Collection, Decode, Kind, element};
 
@@ -37,6 +37,13 @@ impl SortedSet {
     /// Returns the bytes that a member and its score take in the encoding.
     pub(crate) fn size_of(member: &Bytes) -> usize {
         SCORE_BYTES + element::size(member)
+    }
+
+    /// Returns whether a stored record has a lower rank than this member with this score.
+    #[inline]
+    pub(crate) fn is_below(record: Record, score: f64, member: &[u8]) -> bool {
+        let head = record.head.first_chunk();
+        head.is_some_and(|&head| (f64::from_le_bytes(head), record.name) < (score, member))
     }
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
@@ -139,12 +146,13 @@ impl Decode for SortedSet {
     const KIND: Kind = Kind::SortedSet;
     const DECODING_WORK: u64 = 70;
 
-    fn skip(body: &mut &[u8]) -> Option<()> {
-        Records::<SCORE_BYTES, 1>::skip(body)
+    #[inline]
+    fn take_record<'a>(body: &mut &'a [u8]) -> Option<Record<'a>> {
+        Records::<SCORE_BYTES, 1>::take(body)
     }
 
-    fn decode(body: Bytes) -> Option<Self> {
-        let (records, ids) = Named::decode(body)?;
+    fn decode(body: Bytes, ids: Vec<Id>) -> Option<Self> {
+        let records = Named::decode(body, &ids)?;
         let mut set = Self {
             records,
             order: Sequence::default(),

@@ -43,10 +43,48 @@ fn a_string_of_1_mib_is_light() {
 }
 
 #[test]
+fn a_partial_read_of_a_large_collection_is_light() {
+    for (kind, lines) in [
+        ("set", "scard k; sismember k 049999; smismember k x 000007"),
+        (
+            "hash",
+            "hlen k; hget k x; hmget k a b c d e; hexists k x; hstrlen k x",
+        ),
+        ("zset", "zcard k; zscore k x; zmscore k x y; zrank k 049999"),
+        ("list", "llen k; lindex k -1; lrange k -10 -1"),
+    ] {
+        let found = collection(kind, 50_000);
+        for line in lines.split("; ") {
+            assert!(run(found.clone(), line, Allowance::LIGHT).is_ok(), "{line}");
+        }
+    }
+}
+
+#[test]
+fn many_reads_take_little_more_work_than_with_a_decoded_collection() {
+    for (kind, decoding, line) in [
+        ("set", "srem k x", "sismember k x"),
+        ("hash", "hdel k x", "hlen k"),
+        ("zset", "zrem k x", "zrank k 000007"),
+        ("list", "lpop k 0", "lindex k -1"),
+    ] {
+        let work = |first| {
+            let mut key = key(collection(kind, 20_000));
+            crate::run(&mut key, first);
+            crate::run(&mut key, &[line; 2_000].join("; "));
+            key.work()
+        };
+        assert!(work(line) < work(decoding) * 3 / 2, "{line}");
+    }
+}
+
+#[test]
 fn what_grows_with_the_input_is_not_light() {
     let long = "a".repeat(2_000);
     for (found, lines) in [
-        (collection("list", 100_000), "llen k"),
+        (collection("list", 400_000), "llen k"),
+        (collection("set", 300_000), "sismember k x"),
+        (collection("set", 100_000), &["sismember k x"; 3].join("; ")),
         (collection("list", 40_000), "lpop k"),
         (None, "setrange k 4100000 x"),
         (None, "sadd k a; srandmember k -1000000"),

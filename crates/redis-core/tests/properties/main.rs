@@ -6,6 +6,7 @@ mod allowances;
 mod changes;
 mod format;
 mod limits;
+mod partial_reads;
 mod words;
 
 use bytes::Bytes;
