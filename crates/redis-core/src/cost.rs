@@ -13,16 +13,16 @@ pub(crate) const WRITE_SEARCHES: usize = 2;
 /// The work for each record of a scan that only counts them.
 pub(crate) const SCAN_COUNTING: u64 = 3;
 /// The work for each record of a scan that compares them with one name or score.
-pub(crate) const SCAN_COMPARING: u64 = 4;
+pub(crate) const SCAN_COMPARING: u64 = 5;
 
 /// The work for each record of a scan that looks for their hashes among those of so many names.
 pub(crate) fn of_hashed_scan(names: usize) -> u64 {
     6 + 2 * u64::from((names + 1).ilog2())
 }
 
-/// The work of a scan beside that for each record. It skips most bytes of long records.
+/// The work of a scan beside that for each record. It reads at most their names.
 pub(crate) fn of_scanned_bytes(bytes: usize) -> u64 {
-    bytes as u64 / 16
+    bytes as u64 / 8
 }
 
 /// The work of copying or comparing bytes.

@@ -28,7 +28,7 @@ impl Key {
         Ok(scan.len)
     }
 
-    /// Calls `read` with a collection that may lack all members or fields but those with these names.
+    /// Calls `read` with a collection that may lack all members or fields but the named ones.
     pub(crate) fn look_up<T: Decode, R>(
         &mut self,
         names: &[Bytes],
