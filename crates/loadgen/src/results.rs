@@ -148,7 +148,12 @@ impl RunResult {
         window: Duration,
         unsent: u64,
     ) -> Self {
-        let elapsed_s = record.last.max(plan.duration).as_secs_f64();
+        // A sequential run ends early at its last record.
+        let elapsed = match plan.pattern {
+            crate::Pattern::Sequential if !record.last.is_zero() => record.last,
+            _ => record.last.max(plan.duration),
+        };
+        let elapsed_s = elapsed.as_secs_f64();
         let rate = |count: u64| count as f64 / elapsed_s;
         let actions: Vec<ActionResult> = record
             .latencies

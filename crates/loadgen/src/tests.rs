@@ -361,6 +361,7 @@ async fn sequential_deletes_end_after_one_pass() {
         .unwrap();
     let result = drive(&session, plan("delete", Pace::Closed { in_flight: 4 })).await;
     assert_eq!((result.operations, result.missing), (100, 0));
+    assert!(result.elapsed_s < result.plan.duration.as_secs_f64());
     assert!((0..100).all(|at| session.target.values(at) == 0));
     let again = Session::new(session.target.clone(), 100);
     let result = drive(&again, plan("delete", CLOSED)).await;
